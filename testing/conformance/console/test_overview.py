@@ -87,6 +87,20 @@ def test_counters_that_begin_anew_give_a_gap_and_no_negative_rate(broker, visit)
     expect(console.page.locator(".overview-health")).to_have_text("Unknown")
 
 
+def test_the_cost_estimate_shows_its_window_and_warnings(broker, visit):
+    estimate = broker.call("GET", "/api/v1/overview/cost")
+    assert estimate["items"] == []
+    item = {"item": "unknown_zone", "basis": "assumed", "quantity": 625, "unit": "GB", "price": 0.02, "monthly_dollars": 12.5}
+    estimate |= {"window_ms": 300_000, "monthly_dollars": 12.5, "items": [item], "warnings": ["broker 2 is left out"]}
+    console = visit(broker)
+    console.page.route("**/overview/cost", lambda route: route.fulfill(json=estimate))
+    console.page.reload()
+    console.sees("$12.50 in 30 days, at the rates of the last 5 min")
+    console.sees("Broker 2 is left out.")
+    assert console.rows("Monthly cost") == [["Between zones: clients that name no zone", "assumed", "625", "GB", "$0.02", "$12.50"]]
+    console.audit("overview-cost")
+
+
 def test_the_configuration_is_searched_and_changed(broker, visit):
     key = "max.connections.per.ip"
     console = visit(broker, f"brokers?search={key}")

@@ -11,6 +11,7 @@ import { Loaded } from "../../ui/states";
 import { BrokerTable } from "../brokers/table";
 import { POLL_EVERY_MS, loadCluster, loadRecorded } from "./api";
 import { Lag, Latency, Throughput } from "./charts";
+import { Cost } from "./cost";
 import { FirstRecord } from "./first-record";
 import { HealthBadge, Reasons } from "./health";
 import { type History, begin, extend, isCurrent, sinceFirst } from "./history";
@@ -95,6 +96,7 @@ export function Overview(): VNode {
             <Numbers history={history} />
             <Charts history={history} />
             <Card title="Brokers" flush><BrokerTable cluster={history.cluster} /></Card>
+            <Cost />
           </>
         )}
       </Loaded>

@@ -12,7 +12,7 @@ use klamm_client::{Client, Options};
 use klamm_env::{BLOCK_BYTES, OpenMode};
 use tokio::time::timeout;
 
-use super::{CliError, ServeArgs, listing::print, say::plural};
+use super::{CliError, ConnectionArgs, ServeArgs, listing::print, say::plural};
 
 /// The arguments of `klamm doctor`: the configuration of the broker to check for.
 #[derive(Debug, Args)]
@@ -21,7 +21,8 @@ Examples:
   klamm doctor                                check for the default configuration
   klamm doctor --config klamm.toml            check for `klamm serve --config klamm.toml`
 
-The broker may be running. The exit code is 1 if a check fails.")]
+The broker may be running. If it runs on an object store, the command also shows what a put budget would save.
+The exit code is 1 if a check fails.")]
 pub(crate) struct DoctorArgs {
     #[command(flatten)]
     serve: ServeArgs,
@@ -66,7 +67,7 @@ const GIB: u64 = 1 << 30;
 const SECONDS_PER_DAY: i64 = 86_400;
 
 /// Runs `klamm doctor`.
-pub(super) async fn run(args: &DoctorArgs) -> Result<(), CliError> {
+pub(super) async fn run(args: &DoctorArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     let env = Env::os();
     let (config, fit) = args.serve.configure(&*env.disk).await?;
     let mut worst = Severity::Good;
@@ -119,6 +120,13 @@ pub(super) async fn run(args: &DoctorArgs) -> Result<(), CliError> {
             Err(reason) => (Severity::Bad, reason),
         };
         report(Finding { subject: format!("store {}", reached.url), severity, message })?;
+    }
+    if remote.names_cluster() || storage::has_object_store(&config) {
+        let mut remote = remote.clone();
+        if !remote.names_cluster() {
+            remote.bootstrap = config.listeners()?.into_iter().next().map(|listener| listener.address);
+        }
+        report(Box::pin(check_cost(&remote)).await)?;
     }
     report(check_clock().await)?;
     match worst {
@@ -279,6 +287,38 @@ fn check_token_audience(expected: &str) -> Finding {
         (Severity::Good, expected)
     };
     Finding { subject: "token audience".to_owned(), severity, message: message.to_owned() }
+}
+
+/// Checks whether a put budget would lower the running cluster's cost. The finding is never [`Severity::Bad`].
+async fn check_cost(remote: &ConnectionArgs) -> Finding {
+    let finding =
+        |severity: Severity, message: String| Finding { subject: "cost".to_owned(), severity, message };
+    let request =
+        Box::pin(async { storage::estimate_cost(&remote.client().await?).await.map_err(CliError::failed) });
+    let estimate = match timeout(CHECK_TIMEOUT, request).await {
+        Ok(Ok(estimate)) => estimate,
+        Ok(Err(CliError::Failed(reason))) => {
+            return finding(Severity::Good, format!("not estimated: {reason}"));
+        }
+        _ => return finding(Severity::Good, "not estimated: no broker responds".to_owned()),
+    };
+    let (dollars, window_s) = (estimate.monthly_dollars, estimate.window_ms / 1000);
+    let mut total = format!("${dollars:.2} a month at the rates of the last {window_s} s");
+    if !estimate.warnings.is_empty() {
+        total += &format!(" (incomplete: {})", estimate.warnings.join("; "));
+    }
+    let Some(advice) = estimate.put_budget else { return finding(Severity::Good, total) };
+    let (saved, interval_ms) = (advice.monthly_dollars_saved, advice.interval_ms);
+    let upgrade = if advice.needs_upgrade {
+        "`klamm cluster upgrade`, which rules out a rollback, and then "
+    } else {
+        ""
+    };
+    let message = format!(
+        "{total}; a put budget would save about ${saved:.2} a month, but writes would wait for a put every {interval_ms} ms; \
+         run {upgrade}`klamm config set klamm.put.interval.ms={interval_ms}`"
+    );
+    finding(Severity::Advice, message)
 }
 
 /// Checks that the system clock is synchronized, because timestamps and retention depend on it.

@@ -87,6 +87,11 @@ impl ConnectionArgs {
         })
     }
 
+    /// Whether a flag names the cluster to connect to.
+    pub(super) fn names_cluster(&self) -> bool {
+        self.bootstrap.is_some() || self.context.is_some() || self.command_config.is_some()
+    }
+
     /// Resolves the client's options, and the token source if there is a token file. A token replaces the user and password.
     pub(super) async fn settings(&self) -> Result<(Options, Option<TokenSource>), CliError> {
         if let Some(settings) = self.cache.0.get() {

@@ -1,13 +1,14 @@
 //! `klamm storage`: checks the stores, measures their cost, and salvages a damaged data directory.
 
 mod cost;
+mod estimate;
 
 use clap::{Args, Subcommand};
 use klamm::{Env, storage};
 use serde_json::json;
 
 use super::{
-    CliError, ServeArgs,
+    CliError, ConnectionArgs, ServeArgs,
     listing::{OutputArgs, OutputTable},
     recovery::{self, RepairArgs},
 };
@@ -25,7 +26,7 @@ The stores are those that `klamm serve` would use. A broker may be running, unle
 blobs that a checkpoint references and that are gone: their records are lost, and the exit code is 1. LEFT OVER are blobs that
 a broker did not finish before it was killed. A broker removes them about a minute after its start.")]
     Check(Box<CheckArgs>),
-    /// Measure what records cost in an object store: requests, and their prices
+    /// Measure what records cost in an object store, or estimate a running cluster's monthly cost
     Cost(cost::CostArgs),
     /// Let a single broker with a damaged data directory start again, by giving up the damaged data
     #[command(after_help = "\
@@ -48,9 +49,10 @@ pub(crate) struct CheckArgs {
 }
 
 /// Runs `klamm storage`.
-pub(super) async fn run(command: StorageCommand) -> Result<(), CliError> {
+pub(super) async fn run(command: StorageCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     match command {
         StorageCommand::Check(args) => check(*args).await,
+        StorageCommand::Cost(args) if args.cluster => Box::pin(estimate::run(remote, &args.list)).await,
         StorageCommand::Cost(args) => cost::run(args).await,
         StorageCommand::Salvage(args) => Box::pin(recovery::salvage(&args)).await,
     }

@@ -166,6 +166,7 @@ const FIXTURES: &[Fixture] = &[
     ("context", "", Servers::Secure, "klamm context set staging -b $BROKER"),
     ("storage check", "s3://", Servers::Stopped("--store \"$BUCKET\""), ""),
     ("storage check", "", Servers::Stopped("--config klamm.toml"), ""),
+    ("storage cost", "--cluster", EMPTY, ""),
     ("storage cost", "s3://", Servers::Nothing, ""),
     ("storage cost", "", Servers::Nothing, ""),
     ("backup", "s3://", ORDERS, ""),

@@ -3,10 +3,12 @@
 //! Invariant: a broker keeps at most `POINTS_MAX` points of a fixed size, in memory only. Sampling reads no store.
 //!
 //! Code map: this module holds the points and decides who may see them, `reading` derives a point from the brokers' counters, and `sampler`
-//! is the task that collects the counters on the controller and copies its points on the other brokers.
+//! is the task that collects the counters on the controller and copies its points on the other brokers. `usage` keeps this broker's
+//! own rates for the cost estimate.
 
 mod reading;
 mod sampler;
+mod usage;
 
 use std::{collections::VecDeque, net::IpAddr, sync::Arc, time::Duration};
 
@@ -78,6 +80,7 @@ pub(crate) struct Points {
     points: VecDeque<(i64, Point)>,
     /// Notified when another broker requests the points.
     requested: Arc<Notify>,
+    usage: usage::UsageWindow,
 }
 
 impl Points {

@@ -12,8 +12,11 @@ mod topology;
 pub(crate) mod wire;
 
 pub use self::{
-    collect::{FirstListener, HostInfo},
-    messages::{DiskSpace, GroupOffsets, Position, Snapshot, StorageClassUsage, TopicOffsetRanges},
+    collect::{FirstListener, HostInfo, StoreCounters},
+    messages::{
+        BrokerUsage, DiskSpace, GroupOffsets, Position, Prices, Snapshot, StorageClassUsage,
+        TopicOffsetRanges,
+    },
     topology::{Member, Topology},
-    wire::{API, CLIENT_ID, decode},
+    wire::{API, CLIENT_ID, USAGE_REQUEST, decode},
 };

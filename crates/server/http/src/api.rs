@@ -7,6 +7,7 @@ mod browse;
 mod check;
 mod cluster;
 mod configs;
+mod cost;
 mod decoded;
 mod groups;
 mod history;
@@ -93,6 +94,7 @@ pub(crate) fn router() -> Router<AppState> {
         .routes(routes!(check::check_records))
         .routes(routes!(overview::show))
         .routes(routes!(history::show_history))
+        .routes(routes!(cost::show_cost))
         .routes(routes!(configs::show, configs::alter))
         .routes(routes!(configs::reload))
         .routes(routes!(settings::list_settings))

@@ -17,6 +17,7 @@
 mod api;
 mod caller;
 mod console;
+pub mod cost;
 mod cross_site;
 mod health;
 mod machine;

@@ -35,6 +35,8 @@ pub(crate) fn encode(host: &dyn HostMetrics, out: &mut DescriptorEncoder<'_>) ->
     counters(out, "klamm_store_requests", "Requests to remote stores", requests)?;
     let bytes = counts().map(|(labels, count)| (labels, count.bytes));
     counters(out, "klamm_store_bytes", "Bytes to and from remote stores", bytes)?;
+    let small_writes = stores.iter().map(|(store, usage)| ([("store", store.clone())], usage.small_writes()));
+    counters(out, "klamm_store_small_writes", "Requests that the put budget limits", small_writes)?;
     let (hits, misses) = host.cache();
     let reads = [("hit", hits), ("miss", misses)].into_iter();
     let reads = reads.map(|(result, count)| ([("result", result.to_owned())], count));

@@ -24,6 +24,20 @@ pub(crate) fn gauges<const N: usize>(
     Ok(())
 }
 
+/// Encodes a family of gauges with fractional values.
+pub(crate) fn float_gauges<const N: usize>(
+    out: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    values: impl Iterator<Item = (Labels<N>, f64)>,
+) -> fmt::Result {
+    let mut family = out.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    for (labels, value) in values {
+        family.encode_family(&labels)?.encode_gauge(&value)?;
+    }
+    Ok(())
+}
+
 /// Encodes a family of counters. The name gets the suffix `_total`.
 pub(crate) fn counters<const N: usize>(
     out: &mut DescriptorEncoder<'_>,

@@ -20,7 +20,7 @@ use klamm_model::ShardId;
 use crate::{
     AppState,
     caller::Caller,
-    machine,
+    cost, machine,
     metric_families::{counters, gauges, histograms, one, saturating_i64},
     mirror_metrics, share_metrics,
 };
@@ -56,6 +56,8 @@ impl Collector for Caller {
             )?;
         }
         machine::encode(&*app.host_metrics, &mut out)?;
+        let usage = broker.usage(&self.identity.principal, self.identity.address.ip());
+        cost::metrics::encode(&mut out, &usage, broker.zone_traffic())?;
         app.encode_connections(&mut out)?;
         app.encode_memory(&mut out)?;
         let (brokers, controller) = broker.live_broker_count_and_controller();

@@ -9,7 +9,9 @@ use std::{path::PathBuf, time::Duration};
 use klamm_broker::Coordinators;
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::Env;
-use klamm_model::ShardId;
+#[doc(hidden)]
+pub use klamm_http::cost::estimate_cost;
+use klamm_model::{ShardId, StorageClass};
 use klamm_shard::{FollowError, ShardInspection, inspect, inspect_partitions};
 use klamm_store::StorageCheck;
 use tokio::time::timeout;
@@ -81,6 +83,12 @@ pub async fn reach(config: &Config, env: &Env) -> Result<Vec<Reached>, StoreErro
         all.push(Reached { url: without_secrets(&url), took });
     }
     Ok(all)
+}
+
+/// Whether the configuration keeps records in an object store. Not a stable interface.
+#[doc(hidden)]
+pub fn has_object_store(config: &Config) -> bool {
+    StorePlan::of(config).is_ok_and(|plan| plan.classes().contains(&StorageClass::Object))
 }
 
 /// Inspects every durable shard.

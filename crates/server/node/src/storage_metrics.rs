@@ -5,12 +5,12 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use klamm_broker::snapshot::{FirstListener, HostInfo};
+use klamm_broker::snapshot::{FirstListener, HostInfo, StoreCounters};
 use klamm_cluster::Endpoint;
 use klamm_env::Space;
 use klamm_http::HostMetrics;
 use klamm_net::Server;
-use klamm_store::Usage;
+use klamm_store::{Request, Usage};
 
 use crate::{config::Door, stores::Stores, watch::LatestDiskSpace};
 
@@ -46,10 +46,11 @@ impl HostMetrics for StorageMetrics {
     }
 }
 
-/// Returns a function that supplies the broker's status snapshots with its listeners, connection count and disk space. It does not
-/// keep the server alive.
+/// Returns a function that supplies the broker's status snapshots with its listeners, connection count, disk space and store counters.
+/// It keeps neither the server nor the stores alive.
 pub(crate) fn host_info_source(
     server: &Arc<Server>,
+    stores: &Arc<Stores>,
     disk_space: &LatestDiskSpace,
     listener_config: Option<&Door>,
     endpoints: Vec<Endpoint>,
@@ -62,10 +63,23 @@ pub(crate) fn host_info_source(
         });
     let listener = listener.unwrap_or_default();
     let (server, disk_space) = (Arc::downgrade(server), Arc::clone(disk_space));
+    let stores = Arc::downgrade(stores);
     move || HostInfo {
         connections: server.upgrade().map_or(0, |server| server.counts().open),
         space: *disk_space.lock(),
         listener: listener.clone(),
         endpoints: endpoints.clone(),
+        object_stores: stores.upgrade().and_then(|stores| store_counters(&stores)),
     }
+}
+
+/// Adds up the counters of all object stores. Returns None if there is none.
+fn store_counters(stores: &Stores) -> Option<StoreCounters> {
+    let all = stores.usage();
+    (!all.is_empty()).then(|| StoreCounters {
+        requests: Request::ALL
+            .map(|request| all.iter().map(|(_, usage)| usage.count(request).requests).sum()),
+        small_writes: all.iter().map(|(_, usage)| usage.small_writes()).sum(),
+        put_interval: stores.put_interval(),
+    })
 }

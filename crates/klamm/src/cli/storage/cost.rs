@@ -36,14 +36,20 @@ const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  klamm storage cost --cluster                                 the monthly cost of the running cluster
   klamm storage cost                                           without a store: one is simulated in memory
   klamm storage cost --store s3://bucket/prefix --rate 2MB/s
   klamm storage cost --rate 100kB/s --for 5min -o json
 
-It runs a broker for a few minutes, writes records at this rate, reads them back, and counts the requests. With a store it uses a
+With --cluster it extrapolates the cluster's last five minutes to 30 days, at the prices in the keys klamm.price.*.
+
+Otherwise it runs a broker for a few minutes, writes records at this rate, reads them back, and counts the requests. With a store it uses a
 directory of its own under the prefix, and removes it at the end, also after Ctrl-C. It writes 512 MiB at most.
 Prices are list prices in US dollars, without tax, discounts and traffic between regions.")]
 pub(crate) struct CostArgs {
+    /// Estimate the monthly cost of the running cluster: requests, stored bytes and traffic between zones
+    #[arg(long, conflicts_with_all = ["store", "rate", "time", "record_bytes"])]
+    pub(super) cluster: bool,
     /// The object store, such as s3://BUCKET/PREFIX [default: simulated in memory, with the latency of S3]
     #[arg(long, value_name = "URL")]
     store: Option<String>,
@@ -57,7 +63,7 @@ pub(crate) struct CostArgs {
     #[arg(long, value_name = "BYTES", default_value = "1000", value_parser = parse_record_bytes)]
     record_bytes: usize,
     #[command(flatten)]
-    list: OutputArgs,
+    pub(super) list: OutputArgs,
 }
 
 fn parse_load_duration(text: &str) -> Result<Duration, InvalidValue> {
@@ -72,7 +78,7 @@ fn parse_record_bytes(text: &str) -> Result<usize, InvalidValue> {
 
 /// Runs `klamm storage cost`.
 pub(super) async fn run(args: CostArgs) -> Result<(), CliError> {
-    let CostArgs { store, rate: bytes_per_s, time, record_bytes, list } = args;
+    let CostArgs { store, rate: bytes_per_s, time, record_bytes, list, .. } = args;
     log::start(&Config { klamm_log: "error".to_owned(), ..Config::default() }).map_err(CliError::failed)?;
     let load = Load { store, bytes_per_s, time, record_bytes };
     let (env, progress, mut signals) = (Env::os(), Progress::new(), Signals::new()?);

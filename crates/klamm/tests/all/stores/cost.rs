@@ -6,12 +6,13 @@ use std::{
 };
 
 use klamm_testing::{
-    Signal, command, not_run,
-    servers::{Server, environment},
+    Process, Signal, command, not_run,
+    servers::{Server, environment, free_port},
 };
 use rustix::process::{Pid, kill_process};
 
 use super::KLAMM;
+use crate::common::stores::{Broker, LIMIT, eventually};
 
 /// Runs `klamm storage cost`, and calls `while_writing` with the process once it starts writing. Returns its stdout, its stderr and whether
 /// it succeeded, or `None` if no S3 server is available.
@@ -69,4 +70,52 @@ fn ctrl_c_leaves_no_objects_in_the_store() {
         !succeeded && stderr.ends_with("klamm: stopped before the end; nothing is left in the store"),
         "{stderr}"
     );
+}
+
+#[test]
+fn a_running_cluster_reports_its_cost() {
+    let server = match Server::s3() {
+        Ok(server) => server,
+        Err(reason) => return not_run(&reason),
+    };
+    let (mut serve, http) = (command(KLAMM), format!("127.0.0.1:{}", free_port()));
+    serve.args(["serve", "--listen", "127.0.0.1:0", "--http", &http, "--store", &server.url()]);
+    serve.args(["-c", "klamm.put.interval.ms=0", "-c", "http.history.interval.ms=200"]).envs(environment());
+    let mut process = Process::spawn(&mut serve).unwrap();
+    let address = process.ready(LIMIT).unwrap();
+    let broker = Broker { process, address, http };
+    broker.run("klamm topic create orders && klamm config set klamm.price.million.writes=7.5");
+    let error = broker.run("! klamm config set klamm.price.million.writes=1,5 2>&1");
+    assert!(error.contains("such as 1.5"), "{error}");
+
+    let await_doctor = |load: &str, is_expected: fn(&str) -> bool| {
+        eventually(|| {
+            broker.run(load);
+            let mut doctor = command(KLAMM);
+            doctor.args(["doctor", "--listen", &broker.address, "--store", &server.url()]);
+            // Without `timedatectl`, the command does not query this machine's time service.
+            let output = doctor.envs(environment()).env("PATH", "").output().unwrap();
+            let findings = String::from_utf8(output.stdout).unwrap();
+            assert!(output.status.success(), "{findings}");
+            if is_expected(&findings) { Ok(()) } else { Err(findings) }
+        });
+    };
+    let produce = r#"curl -sf --noproxy '*' -H 'content-type: application/json' -d '{"records":[{"value":"v"}]}' \
+        $(yes $HTTP/api/v1/topics/orders/records | head -50)"#;
+    await_doctor(produce, |findings| findings.contains("run `klamm config set klamm.put.interval.ms=250`"));
+
+    for line in ["klamm storage cost --cluster -o json", "curl -sf --noproxy '*' $HTTP/api/v1/overview/cost"]
+    {
+        let estimate: serde_json::Value = serde_json::from_str(&broker.run(line)).unwrap();
+        let (puts, storage) = (&estimate["items"][0], &estimate["items"][5]);
+        assert!(puts["price"] == 7.5 && puts["monthly_dollars"].as_f64() > Some(1.0), "{estimate}");
+        assert!(storage["item"] == "storage" && storage["quantity"].as_f64() > Some(0.0), "{estimate}");
+        assert_eq!(estimate["warnings"], serde_json::json!([]));
+    }
+    assert!(broker.run("klamm storage cost --cluster").contains("in 30 days, at the rates of the last"));
+    let metrics = broker.run("curl -sf --noproxy '*' $HTTP/metrics");
+    assert!(metrics.contains(r#"klamm_cost_monthly_dollars{item="put",basis="measured"} "#), "{metrics}");
+
+    broker.run("klamm config set klamm.put.interval.ms=250");
+    await_doctor("true", |findings| findings.contains("ok      cost: $"));
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join, join_all};
 use klamm_cluster::ShardRole;
 use klamm_model::{BrokerId, FormatLevel, PartitionId};
 use klamm_peer::Repeated;
@@ -19,6 +19,7 @@ use tokio::time::{MissedTickBehavior, timeout};
 use super::{
     Point,
     reading::{self, Reading, Round},
+    usage,
 };
 use crate::{
     Broker,
@@ -31,16 +32,20 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Broker {
     /// Returns the task that adds a point to the history in each `interval`. On a broker that does not serve HTTP, the task first waits
-    /// until another broker requests the points, so a cluster without HTTP takes no samples.
+    /// until another broker requests the points, so a cluster without HTTP collects none. The task also samples this broker's usage.
     pub fn keep_history(self: &Arc<Self>, interval: Duration, serves_http: bool) -> BoxFuture<'static, ()> {
         let mut history = self.history.lock();
         history.interval = interval;
         let (broker, requested) = (Arc::downgrade(self), Arc::clone(&history.requested));
-        Box::pin(async move {
+        let sample_usage = usage::run(Arc::downgrade(self), interval);
+        let collect_points = async move {
             if !serves_http {
                 requested.notified().await;
             }
             run(broker, interval).await;
+        };
+        Box::pin(async move {
+            join(sample_usage, collect_points).await;
         })
     }
 

@@ -1,6 +1,6 @@
 //! Builds a snapshot, in time linear in the number of partitions and committed offsets.
 
-use std::{collections::BTreeMap, net::IpAddr, path::Path};
+use std::{collections::BTreeMap, net::IpAddr, path::Path, time::Duration};
 
 use klamm_cluster::Endpoint;
 use klamm_env::Space;
@@ -24,6 +24,19 @@ pub struct HostInfo {
     pub listener: FirstListener,
     /// The name of each listener, in the order of `listen`, with the host and port at which other machines reach it.
     pub endpoints: Vec<Endpoint>,
+    /// The counters of the broker's object stores. None if it has no object store.
+    pub object_stores: Option<StoreCounters>,
+}
+
+/// A broker's requests to its object stores since it started, and their budget.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct StoreCounters {
+    /// The number of puts, gets, lists, deletes and copies.
+    pub requests: [u64; 5],
+    /// The number of requests that the put budget limits.
+    pub small_writes: u64,
+    /// The put budget's interval. Zero if the budget is off.
+    pub put_interval: Duration,
 }
 
 /// How clients reach a broker's first listener.

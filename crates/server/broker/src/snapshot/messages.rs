@@ -55,6 +55,86 @@ pub struct Snapshot {
     /// Descriptions of some partitions that the broker leads and that have lost records, each with its first missing offsets.
     #[prost(string, repeated, tag = "16")]
     pub lost_records: Vec<String>,
+    /// Set only in the response to a usage request, which has no other field.
+    #[prost(message, optional, tag = "17")]
+    pub usage: Option<BrokerUsage>,
+}
+
+/// One broker's input to the cost estimate. Rates are averages over the window.
+#[derive(Clone, PartialEq, Message)]
+pub struct BrokerUsage {
+    /// The window's length. While it is zero, the rates are unknown and reported as zero.
+    #[prost(uint64, tag = "1")]
+    pub window_ms: u64,
+    /// Puts, gets, lists, deletes and copies per second. Empty if the broker has no object store.
+    #[prost(double, repeated, tag = "2")]
+    pub requests: Vec<f64>,
+    /// Requests per second that the put budget limits.
+    #[prost(double, tag = "3")]
+    pub small_writes: f64,
+    /// Bytes per second to and from clients and brokers in other zones, without replication.
+    #[prost(double, tag = "4")]
+    pub cross_zone_bytes: f64,
+    /// Bytes per second to and from clients that name no zone.
+    #[prost(double, tag = "5")]
+    pub unknown_zone_bytes: f64,
+    /// Journal bytes per second, counted once for each live replica in another zone.
+    #[prost(double, tag = "6")]
+    pub replicated_bytes: f64,
+    /// The number of distinct racks among the live brokers.
+    #[prost(uint32, tag = "7")]
+    pub zones: u32,
+    /// The number of the cluster's partitions in object stores that the caller may describe.
+    #[prost(uint64, tag = "8")]
+    pub cluster_partitions: u64,
+    /// The number of those partitions that this broker leads.
+    #[prost(uint64, tag = "9")]
+    pub led_partitions: u64,
+    /// The size of the led partitions.
+    #[prost(uint64, tag = "10")]
+    pub stored_bytes: u64,
+    /// True unless the caller may describe every topic.
+    #[prost(bool, tag = "11")]
+    pub is_restricted: bool,
+    /// Whether the cluster has partitions in the class `object`, whose writes a put budget limits.
+    #[prost(bool, tag = "12")]
+    pub has_object_journals: bool,
+    /// The put budget's interval. Zero if the budget is off.
+    #[prost(uint64, tag = "13")]
+    pub put_interval_ms: u64,
+    /// True below format level 3, which the put budget and usage requests between brokers need.
+    #[prost(bool, tag = "14")]
+    pub needs_upgrade: bool,
+    /// The broker's current prices.
+    #[prost(message, required, tag = "15")]
+    pub prices: Prices,
+}
+
+/// The values of the `klamm.price.*` keys, in dollars.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Prices {
+    /// The price of a million puts, lists or copies in the object store.
+    #[prost(double, tag = "1")]
+    pub million_writes: f64,
+    /// The price of a million gets from the object store.
+    #[prost(double, tag = "2")]
+    pub million_reads: f64,
+    /// The price of keeping one GB in the object store for a month.
+    #[prost(double, tag = "3")]
+    pub gb_month: f64,
+    /// The price of one GB of traffic between zones.
+    #[prost(double, tag = "4")]
+    pub gb_cross_zone: f64,
+}
+
+impl Prices {
+    /// The configuration keys, in the order of the fields.
+    pub const KEYS: [&str; 4] = [
+        "klamm.price.million.writes",
+        "klamm.price.million.reads",
+        "klamm.price.gb.month",
+        "klamm.price.gb.cross.zone",
+    ];
 }
 
 /// The total and free space of a disk.

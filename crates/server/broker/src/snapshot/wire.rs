@@ -2,7 +2,7 @@
 //!
 //! | frame | contents |
 //! |---|---|
-//! | request | Kafka's request header of version 1 |
+//! | request | Kafka's request header of version 1; optionally [`USAGE_REQUEST`] |
 //! | response | the correlation id; an error code in two bytes; without an error, a [`Snapshot`] |
 
 use bytes::{Buf as _, Bytes};
@@ -20,6 +20,8 @@ use crate::{
 pub const API: (i16, i16) = (0x4b4d, 0);
 /// ApiVersions lists this API only for clients with this client id.
 pub const CLIENT_ID: &str = "klamm-overview";
+/// The body of a request for only [`Snapshot::usage`]. Earlier releases ignore it. Brokers send it from format level 3 on.
+pub const USAGE_REQUEST: &[u8] = &[1];
 
 pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
     key_and_version: API,
@@ -28,13 +30,17 @@ pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
     handle,
 };
 
-fn handle(caller: Caller, _: Request) -> Option<Response> {
-    Some(Box::pin(respond(caller)))
+fn handle(caller: Caller, request: Request) -> Option<Response> {
+    Some(Box::pin(respond(caller, request.body.starts_with(USAGE_REQUEST))))
 }
 
-async fn respond(caller: Caller) -> Vec<Bytes> {
+async fn respond(caller: Caller, is_usage_request: bool) -> Vec<Bytes> {
     let Caller { broker, principal, peer: from } = caller;
     let (code, body) = match broker.authorize(&principal, from, Operation::Describe, Resource::Cluster) {
+        true if is_usage_request => {
+            let usage = Some(broker.usage(&principal, from.ip()));
+            (ErrorCode::NONE, Snapshot { usage, ..Snapshot::default() }.encode_to_vec())
+        }
         true => {
             let mut snapshot = broker.snapshot(&principal, from.ip()).await;
             if broker.local_shards.image.load().format_level() < FormatLevel::METRICS_HISTORY {

@@ -29,18 +29,23 @@ pub(super) async fn poll(
 ) -> BTreeMap<i32, SnapshotResult> {
     let mut calls = JoinSet::new();
     for id in members.iter().filter(|one| one.is_live && one.id != broker.id()).map(|one| one.id) {
-        let options = Options {
-            bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
-            client_id: snapshot::CLIENT_ID.to_owned(),
-            ..Options::default()
-        };
-        let client = Client::new(broker.in_process_env(principal.clone(), from), options);
+        let client = client(broker, principal, from);
         calls.spawn(async move { (id, fetch_snapshot(&client, id).await) });
     }
     let own = broker.snapshot(principal, from).await;
     let mut polled: BTreeMap<_, _> = calls.join_all().await.into_iter().collect();
     polled.insert(broker.id(), Ok(own));
     polled
+}
+
+/// Returns a client that may call the snapshot API, with the rights of `principal`.
+pub(super) fn client(broker: &Arc<Broker>, principal: &Principal, from: IpAddr) -> Client {
+    let options = Options {
+        bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
+        client_id: snapshot::CLIENT_ID.to_owned(),
+        ..Options::default()
+    };
+    Client::new(broker.in_process_env(principal.clone(), from), options)
 }
 
 async fn fetch_snapshot(client: &Client, id: i32) -> SnapshotResult {

@@ -2,7 +2,7 @@
 
 use super::{Config, ConfigError};
 
-/// The only key whose value is a fraction. [`super::Kind`] is a released enum, so it can't gain a variant for fractions.
+/// The only key of Kafka whose value is a fraction. [`super::Kind`] is a released enum, so it can't gain a variant for fractions.
 pub(crate) const CLEANABLE_RATIO_KEY: &str = "log.cleaner.min.cleanable.ratio";
 
 impl Config {

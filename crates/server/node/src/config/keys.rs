@@ -264,6 +264,14 @@ keys! {
     klamm_balance_interval_ms: u64, "klamm.balance.interval.ms" = "30000", Kind::Millis { min: 1000, max: MILLIS_MAX };
     /// The write rate, in bytes per second, below which no shard is moved off a broker to balance load.
     klamm_balance_min_bytes: u64, "klamm.balance.min.bytes" = "4MiB", Kind::Bytes { min: 1, max: i64::MAX };
+    /// The price in dollars of a million puts, lists or copies in the object store, for the cost estimate.
+    klamm_price_million_writes: String, "klamm.price.million.writes" = "5", Kind::Text;
+    /// The price in dollars of a million gets from the object store, for the cost estimate.
+    klamm_price_million_reads: String, "klamm.price.million.reads" = "0.4", Kind::Text;
+    /// The price in dollars of keeping one GB in the object store for a month, for the cost estimate.
+    klamm_price_gb_month: String, "klamm.price.gb.month" = "0.023", Kind::Text;
+    /// The price in dollars of one GB of traffic between zones, for the cost estimate.
+    klamm_price_gb_cross_zone: String, "klamm.price.gb.cross.zone" = "0.02", Kind::Text;
     /// Whether a topic is created when a client asks for one that does not exist.
     auto_create_topics_enable: bool, "auto.create.topics.enable" = "true", Kind::Bool;
     /// Whether topics can be deleted.

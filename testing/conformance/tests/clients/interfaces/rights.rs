@@ -33,6 +33,7 @@ const HTTP: &[(&str, &str, &str, &str)] = &[
     ("GET /api/v1/storage/classes", "", "memory", ""),
     ("GET /api/v1/overview", "", "billing", "describe:group describe:topic"),
     ("GET /api/v1/overview/history", "", r#""restricted":false"#, "describe:group describe:topic"),
+    ("GET /api/v1/overview/cost", "", "monthly_dollars", ""),
     ("GET /api/v1/configs/details", "", "", "describeconfigs:cluster"),
     ("GET /api/v1/configs", "", "", "describeconfigs:cluster"),
     ("PATCH /api/v1/configs", r#"{"num.partitions":"2"}"#, "", "alterconfigs:cluster"),

@@ -1,0 +1,171 @@
+//! This broker's billable usage: its recent rates of store requests and cross-zone traffic, and its stored bytes.
+//!
+//! Invariant: the window restarts when a broker joins, leaves or restarts. The windows of all brokers therefore cover the same period, to
+//! within one sample, and their rates can be added even if load has moved between them. Sampling calls no store and no peer.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    net::IpAddr,
+    sync::Weak,
+    time::Duration,
+};
+
+use klamm_model::{FormatLevel, PartitionId, ShardId, StorageClass};
+use klamm_security::ResourceType;
+
+use crate::{
+    Broker, Operation, Principal, Resource,
+    snapshot::{BrokerUsage, Prices},
+};
+
+const WINDOW_MAX: Duration = Duration::from_secs(300);
+const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(10);
+
+/// Cumulative counters: the five kinds of request, small writes, and cross-zone, unknown-zone and replicated bytes.
+type Counters = [u64; 9];
+/// The incarnations of the live brokers, and the put interval. A change of either restarts the window.
+type Generation = (Vec<[u8; 16]>, Duration);
+
+/// A sliding window of this broker's counters.
+#[derive(Default)]
+pub(super) struct UsageWindow {
+    generation: Generation,
+    samples: VecDeque<(Duration, Counters)>,
+    /// The appended bytes of each local shard at the last sample.
+    appended_bytes: BTreeMap<ShardId, u64>,
+    /// The appended bytes since the broker started, counted once for each replica in another rack.
+    replicated_bytes: u64,
+}
+
+impl UsageWindow {
+    fn push(&mut self, generation: Generation, now: Duration, counters: Counters) {
+        if generation != self.generation {
+            self.generation = generation;
+            self.samples.clear();
+        }
+        self.samples.push_back((now, counters));
+        while self.samples.get(1).is_some_and(|(at, _)| now.saturating_sub(*at) >= WINDOW_MAX) {
+            self.samples.pop_front();
+        }
+    }
+
+    /// Returns the window's length and each counter's rate per second, or None before the second sample.
+    fn rates(&self) -> Option<(Duration, [f64; 9])> {
+        let ((start, first), (end, last)) = (self.samples.front()?, self.samples.back()?);
+        let length = end.saturating_sub(*start);
+        let rate = |index: usize| last[index].saturating_sub(first[index]) as f64 / length.as_secs_f64();
+        (!length.is_zero()).then(|| (length, std::array::from_fn(rate)))
+    }
+}
+
+/// Samples the counters until the broker is dropped.
+pub(super) async fn run(broker: Weak<Broker>, interval: Duration) {
+    loop {
+        match broker.upgrade() {
+            Some(broker) => broker.sample_usage(),
+            None => return,
+        }
+        tokio::time::sleep(interval.min(SAMPLE_INTERVAL_MAX)).await;
+    }
+}
+
+impl Broker {
+    fn sample_usage(&self) {
+        let store = self.host.get().and_then(|host| host().object_stores).unwrap_or_default();
+        let (image, zones, shards) =
+            (self.local_shards.image.load(), self.zone_traffic(), self.shard_metrics());
+        let mut history = self.history.lock();
+        let window = &mut history.usage;
+        let previous = std::mem::take(&mut window.appended_bytes);
+        for (id, progress) in shards {
+            let appended = progress.appended_bytes();
+            window.appended_bytes.insert(id, appended);
+            // The counter of a shard starts at zero when the shard is opened.
+            let increase =
+                previous.get(&id).and_then(|before| appended.checked_sub(*before)).unwrap_or(appended);
+            let remote_replicas = image
+                .replicas(id)
+                .iter()
+                .filter_map(|replica| image.broker(replica.broker))
+                .filter(|broker| broker.is_live() && broker.registration.rack != self.config.rack)
+                .count();
+            window.replicated_bytes += increase * remote_replicas as u64;
+        }
+        let [put, get, list, delete, copy] = store.requests;
+        let (cross, unknown) = (zones.cross_zone_bytes, zones.unknown_zone_bytes);
+        let counters =
+            [put, get, list, delete, copy, store.small_writes, cross, unknown, window.replicated_bytes];
+        let live = image.brokers().filter(|broker| broker.is_live());
+        let incarnations = live.map(|broker| broker.registration.incarnation).collect();
+        window.push((incarnations, store.put_interval), self.env.clock.monotonic(), counters);
+    }
+
+    /// Returns this broker's billable usage. The caller must already be authorized to describe the cluster.
+    pub fn usage(&self, principal: &Principal, from: IpAddr) -> BrokerUsage {
+        let (image, store) =
+            (self.local_shards.image.load(), self.host.get().and_then(|host| host().object_stores));
+        let (window, rates) = self.history.lock().usage.rates().unwrap_or_default();
+        let [requests @ .., small_writes, cross_zone_bytes, unknown_zone_bytes, replicated_bytes] = rates;
+        let live = image.brokers().filter(|broker| broker.is_live());
+        let racks: BTreeSet<_> = live.filter_map(|broker| broker.registration.rack.clone()).collect();
+        let mut usage = BrokerUsage {
+            window_ms: window.as_millis() as u64,
+            requests: if store.is_some() { requests.to_vec() } else { Vec::new() },
+            small_writes,
+            cross_zone_bytes,
+            unknown_zone_bytes,
+            replicated_bytes,
+            zones: racks.len() as u32,
+            put_interval_ms: store.map_or(0, |store| store.put_interval.as_millis() as u64),
+            prices: self.prices(),
+            is_restricted: !self.may_describe_every(principal, from, ResourceType::Topic),
+            needs_upgrade: image.format_level() < FormatLevel::BUNDLES,
+            ..BrokerUsage::default()
+        };
+        for topic in image.topics() {
+            let is_visible =
+                self.may(principal, from, Operation::Describe, Resource::Topic(topic.name.as_str()));
+            for (index, location) in (0..).zip(&topic.partitions) {
+                let class = image.class_of(location.shard).unwrap_or(topic.class);
+                usage.has_object_journals |= class == StorageClass::Object;
+                if !is_visible || !matches!(class, StorageClass::Object | StorageClass::Tiered) {
+                    continue;
+                }
+                usage.cluster_partitions += 1;
+                let id = PartitionId { topic: topic.id, index };
+                if let Some(view) =
+                    self.local_shards.shard(location.shard).and_then(|shard| shard.view.get(id))
+                {
+                    usage.led_partitions += 1;
+                    usage.stored_bytes += view.bytes();
+                }
+            }
+        }
+        usage
+    }
+
+    /// Returns the current values of `klamm.price.*`, which the configuration has validated.
+    fn prices(&self) -> Prices {
+        let tunables = self.tunables();
+        let [million_writes, million_reads, gb_month, gb_cross_zone] = Prices::KEYS.map(|key| {
+            let setting = tunables.settings.iter().find(|setting| setting.name == key);
+            setting.and_then(|setting| setting.value().as_deref()?.parse::<f64>().ok()).unwrap_or_default()
+        });
+        Prices { million_writes, million_reads, gb_month, gb_cross_zone }
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn window_slides_and_restarts_with_any_broker() {
+    let mut window = UsageWindow::default();
+    let mut push = |incarnation: u8, second: u64, count: u64| {
+        window.push((vec![[incarnation; 16]], Duration::ZERO), Duration::from_secs(second), [count; 9]);
+        window.rates().map(|(length, rates)| (length.as_secs(), rates[0]))
+    };
+    assert_eq!(push(1, 0, 50), None);
+    assert_eq!(push(1, 100, 1050), Some((100, 10.0)));
+    assert_eq!(push(1, 400, 1650), Some((300, 2.0)));
+    assert_eq!(push(2, 410, 1700), None);
+    assert_eq!(push(2, 420, 1730), Some((10, 3.0)));
+}
