@@ -204,3 +204,33 @@ def test_store_opens_whole(commit: str, backend: str, cluster: Cluster) -> None:
     if level >= 1:
         check_transactions(cluster)
         compact_again(cluster)
+
+
+@pytest.mark.parametrize(("commit", "backend", "with_sql"), [("e625685", "objects", False)])
+def test_upgraded_store_has_bundles_only_once_the_interval_is_set(commit: str, backend: str, cluster: Cluster) -> None:
+    fixture, level = Fixture.unpack(fixtures.path(commit, backend).read_bytes()), level_of(commit)
+    topics = [f"events-{name}" for name in ROUNDS]
+
+    def append_and_list_bundles() -> list[str]:
+        # A shard's first entry is direct in any case.
+        append(cluster, topics * 2)
+        return [key for key in cluster.server.keys() if "/blob/bundles/" in key]
+
+    open_fixture(cluster, fixture, level)
+    abort_open_transactions(cluster, fixture)
+    cluster.klamm("cluster", "upgrade")
+    assert not append_and_list_bundles()
+    cluster.kill()
+    cluster.start()
+    assert not append_and_list_bundles()
+
+    cluster.klamm("config", "set", "klamm.put.interval.ms=20")
+    wait_for("a bundle is written", append_and_list_bundles)
+    before = report(cluster, level)
+    for key, records in fixture.report.items():
+        if key.startswith("records "):
+            assert before[key][: len(records)] == records
+    cluster.kill()
+    cluster.start()
+    assert report(cluster, level) == before
+    append(cluster, topics)

@@ -17,12 +17,14 @@ pub(crate) struct Bench {
     pub(crate) bug: Option<&'static str>,
     /// No round has more faults.
     pub(crate) at_once_max: u32,
+    /// Clusters and pipelines run over S3 only, with brokers in three zones and all clients in the first.
+    pub(crate) has_zones: bool,
     dice: ChaCha8Rng,
 }
 
 impl Bench {
     /// Finds the binary and, after installing it if need be, Python's client.
-    pub(crate) fn new(binary: Option<PathBuf>, seed: u64) -> Result<Self, Stop> {
+    pub(crate) fn new(binary: Option<PathBuf>, seed: u64, has_zones: bool) -> Result<Self, Stop> {
         let beside = || Some(env::current_exe().ok()?.parent()?.join("klamm"));
         let named = || env::var_os("KLAMM_BIN").map(PathBuf::from);
         let binary = binary.or_else(named).or_else(beside).filter(|path| path.is_file());
@@ -33,7 +35,16 @@ impl Bench {
         })?;
         let dice = ChaCha8Rng::seed_from_u64(seed);
         let python = install("python")?.join("python/bin/python");
-        Ok(Self { binary, python, bug: None, at_once_max: u32::MAX, dice })
+        Ok(Self { binary, python, bug: None, at_once_max: u32::MAX, has_zones, dice })
+    }
+
+    /// The arguments that assign zones to this broker and its clients. Empty without zones.
+    pub(crate) fn zone_arguments(&self, broker: usize) -> Vec<String> {
+        if !self.has_zones {
+            return Vec::new();
+        }
+        let zone = ["a", "b", "c"][broker % 3];
+        vec![format!("--set=broker.rack={zone}"), "--set=klamm.zone.subnets=0.0.0.0/0=a".to_owned()]
     }
 
     /// A number of a range.

@@ -85,6 +85,9 @@ struct Cli {
     /// Kills of a broker over S3, behind a proxy that responds with 409 and 429.
     #[arg(long, value_name = "N")]
     object_errors: Option<u32>,
+    /// Runs the clusters and pipelines over S3 only, with brokers in three zones and all clients in one of them.
+    #[arg(long, conflicts_with_all = ["planted", "upgrade_from", "soak"])]
+    zones: bool,
     /// Looks for the bugs that are planted in a build of the broker with its feature `planted`, or for one of them.
     #[arg(long, value_name = "BUG", num_args = 0..=1, default_missing_value = "all")]
     planted: Option<String>,
@@ -135,7 +138,7 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let mut report = Report::default();
-    let bench = Bench::new(cli.binary.clone(), cli.seed);
+    let bench = Bench::new(cli.binary.clone(), cli.seed, cli.zones);
     match bench {
         Ok(mut bench) if let Some(only) = &cli.planted => return planted::hunt(&mut bench, only),
         Ok(mut bench) if let Some(old) = &cli.upgrade_from => {

@@ -18,6 +18,12 @@ use crate::{Log, env::SimNet};
 /// How long a client waits for a connection or an answer.
 const PATIENCE: Duration = Duration::from_millis(1500);
 
+/// The response timeout of a client with a zone, whose writes wait for a bundle at the proxy and again at the owner.
+const PROXIED_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Precedes the zone in a client id.
+pub(crate) const ZONE_TAG: &str = "klamm_zone=";
+
 /// The key of the schema registry's private API.
 const REGISTRY_KEY: i16 = 0x4b52;
 
@@ -64,7 +70,11 @@ pub(crate) struct Answer {
 
 impl Client {
     pub(crate) async fn connect(name: &str, address: &str, net: &SimNet, log: &Log) -> Result<Self, Lost> {
-        Self::connect_within(PATIENCE, name, address, net, log).await
+        let mut client = Self::connect_within(PATIENCE, name, address, net, log).await?;
+        if name.contains(ZONE_TAG) {
+            client.patience = PROXIED_TIMEOUT;
+        }
+        Ok(client)
     }
 
     /// Connects, and waits so long for this and for each answer.

@@ -1,5 +1,5 @@
-//! `sim objects`, `sim cluster`, `sim disks`, `sim factors`, `sim machines`, `sim upgrades`, `sim consumer-groups`, `sim share-groups`
-//! and `sim registry`: seeds of several brokers.
+//! `sim objects`, `sim cluster`, `sim disks`, `sim factors`, `sim machines`, `sim upgrades`, `sim consumer-groups`, `sim share-groups`,
+//! `sim registry` and `sim zones`: seeds of several brokers.
 
 use std::ops::Range;
 
@@ -33,6 +33,8 @@ pub(crate) enum World {
     ShareGroups,
     /// Whole brokers with clients of the schema registry.
     Registry,
+    /// Whole brokers in three zones, with bundles and proxies.
+    Zones,
 }
 
 impl World {
@@ -48,6 +50,7 @@ impl World {
             Self::ConsumerGroups => "consumer-groups",
             Self::ShareGroups => "share-groups",
             Self::Registry => "registry",
+            Self::Zones => "zones",
         }
     }
 
@@ -59,6 +62,7 @@ impl World {
             Self::Factors => cluster::run_factors(seed),
             Self::Machines => cluster::run_machines(seed),
             Self::Upgrades => cluster::run_upgrades(seed),
+            Self::Zones => cluster::run_zones(seed),
             Self::ConsumerGroups => match seed % 3 {
                 0 => run_consumer_groups(seed),
                 1 => cluster::run_consumer_groups(seed, Kept::InOneStore),

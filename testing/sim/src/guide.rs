@@ -138,7 +138,8 @@ impl Guide {
     }
 }
 
-async fn leader(client: &mut Client, topic: &str, index: i32) -> Result<Option<String>, Lost> {
+/// Returns the address of a partition's leader, according to the broker of this connection.
+pub(crate) async fn leader(client: &mut Client, topic: &str, index: i32) -> Result<Option<String>, Lost> {
     let name = Some(topic.to_owned().into());
     let topics = Some(vec![MetadataRequestTopic { topic_id: Uuid::ZERO, name }]);
     let answer = client.ask(12, &MetadataRequest { topics, ..Default::default() }).await?;

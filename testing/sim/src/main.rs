@@ -102,6 +102,8 @@ enum Command {
     ShareGroups(compete::Seeds),
     /// Runs clients of the schema registry under faults. Seeds take turns as in `consumer-groups`.
     Registry(compete::Seeds),
+    /// Runs `cluster` in three zones, with lost zones and delayed calls. Seeds take turns: put intervals of 250, 20 and 0 ms.
+    Zones(compete::Seeds),
     /// Runs a seed twice, in two processes, and compares the logs: they must be equal.
     Meta {
         /// The seed; or how many seeds from 0 on.
@@ -146,6 +148,7 @@ fn main() -> ExitCode {
         (Some(Command::ConsumerGroups(seeds)), _) => seeds.run(World::ConsumerGroups),
         (Some(Command::ShareGroups(seeds)), _) => seeds.run(World::ShareGroups),
         (Some(Command::Registry(seeds)), _) => seeds.run(World::Registry),
+        (Some(Command::Zones(seeds)), _) => seeds.run(World::Zones),
         (Some(Command::Days { seed, hours }), _) => {
             days(seed, hours).map(|told| println!("{told}\ntest result: ok. 1 passed; 0 failed"))
         }

@@ -14,11 +14,12 @@ const OBJECTS: [&str; 1] = [World::Objects.command()];
 const CLUSTER: [&str; 1] = [World::Cluster.command()];
 const DISKS: [&str; 1] = [World::Disks.command()];
 const MACHINES: [&str; 1] = [World::Machines.command()];
+const ZONES: [&str; 1] = [World::Zones.command()];
 const CONSUMER_GROUPS: [&str; 1] = [World::ConsumerGroups.command()];
 const SHARE_GROUPS: [&str; 1] = [World::ShareGroups.command()];
 
 fn is_of_cluster(command: &[&str]) -> bool {
-    command == CLUSTER || command == DISKS || command == MACHINES
+    command == CLUSTER || command == DISKS || command == MACHINES || command == ZONES
 }
 
 /// Plants a bug in this process, by its name.
@@ -38,13 +39,14 @@ pub(crate) fn find(
     }
     let jobs = jobs.unwrap_or_else(|| available_parallelism().map_or(1, NonZero::get)).max(1) as u64;
     let mut missed = Vec::new();
-    let worlds: [(&[&str], &[Bug]); 8] = [
+    let worlds: [(&[&str], &[Bug]); 9] = [
         (&[], &Bug::SINGLE_BROKER),
         (&OBJECTS, &Bug::OBJECTS),
         (&CLUSTER, &Bug::CLUSTER),
         (&CLUSTER, &Bug::TRANSACTIONS),
         (&DISKS, &Bug::DISKS),
         (&MACHINES, &Bug::MACHINES),
+        (&ZONES, &Bug::ZONES),
         (&CONSUMER_GROUPS, &Bug::CONSUMER_GROUPS),
         (&SHARE_GROUPS, &Bug::SHARE_GROUPS),
     ];

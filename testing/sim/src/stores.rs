@@ -100,6 +100,11 @@ impl RemoteStore {
         self.objects.is_out()
     }
 
+    /// The names of all objects below `bundles/`, except seals.
+    pub(crate) fn bundles(&self) -> Vec<String> {
+        self.objects.bundles()
+    }
+
     /// No more faults.
     pub(crate) fn heal(&self) {
         self.objects.heal();

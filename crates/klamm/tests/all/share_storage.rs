@@ -34,6 +34,7 @@ fn launch(arguments: &str) -> Process {
     let mut serve = command(binary());
     serve.args(["serve", "--listen", "127.0.0.1:0"]).args(arguments.split(' '));
     for setting in [
+        "klamm.put.interval.ms=5",
         "klamm.log=warn",
         "klamm.journal.file.bytes=1MiB",
         "log.cleaner.backoff.ms=200",

@@ -90,6 +90,7 @@ impl Broker {
         let (mut serve, http) = (command(binary()), format!("127.0.0.1:{}", free_port()));
         serve.args(["serve", "--listen", "127.0.0.1:0", "--http", &http, "-c", "klamm.log=warn"]);
         serve.args(["-c", "group.initial.rebalance.delay.ms=0", "-c", "klamm.journal.file.bytes=1MiB"]);
+        serve.args(["-c", "klamm.put.interval.ms=5"]);
         serve.args(["--meta", &stores[0], "--log", &stores[1], "--index", &stores[2]]).envs(environment());
         let mut process = Process::spawn(&mut serve).map_err(|error| error.to_string())?;
         let address = process.ready(LIMIT)?;

@@ -60,7 +60,7 @@ struct Stores {
     _servers: Vec<Server>,
 }
 
-/// A round for each kind of store, one after the other; the seed says which is the first.
+/// A round for each kind of store, one after the other; the seed says which is the first. With zones, all rounds use S3.
 pub(super) fn run(bench: &mut Bench, count: u32, counts: &mut Counts) -> Result<(), Stop> {
     let round = Cell::new(bench.within(0..4) as usize);
     rounds(bench, count, AT_ONCE, counts, |bench, now, folder, counts| {
@@ -71,10 +71,12 @@ pub(super) fn run(bench: &mut Bench, count: u32, counts: &mut Counts) -> Result<
                 None
             }
         };
-        let stores = stores(round.replace(round.get() + 1), network.as_ref(), folder)?;
+        let kind = if bench.has_zones { 0 } else { round.replace(round.get() + 1) };
+        let stores = stores(kind, network.as_ref(), folder)?;
         println!("  a cluster over {}", stores.what);
         let mut brokers = (0..=BROKERS).map(|number| {
-            let arguments = stores.arguments[number as usize].clone();
+            let mut arguments = stores.arguments[number as usize].clone();
+            arguments.extend(bench.zone_arguments(number as usize));
             let broker = Broker::over(bench, arguments, &folder.path().join("klamm.log"))?;
             Ok(match &network {
                 Some(network) => {

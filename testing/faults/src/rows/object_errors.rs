@@ -24,6 +24,8 @@ use crate::{
 };
 
 const AT_ONCE: u32 = 10;
+/// The injector recognizes entries and trims by their keys, so entries must not be bundled.
+const SETTINGS: &[&str] = &["klamm.put.interval.ms=0"];
 const CONFLICT_ONE_IN: u32 = 7;
 const THROTTLE_ONE_IN: u32 = 101;
 /// Longer than the age at which a journal is sealed, however slow the load is.
@@ -78,7 +80,7 @@ pub(super) fn run(bench: &mut Bench, count: u32, counts: &mut Counts) -> Result<
         let proxy =
             HttpMock::new(move |request| lock(&shared).reject(request).unwrap_or(Reply::Forward(port)));
         let arguments = vec!["--store".to_owned(), s3.url_at(proxy.port())];
-        let mut broker = Broker::over(bench, arguments, &folder.path().join("klamm.log"))?;
+        let mut broker = Broker::over(bench, arguments, &folder.path().join("klamm.log"))?.with(SETTINGS);
         broker.start()?;
         let address = broker.address().to_owned();
         let mut trial = Trial::under_load(bench, folder, broker, &address, counts)?;

@@ -24,11 +24,13 @@ const TOPICS: [&str; 2] = ["pipeline-in", "pipeline-out"];
 const PACE: [&str; 3] = ["10", "2500", "60"];
 /// Brokers of a cluster.
 const BROKERS: usize = 3;
+/// Each step of a transaction waits for a bundle, so the default interval would leave few transactions between two faults.
+const S3_SETTINGS: &[&str] = &["klamm.put.interval.ms=5"];
 
 pub(super) fn run(bench: &mut Bench, count: u32, counts: &mut Counts) -> Result<(), Stop> {
     let is_cluster = Cell::new(bench.within(0..2) == 1);
     rounds(bench, count, AT_ONCE, counts, |bench, now, folder, counts| {
-        let store = if is_cluster.replace(!is_cluster.get()) {
+        let store = if bench.has_zones || is_cluster.replace(!is_cluster.get()) {
             Some(Server::s3().map_err(Stop::Missing)?)
         } else {
             None
@@ -72,7 +74,11 @@ fn brokers(bench: &Bench, folder: &Folder, store: Option<&Server>) -> Result<Vec
     match store {
         None => Ok(vec![Broker::new(bench, &folder.path().join("data"), &log)?]),
         Some(store) => {
-            let over = |_| Broker::over(bench, vec!["--store".to_owned(), store.url()], &log);
+            let over = |number| {
+                let mut arguments = vec!["--store".to_owned(), store.url()];
+                arguments.extend(bench.zone_arguments(number));
+                Broker::over(bench, arguments, &log).map(|broker| broker.with(S3_SETTINGS))
+            };
             (0..BROKERS).map(over).collect()
         }
     }

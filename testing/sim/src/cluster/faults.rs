@@ -8,7 +8,7 @@ use crate::{
     disk::{Crash, SimDisk},
     host::Control,
     log::CONTROLLERS,
-    objects::Way,
+    objects::{BUNDLE_DELETES, Way},
     run::LAST_RESTART,
 };
 
@@ -24,6 +24,12 @@ const CUTS_OF_BROKERS: Range<u64> = 0..2;
 const LASTING: u64 = 4;
 /// Brokers that see only the store agree within this time who is the controller, and stay with it for as long.
 const SETTLES_MS: u64 = 15_000;
+
+/// In runs with zones, brokers are assigned to these round-robin.
+pub(super) const ZONES: [&str; 3] = ["a", "b", "c"];
+/// The mean times between two losses of a zone, and between two delays of a link.
+const ZONE_LOSS_INTERVAL_MS: u64 = 15_000;
+const DELAY_INTERVAL_MS: u64 = 5000;
 
 /// The store that holds all of a broker's data.
 pub(super) enum Store {
@@ -123,7 +129,16 @@ struct Cut {
     from: String,
     to: String,
     one_way: bool,
+    /// The messages are not dropped, but delivered when the cut ends.
+    is_delay: bool,
     until: u64,
+}
+
+impl Cut {
+    fn is_between(&self, one: &str, other: &str) -> bool {
+        let ends = [self.from.as_str(), self.to.as_str()];
+        ends == [one, other] || ends == [other, one]
+    }
 }
 
 /// The faults of a run.
@@ -142,6 +157,10 @@ pub(super) struct Faults {
     undisturbed_since: u64,
     /// How many controllers there were when brokers that are cut off from each other should agree.
     controllers: u64,
+    /// Enables the faults that aim at zones, proxies and bundles.
+    pub(super) has_zones: bool,
+    /// The value of [`BUNDLE_DELETES`] at the previous step.
+    bundle_deletes: u64,
 }
 
 impl Faults {
@@ -167,6 +186,8 @@ impl Faults {
             is_calm,
             undisturbed_since,
             controllers,
+            has_zones: false,
+            bundle_deletes: 0,
         }
     }
 
@@ -195,6 +216,60 @@ impl Faults {
             let lasts = *self.dice.pick(&CUT_MS);
             self.cut(sim, now + lasts, ALL_CUTS);
         }
+        if self.has_zones {
+            self.step_zones(sim, now);
+        }
+    }
+
+    fn step_zones(&mut self, sim: &mut turmoil::Sim<'_>, now: u64) {
+        if self.dice.one_in(ZONE_LOSS_INTERVAL_MS) {
+            self.lose_zone(sim, now);
+        }
+        if self.dice.one_in(DELAY_INTERVAL_MS) {
+            self.delay_link(sim, now);
+        }
+        // Delayed references then arrive from a proxy that has crashed.
+        if let Some(cut) = self.cuts.iter().find(|cut| cut.is_delay && cut.until == now + 1)
+            && self.dice.one_in(3)
+            && sim.is_host_running(&*cut.from)
+        {
+            self.log.note("faults", format_args!("{} crashes before its messages arrive", cut.from));
+            self.log.count("broker crashes: its messages are delayed", 1);
+            sim.crash(&*cut.from);
+        }
+        // A premature deletion loses records only if the owner crashes before its next checkpoint.
+        let deletes = self.log.counted(BUNDLE_DELETES);
+        if std::mem::replace(&mut self.bundle_deletes, deletes) < deletes && self.dice.one_in(6) {
+            self.crash(sim, "bundles were deleted");
+        }
+    }
+
+    /// Crashes all brokers of one zone. They restart together.
+    fn lose_zone(&mut self, sim: &mut turmoil::Sim<'_>, now: u64) {
+        let zone = self.dice.within(0..ZONES.len() as u64) as usize;
+        let until = now + self.dice.within(2000..12_000);
+        self.log.note("faults", format_args!("zone {} is lost until {until}", ZONES[zone]));
+        self.log.count("zone lost", 1);
+        for host in self.brokers.iter_mut().skip(zone).step_by(ZONES.len()) {
+            host.back_at = Some(until);
+            if sim.is_host_running(&*host.name) {
+                host.crash(sim, &self.log, &mut self.dice);
+            }
+        }
+    }
+
+    /// Holds the messages between two brokers, so that calls can arrive after their timeouts.
+    fn delay_link(&mut self, sim: &turmoil::Sim<'_>, now: u64) {
+        let from = self.dice.pick(&self.brokers).name.clone();
+        let to = self.dice.pick(&self.brokers).name.clone();
+        if from == to || self.cuts.iter().any(|cut| cut.is_between(&from, &to)) {
+            return;
+        }
+        let until = now + self.dice.pick(&CUT_MS);
+        self.log.note("faults", format_args!("messages between {from} and {to} are delayed until {until}"));
+        self.log.count("delayed link between brokers", 1);
+        sim.hold(&*from, &*to);
+        self.cuts.push(Cut { from, to, one_way: false, is_delay: true, until });
     }
 
     /// Ends those that are over by then.
@@ -206,6 +281,7 @@ impl Faults {
             self.log.note("faults", format_args!("{} and {} see each other again", cut.from, cut.to));
             match cut.one_way {
                 true => sim.repair_oneway(&*cut.from, &*cut.to),
+                false if cut.is_delay => sim.release(&*cut.from, &*cut.to),
                 false => sim.repair(&*cut.from, &*cut.to),
             }
         }
@@ -290,11 +366,7 @@ impl Faults {
             if self.dice.one_in(2) {
                 std::mem::swap(&mut from, &mut to);
             }
-            if self
-                .cuts
-                .iter()
-                .any(|cut| [&cut.from, &cut.to] == [&from, &to] || [&cut.from, &cut.to] == [&to, &from])
-            {
+            if self.cuts.iter().any(|cut| cut.is_between(&from, &to)) {
                 continue;
             }
             self.log
@@ -303,21 +375,27 @@ impl Faults {
                 true => sim.partition_oneway(&*from, &*to),
                 false => sim.partition(&*from, &*to),
             }
-            self.cuts.push(Cut { from, to, one_way, until });
+            self.cuts.push(Cut { from, to, one_way, is_delay: false, until });
         }
+    }
+
+    /// Ends all cuts, also the permanent ones.
+    pub(super) fn repair_all(&mut self, sim: &turmoil::Sim<'_>) {
+        self.end_cuts(sim, u64::MAX);
+        self.brokers.iter_mut().for_each(|host| host.end_cut(&self.log, u64::MAX));
     }
 
     /// No more faults begin. Some brokers may never see each other again, but only the store.
     pub(super) fn calm_down(&mut self, sim: &turmoil::Sim<'_>, now: u64) {
         (self.is_calm, self.undisturbed_since) = (true, now);
-        self.end_cuts(sim, u64::MAX);
-        self.brokers.iter_mut().for_each(|host| host.end_cut(&self.log, u64::MAX));
+        self.repair_all(sim);
         let is_shared = self.brokers.iter().all(|host| matches!(host.store, Store::Shared(_)));
         if self.brokers.len() == 1 || !is_shared {
             return;
         }
         match self.dice.within(0..LASTING) {
-            0 => {
+            // A proxy can't serve its clients without a connection to the owner.
+            0 if !self.has_zones => {
                 self.log.count("brokers that never see each other again", 1);
                 self.cut(sim, u64::MAX, CUTS_OF_BROKERS);
             }

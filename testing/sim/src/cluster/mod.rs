@@ -8,6 +8,7 @@
 //!   `keeper` has a compacted topic. `operator` gives brokers other disks, and `upgrader` other releases.
 //! - Only the runs of `sim factors` have `factors`, which changes replication factors, and `single`, whose partitions may be lost with a disk.
 //! - Only the runs of `sim machines` have `filler`, which fills all disks, or a `defect` of one machine.
+//! - Only the runs of `sim zones` have `zones`, their configuration and final checks, and `pipeliner`, a producer without idempotence.
 
 mod admin;
 mod auditor;
@@ -24,6 +25,7 @@ mod forker;
 mod keeper;
 mod onlooker;
 mod operator;
+mod pipeliner;
 mod reader;
 mod reassigner;
 mod single;
@@ -34,7 +36,9 @@ mod transactor;
 mod upgrader;
 mod world;
 mod writer;
+mod zones;
 
 pub use world::{
     Kept, run, run_consumer_groups, run_factors, run_machines, run_registry, run_share_groups, run_upgrades,
+    run_zones,
 };

@@ -17,6 +17,7 @@ use super::{
     keeper::{Keeper, KeptReader, Table},
     onlooker::Onlooker,
     operator::{Changes, SharedHistory, Wipe},
+    pipeliner,
     reader::Reader,
     reassigner::Reassigner,
     single::{self, SingleClient},
@@ -24,6 +25,7 @@ use super::{
     transactor::{self, Transactor},
     upgrader::Upgrader,
     writer::{IN_FLIGHT_MAX, Writer},
+    zones,
 };
 use crate::{
     Dice, Log, Time, consumer_group,
@@ -73,6 +75,7 @@ enum Scenario {
         has_other_faults: bool,
     },
     WrongClock,
+    Zones,
 }
 
 /// Runs a seed.
@@ -122,6 +125,11 @@ pub fn run_machines(seed: u64) -> Outcome {
     }
 }
 
+/// Runs a seed of three to five brokers in three zones, over one store. Most clients have a zone.
+pub fn run_zones(seed: u64) -> Outcome {
+    run_with(seed, Kept::InOneStore, Scenario::Zones)
+}
+
 fn run_with(seed: u64, kept: Kept, scenario: Scenario) -> Outcome {
     let time = Time::default();
     let log = Log::new(time.clone());
@@ -132,6 +140,7 @@ fn run_with(seed: u64, kept: Kept, scenario: Scenario) -> Outcome {
 
 fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -> (Vec<String>, Counts) {
     let is_upgrading = scenario == Scenario::Upgrades;
+    let has_zones = scenario == Scenario::Zones;
     let mut dice = Dice::new(seed, "cluster");
     let mut sim = network(seed, &mut dice, DURATION_MAX);
     let brokers = match kept {
@@ -143,6 +152,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         Scenario::Registry => brokers.max(2),
         Scenario::Factors if seed % 4 == 3 => 3,
         Scenario::Factors => 5,
+        Scenario::Zones => *dice.pick(&[3, 4, 4, 5]),
         Scenario::OneFullDisk | Scenario::FullDisks | Scenario::Damage { .. } | Scenario::WrongClock => 3,
         Scenario::Usual | Scenario::ConsumerGroups | Scenario::ShareGroups => brokers,
     };
@@ -173,12 +183,14 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
             Scenario::Damage { .. } => host.config.klamm_erase_interval_ms = 2500,
             Scenario::ConsumerGroups => consumer_group::configure(&mut host.config),
             Scenario::ShareGroups => share_group::configure(&mut host.config),
+            Scenario::Zones => zones::configure(&mut host.config, seed, number),
         }
         controls.push((name.clone(), host.control.clone()));
         sim.host(name.as_str(), move || host.live());
         hosts.push(target);
     }
-    let clients = Clients { seed, brokers, until_ms: calm_at, model: Model::shared(), log: log.clone() };
+    let clients =
+        Clients { seed, brokers, has_zones, until_ms: calm_at, model: Model::shared(), log: log.clone() };
     let has_factors = scenario == Scenario::Factors;
     let (history, loses_disks) = (SharedHistory::default(), !has_factors || !seed.is_multiple_of(3));
     let names = match scenario {
@@ -192,6 +204,12 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         Scenario::ShareGroups => clients.start_share_group(&mut sim),
         Scenario::Registry => clients.start_registry(&mut sim),
         Scenario::Factors => clients.start_with_factors(&mut dice, &mut sim, &history, loses_disks),
+        Scenario::Zones => {
+            let mut names = clients.start(&mut dice, &mut sim);
+            let guide = clients.guide("pipeliners".to_owned());
+            names.push(pipeliner::start(&mut sim, guide, clients.model.clone(), calm_at));
+            names
+        }
     };
     let model = clients.model.clone();
     let (wipe, disks) = (Wipe::default(), Vec::from_iter(hosts.iter().filter_map(faults::Host::disk)));
@@ -234,6 +252,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         });
     }
     let mut faults = Faults::new(Dice::new(seed, "faults"), log.clone(), hosts, names, wipe.clone());
+    faults.has_zones = has_zones;
 
     if matches!(scenario, Scenario::Damage { has_other_faults: false } | Scenario::OneFullDisk) {
         faults.calm_down(&sim, 0);
@@ -295,6 +314,9 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         }
     }
     let is_whole = problems.is_empty() && !is_wrong(&model) && !has_lost_last_copy();
+    if let Some(remote) = remote.as_ref().filter(|_| has_zones && is_whole) {
+        problems.extend(zones::check_end(seed, &mut sim, &mut faults, remote, time, log).err());
+    }
     log.note("world", format_args!("ends with {} events", model.borrow().checker.events()));
     judge(&model, is_whole, &mut problems);
     let (millis, model) = (log.millis(), model.borrow());
@@ -349,6 +371,7 @@ fn broker(
 struct Clients {
     seed: u64,
     brokers: usize,
+    has_zones: bool,
     until_ms: u64,
     model: Shared,
     log: Log,
@@ -358,6 +381,7 @@ impl Clients {
     fn guide(&self, name: String) -> Guide {
         let (log, dice) = (self.log.clone(), Dice::new(self.seed, &name));
         let net = SimNet::new(Dice::new(self.seed, &format!("{name}'s net")), log.clone());
+        let name = if self.has_zones { zones::client_id(self.seed, name) } else { name };
         Guide { name, brokers: self.brokers, net, log, dice, found: None, streak: 0 }
     }
 

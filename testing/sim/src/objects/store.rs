@@ -45,6 +45,12 @@ const DELETE_MAX: usize = 100;
 /// Between two writes of a name, where the store limits them.
 const WRITE_INTERVAL_MS: u64 = 1000;
 
+/// The counters of stored bundles, and of requests that delete some.
+pub(crate) const BUNDLE_PUTS: &str = "work: bundles written";
+pub(crate) const BUNDLE_DELETES: &str = "work: deletions of bundles";
+const BUNDLES_PREFIX: &str = "klamm/blob/bundles/";
+const SEAL_BYTES: usize = 5;
+
 const CONFLICT: &str =
     "Server returned non-2xx status code: 409 Conflict: <Code>ConditionalRequestConflict</Code>";
 const RATE_LIMITED: &str =
@@ -205,6 +211,12 @@ impl Objects {
         }
     }
 
+    /// The names of all objects below `bundles/`, except seals.
+    pub(crate) fn bundles(&self) -> Vec<String> {
+        let objects = &self.0.lock().objects;
+        objects.iter().filter(|(name, bytes)| is_bundle(name, bytes)).map(|(name, _)| name.clone()).collect()
+    }
+
     /// How many objects there are, and their bytes.
     pub(super) fn size(&self) -> (usize, usize) {
         let objects = &self.0.lock().objects;
@@ -294,6 +306,7 @@ impl State {
                     return Told::Exists;
                 }
                 self.log.note("objects", format_args!("Put {name} {}", bytes.len()));
+                self.log.count(BUNDLE_PUTS, u64::from(is_bundle(name, bytes)));
                 self.objects.insert(name.clone(), bytes.clone());
                 Told::Done
             }
@@ -318,6 +331,8 @@ impl State {
                     .cloned()
                     .partition(|name| !self.objects.contains_key(name) || self.admits(name));
                 self.log.note("objects", format_args!("Delete {}", admitted.join(" ")));
+                let has_bundles = admitted.iter().any(|name| name.starts_with(BUNDLES_PREFIX));
+                self.log.count(BUNDLE_DELETES, u64::from(has_bundles));
                 admitted.iter().for_each(|name| drop(self.objects.remove(name)));
                 if limited.is_empty() { Told::Done } else { Told::RateLimited }
             }
@@ -385,6 +400,10 @@ impl Client {
         let meta = |(name, size): (String, u64)| meta(Path::from(name), size);
         pages.map_ok(move |names| stream::iter(names.into_iter().map(meta).map(Ok))).try_flatten().boxed()
     }
+}
+
+fn is_bundle(name: &str, bytes: &[u8]) -> bool {
+    name.starts_with(BUNDLES_PREFIX) && bytes.len() != SEAL_BYTES
 }
 
 fn failed(status: &'static str) -> Error {

@@ -127,7 +127,10 @@ fn erases_from_a_disk() {
 #[test]
 fn erases_from_an_object_store() {
     match Server::s3() {
-        Ok(server) => check_erasure(&[format!("--store {}", server.url())], &server.bucket_folder()),
+        Ok(server) => check_erasure(
+            &[format!("--store {} -c klamm.put.interval.ms=5", server.url())],
+            &server.bucket_folder(),
+        ),
         Err(reason) => not_run(&format!("erasure from S3: {reason}")),
     }
 }

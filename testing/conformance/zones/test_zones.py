@@ -1,0 +1,282 @@
+"""Three brokers over MinIO, one in each zone. The subnet puts clients in zone a, and the SASL listener in zone b."""
+
+import base64
+import os
+import re
+import subprocess
+import time
+import urllib.request
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+
+import pytest
+from cluster import NEWEST_LEVEL, Backend, Cluster
+from confluent_kafka import AcknowledgeType, Consumer, KafkaError, Producer, ShareConsumer, TopicPartition
+from confluent_kafka.admin import AdminClient, OffsetSpec
+from processes import CACHE, DEADLINE_S, ENVIRONMENT, PASSWORD, PORTS, spawn, wait_for, wait_for_line
+from servers import S3, S3_CREDENTIALS
+
+from clients import BEGIN_MS, create_topic, delete_records, new_producer, offsets, read, send, write_error
+
+KLAMM = Path(os.environ.get("KLAMM_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug/klamm")
+BROKER_IDS = {"a": 1, "b": 2, "c": 3}
+PARTITIONS = 6
+ZONE_SETTINGS = {"klamm.zone.subnets": "127.0.0.0/8=a", "klamm.zone.listeners": "SASL_PLAINTEXT:b"}
+
+
+class ZonedCluster(Cluster):
+    def settings(self, index: int, compacts: bool) -> dict[str, str]:
+        settings = super().settings(index, compacts) | {"peer.listen": self.peers[index], "broker.rack": "abc"[index]}
+        del settings["cluster.brokers"]
+        return settings
+
+    @contextmanager
+    def killed(self, broker_id: int) -> Iterator[None]:
+        """Kills a broker, and starts it again at the end of the block."""
+        process, log = self.processes[broker_id - 1], self.folder / f"klamm-{broker_id}-{time.monotonic_ns()}.log"
+        process.kill()
+        process.wait()
+        try:
+            yield
+        finally:
+            self.processes[broker_id - 1] = spawn(self.stack, process.args, log, **S3_CREDENTIALS)
+            wait_for_line(self.processes[broker_id - 1], log, "Klamm is ready")
+
+    def login(self, user: str) -> dict[str, str]:
+        sasl = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "SCRAM-SHA-256", "sasl_username": user, "sasl_password": PASSWORD}
+        return sasl | {"bootstrap_servers": ",".join(self.sasl)}
+
+    def leaders(self, topic: str, **settings: str) -> dict[int, int]:
+        admin = AdminClient(self.client(**settings))
+        return {index: each.leader for index, each in admin.list_topics(topic, DEADLINE_S).topics[topic].partitions.items()}
+
+    def owners(self, topic: str) -> dict[int, int]:
+        """The client id "klamm" has no zone."""
+        return self.leaders(topic, client_id="klamm")
+
+    def await_leader(self, topic: str, zone: str, **settings: str) -> None:
+        wait_for(f"zone {zone} leads all of {topic}", lambda: set(self.leaders(topic, **settings).values()) == {BROKER_IDS[zone]})
+
+    def create_proxied(self, topic: str, config: dict[str, str] | None = None) -> int:
+        """Creates a topic, and returns a partition whose owner is in zone c."""
+        create_topic(self, topic, PARTITIONS, config)
+        self.await_leader(topic, "a")
+        found = []
+
+        def find() -> list[int]:
+            found.extend(index for index, owner in self.owners(topic).items() if owner == BROKER_IDS["c"])
+            return found
+
+        wait_for("a partition has its owner in zone c", find)
+        return found[0]
+
+    def puts(self) -> list[int]:
+        """The number of puts of each broker."""
+        headers = {"Authorization": "Basic " + base64.b64encode(f"analyst:{PASSWORD}".encode()).decode()}
+        counts = []
+        for address in self.http:
+            with urllib.request.urlopen(urllib.request.Request(f"http://{address}/metrics", headers=headers)) as response:
+                rows = re.findall(r'^klamm_store_requests_total\{.*request="put".*\} (\d+)', response.read().decode(), re.MULTILINE)
+            counts.append(sum(map(int, rows)))
+        return counts
+
+
+@contextmanager
+def running(settings: dict[str, str]) -> Iterator[ZonedCluster]:
+    with ExitStack() as stack:
+        backend = Backend(S3, {"store": "{}"} | ZONE_SETTINGS | settings, replicas=len(BROKER_IDS))
+        cluster = ZonedCluster(stack, KLAMM, backend, NEWEST_LEVEL, "127.0.0.1", PORTS)
+        try:
+            cluster.start()
+            cluster.klamm("user", "set", "analyst", "--password", PASSWORD)
+            yield cluster
+        finally:
+            for name, log in cluster.logs().items():
+                print(f"--- the end of {name}\n{log[-4000:]}")
+        assert not [name for name, log in cluster.logs().items() if "panicked" in log]
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[ZonedCluster]:
+    with running({"klamm.put.interval.ms": "20", "klamm.shards.min": str(PARTITIONS)}) as cluster:
+        yield cluster
+
+
+def stored(cluster: Cluster, topic: str, partitions: int = PARTITIONS) -> list[list[bytes]]:
+    """The committed values of each partition."""
+    return [[each.value() for each in messages] for messages in read(cluster, [(topic, index) for index in range(partitions)]).values()]
+
+
+def test_metadata_names_leaders_in_the_clients_zone(cluster: ZonedCluster) -> None:
+    cluster.create_proxied("leaders")
+    cluster.await_leader("leaders", "a")
+    cluster.await_leader("leaders", "b", **cluster.login("analyst"))
+    cluster.await_leader("leaders", "c", client_id="app,klamm_zone=c")
+    cluster.await_leader("leaders", "c", client_id="klamm_zone=c", **cluster.login("analyst"))
+    wait_for("an empty zone gets the owners", lambda: cluster.leaders("leaders", client_id="klamm_zone=d") == cluster.owners("leaders"))
+
+
+def test_proxy_lists_offsets_deletes_records_and_reports_out_of_range(cluster: ZonedCluster) -> None:
+    index = cluster.create_proxied("offsets")
+    partition = ("offsets", index)
+    send(new_producer(cluster), "offsets", [{"value": str(number), "timestamp": BEGIN_MS + number} for number in range(10)], index)
+    for spec, offset in [(OffsetSpec.earliest(), 0), (OffsetSpec.latest(), 10), (OffsetSpec.for_timestamp(BEGIN_MS + 7), 7)]:
+        assert offsets(cluster, [partition], spec) == {partition: offset}
+    delete_records(cluster, "offsets", index, 4)
+    assert offsets(cluster, [partition], OffsetSpec.earliest()) == {partition: 4}
+
+    def first_value(offset: int) -> bytes:
+        with closing(Consumer(cluster.client(group_id="reset", enable_auto_commit=False, auto_offset_reset="earliest"))) as consumer:
+            consumer.assign([TopicPartition(*partition, offset)])
+            return consumer.poll(DEADLINE_S).value()
+
+    assert first_value(1000) == b"4"
+    # The proxy's read replica may learn of the deletion later than the owner.
+    wait_for("a deleted offset is reset", lambda: first_value(1) == b"4")
+
+
+def test_share_consumer_gets_each_record_once(cluster: ZonedCluster) -> None:
+    index = cluster.create_proxied("jobs")
+    cluster.klamm("group", "config", "set", "workers", "share.auto.offset.reset=earliest")
+    jobs, received = [b"job %d" % number for number in range(10)], []
+    send(new_producer(cluster), "jobs", [{"value": job} for job in jobs], index)
+    with closing(ShareConsumer(cluster.client(group_id="workers", share_acknowledgement_mode="explicit"))) as consumer:
+
+        def has_all() -> bool:
+            for message in consumer.poll(1):
+                assert not message.error()
+                received.append(message.value())
+                consumer.acknowledge(message, AcknowledgeType.ACCEPT)
+            assert not any(consumer.commit_sync(DEADLINE_S).values())
+            return len(received) >= len(jobs)
+
+        consumer.subscribe(["jobs"])
+        wait_for("all jobs are delivered", has_all)
+    assert sorted(received) == jobs
+
+
+def test_proxy_enforces_acls(cluster: ZonedCluster) -> None:
+    for user, operation in [("writer", "write"), ("reader", "read")]:
+        cluster.klamm("user", "set", user, "--password", PASSWORD)
+        cluster.klamm("acl", "allow", user, operation, "topic:secret")
+        cluster.klamm("acl", "allow", user, "read", "group:secret")
+    index = cluster.create_proxied("secret")
+    for user, error in [("reader", KafkaError.TOPIC_AUTHORIZATION_FAILED), ("writer", None)]:
+        cluster.await_leader("secret", "b", **cluster.login(user))
+        assert write_error(Producer(cluster.client(**cluster.login(user))), "secret", user.encode(), index) == error
+    for user, expected in [("reader", b"writer"), ("writer", KafkaError.TOPIC_AUTHORIZATION_FAILED)]:
+        with closing(Consumer(cluster.client(group_id="secret", enable_auto_commit=False, **cluster.login(user)))) as consumer:
+            consumer.assign([TopicPartition("secret", index, 0)])
+            message = consumer.poll(DEADLINE_S)
+            assert (message.error().code() if message.error() else message.value()) == expected
+
+
+def test_proxy_throttles_over_quota(cluster: ZonedCluster) -> None:
+    cluster.klamm("quota", "set", "--client", "greedy", "--produce", "10000")
+    index, events = cluster.create_proxied("throttled"), []
+    producer = Producer(cluster.client(client_id="greedy") | {"throttle_cb": events.append})
+
+    def is_throttled() -> bool:
+        assert write_error(producer, "throttled", bytes(40_000), index) is None
+        return any(event.throttle_time > 0 for event in events)
+
+    wait_for("the producer is throttled", is_throttled)
+    assert {event.broker_id for event in events} == {BROKER_IDS["a"]}
+
+
+def test_proxy_refuses_invalid_batches(cluster: ZonedCluster) -> None:
+    index = cluster.create_proxied("strict", {"cleanup.policy": "compact", "max.message.bytes": "1000"})
+    producer = Producer(cluster.client())
+    assert write_error(producer, "strict", b"no key", index) == KafkaError.INVALID_RECORD
+    with pytest.raises(RuntimeError, match="MSG_SIZE_TOO_LARGE"):
+        send(producer, "strict", [{"key": "key", "value": bytes(2000)}], index)
+    send(producer, "strict", [{"key": "key", "value": "valid"}], index)
+    assert stored(cluster, "strict")[index] == [b"valid"]
+
+
+@pytest.mark.parametrize("zone", [pytest.param("a", id="proxy"), pytest.param("c", id="owner")])
+def test_records_are_exact_and_ordered_through_a_kill(cluster: ZonedCluster, zone: str) -> None:
+    plain, atomic, errors = f"idempotent-{zone}", f"transactional-{zone}", []
+    producers = {plain: new_producer(cluster, batch_num_messages=10), atomic: new_producer(cluster, transactional_id=atomic)}
+    for topic in producers:
+        cluster.create_proxied(topic)
+    transactional = producers[atomic]
+
+    def values(*phases: str) -> list[bytes]:
+        return [f"{phase} {number}".encode() for phase in phases for number in range(30)]
+
+    def produce(phase: str) -> None:
+        for topic, producer in producers.items():
+            for value in values(phase):
+                for index in range(PARTITIONS):
+                    producer.produce(topic, value, partition=index, on_delivery=lambda error, _: errors.append(error))
+
+    def flush() -> None:
+        assert not any(producer.flush(DEADLINE_S) for producer in producers.values())
+        assert not any(errors)
+
+    expected = {plain: values("aborted", "open", "in flight", "down", "back"), atomic: values("open", "in flight", "down", "back")}
+    received = {topic: [[] for _ in range(PARTITIONS)] for topic in producers}
+    settings = {"enable_auto_commit": False, "auto_offset_reset": "error", "topic_metadata_refresh_interval_ms": 1000}
+    with closing(Consumer(cluster.client(group_id="tail", isolation_level="read_committed", **settings))) as consumer:
+        # It fetches in the background, also during the kill.
+        consumer.assign([TopicPartition(topic, index, 0) for topic in producers for index in range(PARTITIONS)])
+        transactional.init_transactions(DEADLINE_S)
+        transactional.begin_transaction()
+        produce("aborted")
+        flush()
+        transactional.abort_transaction(DEADLINE_S)
+        transactional.begin_transaction()
+        produce("open")
+        flush()
+        produce("in flight")
+        producers[plain].poll(DEADLINE_S)
+        with cluster.killed(BROKER_IDS[zone]):
+            produce("down")
+            flush()
+            transactional.commit_transaction(DEADLINE_S)
+        cluster.await_leader(plain, "a")
+        transactional.begin_transaction()
+        produce("back")
+        flush()
+        transactional.commit_transaction(DEADLINE_S)
+        for _ in range(PARTITIONS * sum(map(len, expected.values()))):
+            message = consumer.poll(DEADLINE_S)
+            assert message is not None and not message.error()
+            received[message.topic()][message.partition()].append(message.value())
+    for topic in producers:
+        assert received[topic] == stored(cluster, topic) == [expected[topic]] * PARTITIONS
+
+
+@pytest.mark.parametrize("value", ["127.0.0.0/33=a", "127.0.0.0/8", "127.0.0.x/8=a"])
+def test_invalid_subnets_stop_the_start(tmp_path: Path, value: str) -> None:
+    command = [KLAMM, "serve", "--listen=127.0.0.1:0", "--set=http=", "--set=postgres=", f"--set=klamm.zone.subnets={value}"]
+    done = subprocess.run(command, cwd=tmp_path, env=ENVIRONMENT, capture_output=True, text=True, timeout=DEADLINE_S)
+    assert done.returncode > 0 and "panicked" not in done.stderr
+    assert "klamm.zone.subnets" in done.stderr and value.removesuffix("=a") in done.stderr
+
+
+def test_default_budget_bounds_the_puts_of_many_shards() -> None:
+    """Without a budget, each broker would make a put for each of its 12 shards in each round."""
+    shards, rounds, burst, puts_per_second, margin = 36, 16, 60, 4, 20
+    with running({"klamm.shards.per.broker": str(shards // len(BROKER_IDS))}) as cluster:
+        create_topic(cluster, "wide", shards)
+        wait_for("all brokers own partitions", lambda: set(cluster.owners("wide").values()) == set(BROKER_IDS.values()))
+        # With idempotence, librdkafka would have only five partitions in flight.
+        producer = Producer(cluster.client())
+
+        def produce(numbers: range) -> None:
+            for number in numbers:
+                for index in range(shards):
+                    producer.produce("wide", str(number), partition=index)
+                assert not producer.flush(DEADLINE_S)
+
+        # A shard's takeover and its link to the bundle log are direct puts, which do not wait for the budget.
+        produce(range(2))
+        started, before = time.monotonic(), cluster.puts()
+        produce(range(2, rounds))
+        puts = [after - earlier for after, earlier in zip(cluster.puts(), before, strict=True)]
+        assert 0 < max(puts) <= burst + puts_per_second * (time.monotonic() - started) + margin
+        assert list(map(set, stored(cluster, "wide", shards))) == [{b"%d" % number for number in range(rounds)}] * shards
+        assert any("/blob/bundles/" in key for key in cluster.server.keys())
