@@ -20,6 +20,7 @@ mod keys;
 mod listeners;
 mod open_files;
 mod overrides;
+mod prices;
 mod registry;
 mod secrets;
 mod tls_sources;
@@ -212,6 +213,7 @@ impl Config {
         self.principal_mapper()?;
         self.cipher_suites()?;
         self.check_cleaner()?;
+        self.check_prices()?;
         self.check_consumer_groups()?;
         self.check_registry()?;
         self.path_prefix()?;

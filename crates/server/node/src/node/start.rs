@@ -247,6 +247,7 @@ impl Klamm {
         let disk_space = LatestDiskSpace::default();
         broker.set_host_info_provider(storage_metrics::host_info_source(
             &server,
+            &stores,
             &disk_space,
             first_listener.as_ref(),
             advertised,
