@@ -15,8 +15,10 @@
 //! | `check` | what must hold |
 //! | `search`, `visited` | breadth-first search |
 //! | `trace` | a run in words |
+//! | `bundles` | a second model, for the rules of bundle logs |
 
 pub mod bounds;
+pub mod bundles;
 pub mod check;
 pub mod entry;
 pub mod model;

@@ -1,5 +1,7 @@
 //! The command line of the journal model. Exit code 0: nothing is violated; 1: a trace was found; 2: bad usage.
 
+mod bundles_cli;
+
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -9,6 +11,7 @@ const USAGE: &str = "\
 Searches all runs of the journal's protocol within bounds and prints a shortest run that breaks it, if there is one.
 
 Usage: klamm-journal-model [OPTIONS]
+       klamm-journal-model bundles [OPTIONS]    the model of bundle logs; see bundles --help
 
   --brokers N       processes that contend for the shard, 1 to 3        [2]
   --takeovers N     Takeovers that are put, failing ones included       [2]
@@ -33,6 +36,9 @@ struct Options {
 }
 
 fn main() -> ExitCode {
+    if std::env::args().nth(1).as_deref() == Some("bundles") {
+        return bundles_cli::run(std::env::args().skip(2));
+    }
     let options = match parse(std::env::args().skip(1)) {
         Ok(Some(options)) => options,
         Ok(None) => {

@@ -4,8 +4,7 @@
 //! with several clauses has one switch for each clause, so that the search can show why each clause is
 //! necessary.
 
-use std::fmt;
-
+/// Defines `Rule` and `Rules` for one model.
 macro_rules! rules {
     ($($variant:ident = $name:literal, $without:literal;)*) => {
         /// One clause of the rules that can be switched off.
@@ -26,8 +25,46 @@ macro_rules! rules {
                 match self { $(Rule::$variant => $without,)* }
             }
         }
+
+        impl std::fmt::Display for Rule {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(self.name())
+            }
+        }
+
+        impl std::str::FromStr for Rule {
+            type Err = String;
+
+            fn from_str(name: &str) -> Result<Rule, String> {
+                let found = Rule::ALL.iter().find(|rule| rule.name() == name);
+                found.copied().ok_or_else(|| format!("no rule is called {name:?}; --help lists them"))
+            }
+        }
+
+        /// The set of rules that the brokers keep.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub struct Rules(u32);
+
+        impl Rules {
+            /// All rules on.
+            pub const ALL: Rules = Rules(u32::MAX);
+
+            /// The same rules but for one.
+            #[must_use]
+            pub fn without(self, rule: Rule) -> Rules {
+                Rules(self.0 & !(1 << rule as u32))
+            }
+
+            /// Whether the brokers keep `rule`.
+            pub fn keeps(self, rule: Rule) -> bool {
+                self.0 & (1 << rule as u32) != 0
+            }
+        }
+
+        const _: () = assert!(Rule::ALL.len() <= u32::BITS as usize);
     };
 }
+pub(crate) use rules;
 
 rules! {
     PutIfAbsent = "1-put-if-absent", "a put overwrites what is at the key";
@@ -52,40 +89,3 @@ rules! {
     LookBeyond = "10-look-beyond", "a scan that finds a key absent does not look for later entries";
     ReadAgain = "10-read-again", "later entries prove a loss without another read of the absent key";
 }
-
-impl fmt::Display for Rule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl std::str::FromStr for Rule {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Rule, String> {
-        let found = Rule::ALL.iter().find(|rule| rule.name() == name);
-        found.copied().ok_or_else(|| format!("no rule is called {name:?}; --help lists them"))
-    }
-}
-
-/// The set of rules that the brokers keep.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rules(u32);
-
-impl Rules {
-    /// All rules on.
-    pub const ALL: Rules = Rules(u32::MAX);
-
-    /// The same rules but for one.
-    #[must_use]
-    pub fn without(self, rule: Rule) -> Rules {
-        Rules(self.0 & !(1 << rule as u32))
-    }
-
-    /// Whether the brokers keep `rule`.
-    pub fn keeps(self, rule: Rule) -> bool {
-        self.0 & (1 << rule as u32) != 0
-    }
-}
-
-const _: () = assert!(Rule::ALL.len() <= u32::BITS as usize);
