@@ -107,6 +107,10 @@ pub trait Machine: Clone + Default + Send + Sync + 'static {
     /// Returns an upper bound of the size of the command's record, in bytes. Returns `None` if the command frees space, or completes work
     /// that was already promised. Such a record may use the reserve of a full disk, as long as that lasts.
     fn space_bytes(command: &Self::Command) -> Option<u64>;
+    /// Returns true for a step of an administrative operation. Such steps run one after another, so they don't wait for a put budget.
+    fn is_urgent(_command: &Self::Command) -> bool {
+        false
+    }
     /// Turns the reply to a command into an error reply, because its record cannot be appended.
     fn refuse(reply: Self::Reply, reason: SpaceError) -> Self::Reply;
     /// Applies a record to the state. Nothing else changes the state of a running machine.

@@ -260,6 +260,19 @@ impl Machine for Partitions {
         }
     }
 
+    fn is_urgent(command: &Command) -> bool {
+        match command {
+            Command::Create { .. }
+            | Command::Drop { .. }
+            | Command::Fork(_)
+            | Command::Move(_)
+            | Command::DescribeProducers { .. } => true,
+            // An administrator's marker has no number.
+            Command::End { ending, .. } => ending.number.is_none(),
+            _ => false,
+        }
+    }
+
     fn space_bytes(command: &Command) -> Option<u64> {
         match command {
             Command::Produce(produce) => Some(produce.batch.bytes().len() as u64 + 64),

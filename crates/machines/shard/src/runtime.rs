@@ -377,6 +377,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
                     if self.budget.begin() {
                         self.decide_and_append(pending).await?;
                         self.budget.end();
+                        self.follow_roll_with_entry().await;
                     }
                 }
                 () = self.budget.changed() => {}

@@ -41,8 +41,9 @@ use crate::{
     },
     offsets_topic::{self, partitions::DerivedLogCache},
     produce::{
-        inflate_budget::SerialValidationQueue, producer_ids::ProducerIds, relay::RelayLanes,
-        staged::StagedAppends,
+        inflate_budget::SerialValidationQueue,
+        lanes::{RelayLanes, StagedAppends},
+        producer_ids::ProducerIds,
     },
     registry::{external::ExternalRegistry, metrics::ResponseCounters},
     request::quotas::QuotaAccounts,

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 /// The capacity of the bucket.
 const BURST_PUTS: f64 = 60.0;
-/// The debt at which bundles are two intervals apart. Further debt is forgiven, so that retries during an outage do not slow writes for long.
+/// The debt at which bundles are furthest apart. Further debt is forgiven, so that retries during an outage do not slow writes for long.
 const DEBT_MAX: f64 = 240.0;
+/// Debt adds at most one interval between bundles, and at most this. Calls between brokers time out after 3 s.
+const EXTRA_SPACING_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(crate) struct PutBudget {
@@ -34,7 +36,7 @@ impl PutBudget {
         self.tokens = (self.tokens + gained - spent).clamp(-DEBT_MAX, BURST_PUTS);
         (self.updated, self.charged) = (now, self.charged.max(requests));
         let missing = (1.0 - self.tokens).max(0.0);
-        let spacing = interval.mul_f64(1.0 + (missing / DEBT_MAX).min(1.0));
+        let spacing = interval + interval.mul_f64((missing / DEBT_MAX).min(1.0)).min(EXTRA_SPACING_MAX);
         interval.mul_f64(missing).min((self.last_bundle + spacing).saturating_sub(now))
     }
 

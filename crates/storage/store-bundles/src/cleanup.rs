@@ -133,7 +133,8 @@ async fn adopt_abandoned_logs(
 async fn seal_and_read(shared: &Shared, id: LogId) -> Result<ClosedLog, DriverError> {
     let end = shared.reader.seal(id).await.map_err(|error| DriverError::new(&id.folder(), error))?;
     let (mut last_keys, mut directories) = (BTreeMap::new(), shared.reader.directories(id, 0..end));
-    while let Some((_, rows)) = directories.try_next().await? {
+    while let Some((number, rows)) = directories.try_next().await? {
+        let rows = rows.transpose().map_err(|error| DriverError::new(&id.bundle_name(number), error))?;
         rows.into_iter().flatten().for_each(|row| raise(&mut last_keys, row.shard, row.key));
     }
     Ok(ClosedLog { last_keys, may_have_seal: true, ..ClosedLog::default() })

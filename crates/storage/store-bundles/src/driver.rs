@@ -3,7 +3,12 @@
 //! The driver learns links from the values that pass through it. So its caller must read the journal in order from a head marker, as
 //! [`klamm_store::Carrier`] does, and put a Takeover only at the end of what it has read.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
@@ -38,6 +43,8 @@ struct JournalIndex {
     /// For each log that was read, the number of the next bundle to read.
     cursors: BTreeMap<LogId, u32>,
     entries: BTreeMap<Key, EntryLocation>,
+    /// The bundles whose directories can't be read.
+    damaged: BTreeSet<(LogId, u32)>,
     /// Bundled entries below this key count as trimmed.
     head: Option<Key>,
     /// The highest key that was put, other than a Takeover's. A put at or below it is a retry.
@@ -56,6 +63,14 @@ impl JournalIndex {
     fn log_of(&self, key: Key) -> Option<LogId> {
         let (first, log) = self.links.range(..=key).next_back()?;
         (first.epoch == key.epoch).then_some(*log)
+    }
+
+    /// Whether a damaged bundle can hold a key, because it follows the bundle of the shard's previous entry.
+    fn may_be_damaged(&self, key: Key) -> bool {
+        let Some(log) = self.log_of(key) else { return false };
+        let previous = self.entries.range(..key).next_back().filter(|(_, previous)| previous.log == log);
+        let first = previous.map_or(0, |(_, previous)| previous.bundle);
+        self.damaged.range((log, first)..=(log, u32::MAX)).next().is_some()
     }
 
     fn trim(&mut self, head: Key, link: Option<LogId>) {
@@ -122,7 +137,12 @@ impl BundlingDriver {
         let Some(log) = log.filter(|_| !planted(Bug::SkipBundleSeal)) else { return Ok(()) };
         let end = self.shared.reader.seal(log).await?;
         self.index_below(log, end).await.map_err(|error| PutError::Unknown(error.0))?;
-        if self.index.lock().entries.contains_key(&key) { Err(PutError::Exists) } else { Ok(()) }
+        let index = self.index.lock();
+        if index.entries.contains_key(&key) || index.may_be_damaged(key) {
+            Err(PutError::Exists)
+        } else {
+            Ok(())
+        }
     }
 
     /// Indexes a log's bundles below a number that a listing or a seal has proven. A missing bundle is skipped: it was either deleted, or
@@ -145,7 +165,12 @@ impl BundlingDriver {
                 return Ok(false);
             }
             let mut index = self.index.lock();
-            for row in rows.into_iter().flatten().filter(|row| row.shard == self.shard) {
+            if let Some(Err(error)) = &rows
+                && index.damaged.insert((log, bundle))
+            {
+                tracing::error!(shard = self.shard.0, bundle = log.bundle_name(bundle), %error, "a bundle can't be read");
+            }
+            for row in rows.into_iter().flatten().flatten().filter(|row| row.shard == self.shard) {
                 if Some(row.key) >= index.head {
                     index.entries.insert(row.key, EntryLocation { log, bundle, range: row.range });
                 }
@@ -231,7 +256,11 @@ impl Driver for BundlingDriver {
         if let Some(value) = self.get_indexed(name).await? {
             return Ok(Some(value));
         }
-        Ok(self.direct.get(name).await?.map(|value| self.take_link(name, value)))
+        Ok(match (self.direct.get(name).await?, name) {
+            // An empty value makes the journal report damage, where an absent one would end it.
+            (None, Name::Entry(key)) if self.index.lock().may_be_damaged(key) => Some(Value::new()),
+            (value, _) => value.map(|value| self.take_link(name, value)),
+        })
     }
 
     async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {

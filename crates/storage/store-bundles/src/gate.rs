@@ -59,13 +59,13 @@ impl WriteGate for Gate {
         }
         let gate = self.state_in(&mut state);
         gate.pending_bytes = bytes;
-        match gate.phase {
-            Phase::Granted | Phase::Writing => return Admission::Granted,
-            Phase::Idle => gate.phase = Phase::Waiting,
-            Phase::Waiting if state.pending_bytes() < LARGE_PUT_BYTES => return Admission::Waiting,
-            Phase::Waiting => {}
+        if matches!(gate.phase, Phase::Granted | Phase::Writing) {
+            return Admission::Granted;
         }
-        self.shared.wake_writer.notify_one();
+        let is_new = std::mem::replace(&mut gate.phase, Phase::Waiting) == Phase::Idle;
+        if is_new || state.pending_bytes() >= LARGE_PUT_BYTES {
+            self.shared.wake_writer.notify_one();
+        }
         Admission::Waiting
     }
 
@@ -85,6 +85,12 @@ impl WriteGate for Gate {
             self.shared.wake_writer.notify_one();
         }
         (gate.phase, gate.pending_bytes) = (Phase::Idle, 0);
+    }
+
+    fn release(&self) {
+        let mut state = self.shared.state.lock();
+        state.log.is_released = state.is_started;
+        self.shared.wake_writer.notify_one();
     }
 
     fn changed(&self) -> BoxFuture<'_, ()> {

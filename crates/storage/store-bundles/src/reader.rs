@@ -12,10 +12,11 @@ use klamm_store::{BlobError, Blobs, DriverError, PutError};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-use crate::format::{LogId, PREFIX_BYTES, Row, SEAL, decode_directory};
+use crate::format::{DecodeError, LogId, PREFIX_BYTES, Row, SEAL, decode_directory};
 
 pub(crate) const CONCURRENT_GETS_MAX: usize = 64;
 const CACHE_BYTES_MAX: usize = 32 << 20;
+const CACHE_CELLS_MAX: usize = 16_384;
 /// The most numbers that one attempt to seal a log loses to the log's writer.
 const SEAL_RACES_MAX: u32 = 256;
 
@@ -23,23 +24,35 @@ type BundleId = (LogId, u32);
 
 #[derive(Default)]
 struct PrefixCache {
-    cells: BTreeMap<BundleId, Arc<OnceCell<Bytes>>>,
+    /// Each cell, with the bytes that it has been charged.
+    cells: BTreeMap<BundleId, (Arc<OnceCell<Bytes>>, usize)>,
     oldest_first: VecDeque<BundleId>,
+    bytes: usize,
 }
 
 impl PrefixCache {
     fn cell(&mut self, id: BundleId) -> Arc<OnceCell<Bytes>> {
+        while (self.bytes > CACHE_BYTES_MAX || self.cells.len() >= CACHE_CELLS_MAX)
+            && let Some((_, bytes)) =
+                self.oldest_first.pop_front().and_then(|oldest| self.cells.remove(&oldest))
+        {
+            self.bytes -= bytes;
+        }
         if !self.cells.contains_key(&id) {
-            if self.cells.len() >= CACHE_BYTES_MAX / PREFIX_BYTES
-                && let Some(oldest) = self.oldest_first.pop_front()
-            {
-                self.cells.remove(&oldest);
-            }
             self.oldest_first.push_back(id);
         }
-        Arc::clone(self.cells.entry(id).or_default())
+        Arc::clone(&self.cells.entry(id).or_default().0)
+    }
+
+    fn charge(&mut self, id: BundleId, bytes: usize) {
+        if let Some((_, charged)) = self.cells.get_mut(&id) {
+            self.bytes = self.bytes + bytes - std::mem::replace(charged, bytes);
+        }
     }
 }
+
+/// A bundle's number and its rows. The rows of an absent bundle are None.
+pub(crate) type Directory = (u32, Option<Result<Vec<Row>, DecodeError>>);
 
 /// The end of a log, as a listing found it.
 pub(crate) struct LogEnd {
@@ -66,18 +79,21 @@ impl LogReader {
     async fn prefix(&self, log: LogId, number: u32) -> Result<Option<Bytes>, DriverError> {
         let (cell, name) = (self.cache.lock().cell((log, number)), log.bundle_name(number));
         let read = || async {
-            let found = self.blobs.get_range(&name, 0..PREFIX_BYTES as u64).await;
-            let prefix = found.map_err(|error| Some(driver_error(error)))?.ok_or(None)?;
-            decode_directory(&prefix).map_err(|error| Some(DriverError::new(&name, error)))?;
-            Ok::<_, Option<DriverError>>(prefix)
+            match self.blobs.get_range(&name, 0..PREFIX_BYTES as u64).await {
+                Ok(Some(prefix)) if decode_directory(&prefix).is_ok() => {
+                    self.cache.lock().charge((log, number), prefix.len());
+                    Ok(prefix)
+                }
+                uncached => Err(uncached),
+            }
         };
         match cell.get_or_try_init(read).await {
             Ok(prefix) => Ok(Some(prefix.clone())),
-            Err(error) => error.map_or(Ok(None), Err),
+            Err(uncached) => uncached.map_err(driver_error),
         }
     }
 
-    /// Reads the directories of these bundles concurrently, and yields them in order. The directory of an absent bundle is None.
+    /// Reads the directories of these bundles concurrently, and yields them in order.
     pub(crate) fn directories(
         &self,
         log: LogId,
@@ -85,7 +101,7 @@ impl LogReader {
     ) -> BoxStream<'_, Result<Directory, DriverError>> {
         let read = move |number| async move {
             let prefix = self.prefix(log, number).await?;
-            Ok((number, prefix.and_then(|prefix| decode_directory(&prefix).ok())))
+            Ok((number, prefix.map(|prefix| decode_directory(&prefix))))
         };
         stream::iter(numbers).map(read).buffered(CONCURRENT_GETS_MAX).boxed()
     }
@@ -97,7 +113,7 @@ impl LogReader {
         number: u32,
         range: Range<u64>,
     ) -> Result<Option<Bytes>, DriverError> {
-        let cached = self.cache.lock().cells.get(&(log, number)).and_then(|cell| cell.get().cloned());
+        let cached = self.cache.lock().cells.get(&(log, number)).and_then(|(cell, _)| cell.get().cloned());
         if let Some(entry) =
             cached.as_ref().and_then(|bytes| bytes.get(range.start as usize..range.end as usize))
         {
@@ -141,6 +157,3 @@ impl LogReader {
         Err(PutError::Unknown(format!("{} changed while it was being sealed", log.folder())))
     }
 }
-
-/// A bundle's number and its rows.
-pub(crate) type Directory = (u32, Option<Vec<Row>>);

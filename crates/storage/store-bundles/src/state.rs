@@ -40,7 +40,7 @@ pub(crate) struct State {
     last_serial: u64,
     /// The logs that wait for their deletion.
     pub(crate) closed: BTreeMap<LogId, ClosedLog>,
-    /// Each shard's highest key in any log that this writer has closed.
+    /// Each shard's highest key in any log that was closed as [`CloseReason::Complete`].
     pub(crate) closed_keys: BTreeMap<ShardId, Key>,
     /// The key at each shard's head marker, as far as this process knows.
     pub(crate) heads: BTreeMap<ShardId, Key>,
@@ -56,6 +56,8 @@ pub(crate) struct OpenLog {
     pub(crate) id: LogId,
     /// The number of bundles that were put, or may have been.
     pub(crate) bundles: u32,
+    /// True if a shard has stopped, and its next owner may be about to seal this log.
+    pub(crate) is_released: bool,
     /// The monotonic time of the first bundle.
     pub(crate) started: Option<Duration>,
     pub(crate) last_keys: BTreeMap<ShardId, Key>,
@@ -87,6 +89,13 @@ pub(crate) enum Phase {
     Waiting,
     Granted,
     Writing,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CloseReason {
+    Complete,
+    Released,
+    Failed,
 }
 
 /// A part of the next bundle.
@@ -145,13 +154,16 @@ impl State {
         Some(receiver)
     }
 
-    /// Starts a new log, and notifies the shards, which then make a checkpoint.
-    pub(crate) fn close_log(&mut self, has_failed: bool) {
+    /// Starts a new log, and notifies the shards. Only a complete log makes them checkpoint at once, so a failing store gets no extra load.
+    pub(crate) fn close_log(&mut self, reason: CloseReason) {
         let next = OpenLog { id: self.new_log_id(), ..OpenLog::default() };
         let OpenLog { id, bundles, last_keys, pin, .. } = mem::replace(&mut self.log, next);
-        last_keys.iter().for_each(|(shard, key)| raise(&mut self.closed_keys, *shard, *key));
+        if reason == CloseReason::Complete {
+            last_keys.iter().for_each(|(shard, key)| raise(&mut self.closed_keys, *shard, *key));
+        }
+        let may_have_seal = reason == CloseReason::Failed;
         let names = (0..bundles).map(|number| id.bundle_name(number)).collect();
-        let closed = ClosedLog { names, last_keys, pin, may_have_seal: has_failed, ..ClosedLog::default() };
+        let closed = ClosedLog { names, last_keys, pin, may_have_seal, ..ClosedLog::default() };
         self.closed.insert(id, closed);
         self.gates.values().for_each(|gate| gate.changed.notify_one());
     }

@@ -218,6 +218,17 @@ async fn lost_bundle_is_reported_for_its_shards_only() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn damaged_bundle_is_not_taken_for_the_end_of_a_journal() {
+    let store = Store::new();
+    let broker = store.broker(1);
+    Owner::new(&broker, 1).await.write_all(&[1, 2, 3]).await;
+    Owner::new(&broker, 2).await.write_all(&[1, 2, 3]).await;
+    store.blobs.put(&store.bundles().await[1], vec!["not a bundle".into()]).await.unwrap();
+    assert!(matches!(store.scan(1).await, Err(ReadError::Damaged { slot: Slot(3), .. })));
+    assert_eq!(store.scan(2).await.unwrap(), [1, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn log_is_deleted_after_its_last_shard_is_trimmed() {
     for writer_crashes in [false, true] {
         let store = Store::new();

@@ -4,25 +4,25 @@
 
 use std::{mem, sync::Arc, time::Duration};
 
-use klamm_env::Backoff;
+use klamm_env::{Backoff, LogLimit};
 use klamm_store::{LARGE_PUT_BYTES, PutError, Staged, StagedLocation, Usage, Value, flatten, value_bytes};
 use tokio::time::{sleep, timeout};
 
 use crate::{
     budget::PutBudget,
     format::encode_directory,
-    state::{Item, Phase, Shared, State},
+    state::{CloseReason, Item, Phase, Shared, State},
 };
 
 /// How long a bundle waits for a gate that has not used its grant.
 const GRANT_TIMEOUT: Duration = Duration::from_millis(50);
 /// The time for a bundle's put with its retries, plus a second for each MiB. After it, the items are put on their own.
-const PUT_TIMEOUT: Duration = Duration::from_secs(5);
-const PUT_TRIES_MAX: u32 = 6;
+const PUT_TIMEOUT: Duration = Duration::from_secs(10);
+const PUT_TRIES_MAX: u32 = 8;
 /// A checkpoint takes about 11 requests. With this many bundles for each shard, checkpoints use 7 % of the budget.
 const LOG_BUNDLES_PER_SHARD: u32 = 160;
 const LOG_BUNDLES_MIN: u32 = 480;
-const LOG_BUNDLES_MAX: u32 = 4800;
+const LOG_BUNDLES_MAX: u32 = 2400;
 /// A log's lifetime is its number of bundles times the put interval, or times this if the interval is shorter.
 const LIFETIME_PER_BUNDLE_MIN: Duration = Duration::from_millis(250);
 
@@ -33,6 +33,7 @@ pub(crate) struct BundleWriter {
     small_bundles: u64,
     budget: PutBudget,
     log_lifetime_max: Duration,
+    log_limit: LogLimit,
 }
 
 impl BundleWriter {
@@ -40,7 +41,14 @@ impl BundleWriter {
         let usage = shared.backend.usage();
         let requests = usage.as_ref().map_or(0, |usage| usage.small_writes());
         let budget = PutBudget::new(shared.clock.monotonic(), requests);
-        Self { shared, usage, small_bundles: 0, budget, log_lifetime_max }
+        Self {
+            shared,
+            usage,
+            small_bundles: 0,
+            budget,
+            log_lifetime_max,
+            log_limit: LogLimit::once_per_minute(),
+        }
     }
 
     pub(crate) async fn run(mut self) {
@@ -57,8 +65,10 @@ impl BundleWriter {
     fn time_until_next_step(&mut self) -> Option<Duration> {
         let (now, mut state) = (self.shared.clock.monotonic(), self.shared.state.lock());
         let mut close_in = self.remaining_log_lifetime(&state, now);
-        if close_in.take_if(|time| time.is_zero()).is_some() {
-            state.close_log(false);
+        let is_complete = close_in == Some(Duration::ZERO);
+        if is_complete || state.log.is_released {
+            state.close_log(if is_complete { CloseReason::Complete } else { CloseReason::Released });
+            close_in = None;
             self.shared.wake_cleanup.notify_one();
         }
         let requests = self.usage.as_ref().map_or(self.small_bundles, |usage| usage.small_writes());
@@ -103,8 +113,10 @@ impl BundleWriter {
         let result =
             timeout(PUT_TIMEOUT + Duration::from_secs(bytes as u64 >> 20), self.put(&name, bundle)).await;
         if let Err(error) = result.unwrap_or_else(|_| Err(PutError::Unknown("timed out".to_owned()))) {
-            tracing::debug!(bundle = name, %error, "a bundle was not stored; its entries are put one by one");
-            self.shared.state.lock().close_log(true);
+            if !matches!(error, PutError::Exists) && self.log_limit.allows(self.shared.clock.monotonic()) {
+                tracing::warn!(bundle = name, %error, "a bundle was not stored; its entries are put one by one");
+            }
+            self.shared.state.lock().close_log(CloseReason::Failed);
             self.shared.wake_cleanup.notify_one();
             if matches!(error, PutError::Unknown(_)) {
                 self.shared.put_failed.notify_one();

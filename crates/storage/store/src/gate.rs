@@ -24,7 +24,7 @@ pub enum Admission {
 /// Whether some entries of a journal are in a bundle log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bundled {
-    /// All of them are stored under their own keys.
+    /// None of them is in the open log, or in one that has reached its full length.
     No,
     /// Some are in the log that is being written.
     InOpenLog,
@@ -40,6 +40,8 @@ pub trait WriteGate: Send + Sync + 'static {
     fn begin(&self) -> bool;
     /// Completes the writes that [`Self::begin`] started, or withdraws the request.
     fn end(&self);
+    /// Reports that the journal's owner has stopped. Its broker then leaves the linked log, so that the next owner's seal has no race to win.
+    fn release(&self);
     /// Completes when a result of the other methods may have changed. A change since the last completion is not missed.
     fn changed(&self) -> BoxFuture<'_, ()>;
     /// Returns where the journal's entries from this key on are stored.

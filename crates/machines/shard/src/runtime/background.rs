@@ -146,6 +146,13 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         Ok(())
     }
 
+    /// Lets a checkpoint start although the batch that rolled the file wrote nothing. A bundle log may be waiting for that checkpoint.
+    pub(super) async fn follow_roll_with_entry(&mut self) {
+        if self.budget.exists() && self.boundaries.back().is_some_and(|boundary| boundary.entry.is_none()) {
+            self.append_empty_entry().await;
+        }
+    }
+
     async fn append_empty_entry(&mut self) {
         let time_ms = self.entry_time_ms();
         self.append(EntryKind::Records, Vec::new(), EntryContent::Records(Vec::new()), Vec::new(), time_ms)

@@ -12,11 +12,17 @@ pub(super) struct BudgetGate {
     gate: Option<Arc<dyn WriteGate>>,
     /// The estimated size of the pending requests. None while none of them can need an entry.
     pending_bytes: Option<usize>,
+    /// See [`Machine::is_urgent`].
+    is_urgent: bool,
 }
 
 impl BudgetGate {
     pub(super) fn new(gate: Option<Arc<dyn WriteGate>>) -> Self {
-        Self { gate, pending_bytes: None }
+        Self { gate, pending_bytes: None, is_urgent: false }
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.gate.is_some()
     }
 
     pub(super) fn add<M: Machine>(&mut self, requests: &[Request<M>]) {
@@ -24,9 +30,12 @@ impl BudgetGate {
             return;
         }
         for request in requests {
-            if !request.commands.is_empty() || request.revocable.is_some() || request.ack == Ack::Proven {
-                let bytes: u64 = request.commands.iter().filter_map(M::space_bytes).sum();
-                *self.pending_bytes.get_or_insert(0) += request.pinned_bytes.max(bytes as usize);
+            let revocable = request.revocable.as_ref().map(|commands| commands.lock());
+            let commands = revocable.as_deref().unwrap_or(&request.commands);
+            if !commands.is_empty() || request.ack == Ack::Proven {
+                *self.pending_bytes.get_or_insert(0) +=
+                    commands.iter().filter_map(M::space_bytes).sum::<u64>() as usize;
+                self.is_urgent |= commands.iter().any(M::is_urgent);
             }
         }
     }
@@ -34,7 +43,7 @@ impl BudgetGate {
     /// Requests a place in the next bundle for the pending requests. If the shard won't wait for one, withdraws the request.
     pub(super) fn admission(&self, can_wait: bool) -> Admission {
         match (&self.gate, self.pending_bytes) {
-            (Some(gate), Some(bytes)) if can_wait => gate.request(bytes),
+            (Some(gate), Some(bytes)) if can_wait && !self.is_urgent => gate.request(bytes),
             (Some(gate), Some(_)) => {
                 gate.end();
                 Admission::Unlimited
@@ -49,7 +58,7 @@ impl BudgetGate {
     }
 
     pub(super) fn end(&mut self) {
-        self.pending_bytes = None;
+        (self.pending_bytes, self.is_urgent) = (None, false);
         self.gate.iter().for_each(|gate| gate.end());
     }
 
@@ -68,5 +77,6 @@ impl BudgetGate {
 impl Drop for BudgetGate {
     fn drop(&mut self) {
         self.end();
+        self.gate.iter().for_each(|gate| gate.release());
     }
 }

@@ -80,6 +80,8 @@ klamm_peer::calls! {
         CopyHistory = 56: u64 => Repeated<Bytes>,
         /// To a shard's owner, from a proxy: append staged batches. The response has the outcome of each. Since format level 3.
         AppendStaged = 57: StagedReference => Bytes,
+        /// To a shard's owner, from a proxy: copy a share group's dead letters of a partition. Since format level 3.
+        CopyDeadLetters = 58: (String, PartitionId) => (),
     }
 }
 

@@ -266,6 +266,12 @@ impl Broker {
                 serve(calls::AppendStaged, input, |reference| Box::pin(self.handle_append_staged(reference)))
                     .await
             }
+            Kind::CopyDeadLetters => {
+                serve(calls::CopyDeadLetters, input, |request| {
+                    Box::pin(self.handle_copy_dead_letters(request))
+                })
+                .await
+            }
             Kind::CopyHistory => {
                 serve(calls::CopyHistory, input, |age_ms| ready(Ok(self.handle_copy_history(age_ms)))).await
             }

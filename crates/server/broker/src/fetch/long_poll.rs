@@ -161,10 +161,7 @@ pub(super) fn apply_quota(incoming: &Incoming, output: ReadOutput) -> Vec<Partit
             incoming.broker.traffic.count(volume.topic, Direction::Out, volume.bytes, volume.offsets);
         }
     } else {
-        for result in &mut results {
-            result.pieces.clear();
-            result.aborted = Box::default();
-        }
+        results.iter_mut().for_each(PartitionResult::drop_records);
     }
     results
 }

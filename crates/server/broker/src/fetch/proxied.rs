@@ -14,6 +14,7 @@ use klamm_protocol::{
     ErrorCode, FetchRequest, encode_request_frame,
     fetch::{FetchPartition, FetchTopic, PartitionData},
 };
+use tokio::time::{sleep, timeout};
 
 use crate::{
     auth::authorizer::Operation,
@@ -28,6 +29,7 @@ use crate::{
 
 /// How long an owner waits for records. The fetch's other partitions are not watched meanwhile.
 const OWNER_WAIT_MAX: Duration = Duration::from_millis(100);
+const OWNER_TIMEOUT: Duration = Duration::from_secs(3);
 const OWNER_RESPONSE_BYTES_MAX: usize = 4 << 20;
 const REPLICA_ERRORS: [ErrorCode; 2] = [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::UNKNOWN_LEADER_EPOCH];
 
@@ -62,25 +64,42 @@ pub(super) async fn complete_from_owners(
             missing.entry(*owner).or_default().push(*position);
         }
     }
-    let mut bytes: usize = results.iter().map(PartitionResult::bytes).sum();
+    if missing.is_empty() {
+        return;
+    }
+    let has_records = results.iter().any(|result| result.bytes() > 0);
     let share = FetchParams {
-        wait: if bytes == 0 { params.wait.min(OWNER_WAIT_MAX) } else { Duration::ZERO },
-        bytes_max: (params.bytes_max.saturating_sub(bytes) / missing.len().max(1))
-            .min(OWNER_RESPONSE_BYTES_MAX),
+        wait: if has_records { Duration::ZERO } else { params.wait.min(OWNER_WAIT_MAX) },
+        bytes_max: (params.bytes_max / missing.len()).min(OWNER_RESPONSE_BYTES_MAX),
         ..*params
     };
     let mut fetches = Vec::new();
     for (owner, positions) in missing {
-        fetches.push(Box::pin(fetch_from_owner(incoming, owner, positions, requested, &share)));
+        fetches.push(Box::pin(timeout(
+            OWNER_TIMEOUT,
+            fetch_from_owner(incoming, owner, positions, requested, &share),
+        )));
     }
-    for mut result in join_all(fetches).await.into_iter().flatten().flatten() {
-        // Each owner returns its first batch whatever the limit is, but only the response's first batch may exceed it.
-        if bytes > 0 && bytes + result.bytes() > params.bytes_max {
-            (result.pieces, result.aborted) = Default::default();
-        }
-        bytes += result.bytes();
+    let fetched: Vec<_> = join_all(fetches).await.into_iter().flatten().flatten().flatten().collect();
+    if fetched.is_empty() {
+        // The client retries at this broker, and some clients have no backoff.
+        return incoming.wait_for(sleep(share.wait)).await;
+    }
+    let is_within_quota = incoming.try_charge_fetched_bytes(fetched.iter().map(PartitionResult::bytes).sum());
+    for result in fetched {
         let position = result.position;
         results[position] = result;
+        if !is_within_quota {
+            results[position].drop_records();
+        }
+    }
+    // The replicas and each owner have applied the limit separately.
+    let mut bytes = 0;
+    for result in results {
+        if bytes > 0 && bytes + result.bytes() > params.bytes_max {
+            result.drop_records();
+        }
+        bytes += result.bytes();
     }
 }
 

@@ -202,7 +202,7 @@ impl Broker {
         topic: &Topic,
         index: i32,
     ) -> Result<LocatedPartition, ErrorCode> {
-        let shard_id = shard_of(topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+        let shard_id = self.shard_of_partition(topic, index)?;
         let shard = self.read_replicas.serving(shard_id, self.env.clock.monotonic());
         let shard =
             shard.filter(|_| !self.local_shards.is_cut_off()).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;

@@ -284,6 +284,10 @@ impl ReadReplicaTask {
         let (owner, _) = image.owner(self.shard)?;
         let poll =
             ReplicaPollRequest { shard: self.shard, follower: self.broker.config.id, next, is_serving };
-        peers.call(PollDurable, &image, owner, &poll, CALL_TIMEOUT).await.ok().map(|durable| durable.0)
+        peers
+            .call_or_relay(PollDurable, &image, owner, &poll, CALL_TIMEOUT)
+            .await
+            .ok()
+            .map(|durable| durable.0)
     }
 }

@@ -22,6 +22,10 @@ impl PartitionResult {
         self.pieces.iter().map(Bytes::len).sum()
     }
 
+    pub(crate) fn drop_records(&mut self) {
+        (self.pieces, self.aborted) = Default::default();
+    }
+
     pub(crate) fn error(position: usize, error: ErrorCode) -> Self {
         Self {
             position,

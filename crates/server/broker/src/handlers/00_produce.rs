@@ -15,7 +15,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     produce::{
         admission::BatchAdmission, append::append, loading::wait_for_loading_shards,
-        response::with_leader_hints,
+        relay::wait_if_routes_changed, response::with_leader_hints,
     },
     request::context::{Incoming, NoResponse},
 };
@@ -26,8 +26,9 @@ pub(crate) async fn handle<'a>(
 ) -> Result<ProduceResponse<'a>, NoResponse> {
     // Wait for the connection's earlier requests. No await may precede this one, or a later request could overtake this one.
     let arrived = incoming.broker.env.clock.monotonic();
-    let enqueue_guard = incoming.produce_order.lock_enqueue().await;
+    let mut enqueue_guard = incoming.produce_order.lock_enqueue().await;
     wait_for_loading_shards(incoming, &request, arrived).await;
+    wait_if_routes_changed(incoming, &mut enqueue_guard).await;
 
     // Authorize and validate the batches, and group them by shard. `admission` accounts for their memory until the handler returns.
     let transactional_id = authorized_transactional_id(incoming, request.transactional_id.as_deref());

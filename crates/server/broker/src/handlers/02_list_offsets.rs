@@ -6,8 +6,12 @@
 //! but readers see only durable records. So the handler first waits until the shard's pending writes are durable. For `read_committed`, the
 //! log ends at the last stable offset (KIP-98). The replica id is ignored, as in Kafka: some clients send the broker's id.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
+use futures_util::future::join_all;
 use indexmap::{IndexMap, map::Entry};
 use klamm_cluster::Topic;
 use klamm_model::ShardId;
@@ -49,7 +53,7 @@ pub(crate) async fn handle<'a>(
     request: ListOffsetsRequest<'a>,
 ) -> Result<ListOffsetsResponse<'a>, NoResponse> {
     let mut topics = Vec::with_capacity(request.topics.len());
-    let mut settled_shards = BTreeSet::new();
+    let mut settled_shards = settle_shards_together(incoming, &request.topics).await;
     for requested in merge_duplicate_topics(request.topics) {
         let is_authorized = incoming.authorize(Operation::Describe, Resource::Topic(&requested.name));
         let topic = match incoming.broker.topic(&requested.name, Uuid::ZERO) {
@@ -84,6 +88,27 @@ pub(crate) async fn handle<'a>(
         topics.push(ListOffsetsTopicResponse { name: requested.name, partitions });
     }
     Ok(forward::list_offsets(incoming, ListOffsetsResponse { topics, ..Default::default() }).await)
+}
+
+/// Under a put budget, waits for the pending writes of all requested shards at once. Returns the shards for which that succeeded.
+async fn settle_shards_together(incoming: &Incoming, topics: &[ListOffsetsTopic<'_>]) -> BTreeSet<ShardId> {
+    let (broker, mut shards) = (&incoming.broker, BTreeMap::new());
+    if broker.put_interval().is_zero() || broker.local_shards.is_cut_off() {
+        return BTreeSet::new();
+    }
+    for requested in
+        topics.iter().filter(|topic| incoming.may(Operation::Describe, Resource::Topic(&topic.name)))
+    {
+        let Ok(topic) = broker.topic(&requested.name, Uuid::ZERO) else { continue };
+        let located = requested
+            .partitions
+            .iter()
+            .flat_map(|each| broker.locate(Arc::clone(&topic), each.partition_index));
+        shards.extend(located.map(|located| (located.shard_id, located.shard.shard)));
+    }
+    let waits: Vec<_> = shards.values().map(|shard| shard.wait_until_durable()).collect();
+    let results = join_all(waits).await;
+    shards.into_keys().zip(results).filter_map(|(id, result)| result.is_ok().then_some(id)).collect()
 }
 
 /// Merges the partitions of a topic that the request lists more than once, as Kafka does.

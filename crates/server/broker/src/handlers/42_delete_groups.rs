@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use futures_util::future::join_all;
 use klamm_group::{Event, GroupId, GroupResponse};
 use klamm_protocol::{
     DeleteGroupsRequest, DeleteGroupsResponse, ErrorCode, delete_groups::DeletableGroupResult,
@@ -14,19 +15,26 @@ use crate::{
     request::context::{Incoming, NoResponse},
 };
 
+/// Each deletion waits for the store, so they run concurrently.
+const CONCURRENT_DELETIONS_MAX: usize = 128;
+
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DeleteGroupsRequest<'a>,
 ) -> Result<DeleteGroupsResponse<'a>, NoResponse> {
-    let mut results = Vec::with_capacity(request.groups_names.len());
-    let mut seen = HashSet::new();
-    for group_id in request.groups_names {
-        // As in Kafka, a group that is listed twice gets one result.
-        if !seen.insert(group_id.to_string()) {
-            continue;
+    // As in Kafka, a group that is listed twice gets one result.
+    let (mut groups, mut seen) = (request.groups_names, HashSet::new());
+    groups.retain(|group| seen.insert(group.to_string()));
+    let mut results = Vec::with_capacity(groups.len());
+    for chunk in groups.chunks(CONCURRENT_DELETIONS_MAX) {
+        let deletions: Vec<_> = chunk.iter().map(|group| delete(incoming, group)).collect();
+        for (group_id, result) in chunk.iter().cloned().zip(join_all(deletions).await) {
+            results.push(DeletableGroupResult {
+                group_id,
+                error_code: result.err().unwrap_or_default(),
+                error_message: None,
+            });
         }
-        let error_code = delete(incoming, &group_id).await.err().unwrap_or_default();
-        results.push(DeletableGroupResult { group_id, error_code, error_message: None });
     }
     Ok(DeleteGroupsResponse { results, ..Default::default() })
 }

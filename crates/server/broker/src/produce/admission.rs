@@ -163,7 +163,8 @@ impl<'r> BatchAdmission<'r> {
             return Err(BatchRejection::new(ErrorCode::INVALID_RECORD, "no records"));
         };
         let records = records.in_frame(&incoming.frame);
-        let log = broker.tunables().log.with(&topic.configs);
+        let tunables = broker.tunables();
+        let log = tunables.log.with(&topic.configs);
         let validated = self.validate_records(topic, partition.index, &log, &records);
         count_traffic(broker, topic, records.len(), &validated);
         let batch = PartitionBatch {

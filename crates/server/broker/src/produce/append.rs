@@ -80,7 +80,7 @@ pub(crate) async fn append<'a>(
         let (targets, batches): (Vec<_>, _) = batches.into_iter().unzip();
         let request =
             StagedRequest { version: incoming.version, transactional_id: transactional_id.clone(), batches };
-        relays.push((targets, relay(&incoming.broker, owner, request)));
+        relays.push((targets, relay(incoming, owner, request)));
     }
     if let Some(in_flight) = &in_flight {
         expedite_stalled_shards(incoming, in_flight);
@@ -103,10 +103,11 @@ pub(crate) async fn append<'a>(
 
     // The error of an idempotent batch depends on the outcomes of earlier ones, so requests complete in order.
     if let Some(mut completion) = completion {
+        let stored = in_flight.map(|in_flight| (in_flight, incoming.broker.env.clock.monotonic()));
         completion.wait_for_previous().await;
         record_idempotent_outcomes(incoming, &idempotent, &mut responses);
-        if let Some(in_flight) = in_flight {
-            pace_response(&incoming.broker, in_flight).await;
+        if let Some((in_flight, stored_at)) = stored {
+            pace_response(&incoming.broker, in_flight, stored_at).await;
         }
     }
     drop(enqueue_guard);
@@ -141,7 +142,7 @@ fn track_in_flight_request<'r>(
 }
 
 /// Spreads the responses to a producer with a full window over the put interval.
-async fn pace_response(broker: &Broker, in_flight: InFlightGuard<'_>) {
+async fn pace_response(broker: &Broker, in_flight: InFlightGuard<'_>, stored_at: Duration) {
     let (interval, clock) = (broker.put_interval(), &broker.env.clock);
     if interval.is_zero() {
         return;
@@ -150,7 +151,7 @@ async fn pace_response(broker: &Broker, in_flight: InFlightGuard<'_>) {
     if !delay.is_zero() {
         Box::pin(sleep(delay)).await;
     }
-    in_flight.on_response(clock.monotonic(), interval);
+    in_flight.on_response(stored_at, clock.monotonic(), interval);
 }
 
 /// If the producer's window is full, asks the shards that it waits for to write without gathering further batches.

@@ -22,7 +22,17 @@ pub(crate) struct ProduceOrder {
     /// No request waits for a loading shard before this monotonic time.
     pub(super) loading_cooldown_end: Mutex<Duration>,
     pub(super) window: ProduceWindow,
+    /// The routes of the requests in flight, if this broker is their proxy.
+    pub(super) routes: Mutex<RouteVersion>,
     commits: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// Changes whenever a partition's next batch may take another lane than its previous one.
+#[derive(Default, PartialEq, Eq)]
+pub(super) struct RouteVersion {
+    pub(super) lane_failures: u64,
+    /// The sum of all shards' epochs.
+    pub(super) epochs: u64,
 }
 
 /// The exclusive right, among a connection's requests, to put batches into the shards' queues.
@@ -48,6 +58,11 @@ impl ProduceOrder {
 }
 
 impl EnqueueGuard<'_> {
+    /// Waits until all earlier requests with idempotent batches have completed.
+    pub(super) async fn wait_for_earlier_requests(&mut self) {
+        self.reserve_completion_position().wait_for_previous().await;
+    }
+
     /// Takes the next position in the order of completion.
     pub(super) fn reserve_completion_position(&mut self) -> CompletionPosition {
         let (_done, completed) = oneshot::channel();

@@ -4,7 +4,7 @@
 //! of its requests, and the first call that fails ends the lane with all its requests.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     pin::pin,
     sync::{
         Arc,
@@ -14,55 +14,33 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesOrdered};
-use klamm_env::LogLimit;
 use klamm_machine::Corrupt;
 use klamm_model::{BrokerId, Bug, planted};
 use klamm_peer::PeerError;
 use klamm_protocol::ErrorCode;
 use klamm_shard::{Admission, BlobError, StagingWriter};
-use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, oneshot},
+    sync::oneshot,
     time::{sleep, timeout},
 };
 
 use super::{
+    lanes::{APPEND_TIMEOUT, Callers, LaneKey, LaneQueue, RelayResult, request_bytes},
+    order::{EnqueueGuard, RouteVersion},
     refusal::BatchRejection,
     response::empty_response,
-    staged::APPEND_TIMEOUT,
     staged_format::{Outcome, StagedRequest, decode_outcomes, encode_requests},
 };
 use crate::{
     Broker,
     cluster::calls::{AppendStaged, StagedReference},
+    request::context::Incoming,
 };
 
 const CALLS_IN_FLIGHT_MAX: usize = 8;
-/// A call takes no further request once it has this size.
-const CALL_BYTES: usize = 8 << 20;
 const STAGING_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a waiting lane drops the requests of closed connections. Other requests count against their connection's memory limit.
 const PURGE_INTERVAL: Duration = Duration::from_millis(200);
-
-/// An owner, and whether the requests are transactional. Those can wait for a coordinator, which must not delay the others.
-type LaneKey = (BrokerId, bool);
-type RelayResult = Result<Vec<Outcome>, BatchRejection>;
-
-/// The lanes of a proxy.
-pub(crate) struct RelayLanes {
-    queues: Mutex<BTreeMap<LaneKey, LaneQueue>>,
-    log_limit: LogLimit,
-}
-
-#[derive(Default)]
-struct LaneQueue {
-    requests: VecDeque<(StagedRequest, oneshot::Sender<RelayResult>)>,
-    bytes: usize,
-    wake: Arc<Notify>,
-}
-
-/// The requests of one call: the number of batches of each, and the receiver of their outcomes.
-type Callers = Vec<(usize, oneshot::Sender<RelayResult>)>;
 
 #[derive(Debug, thiserror::Error)]
 enum RelayError {
@@ -86,59 +64,48 @@ impl RelayError {
                 BatchRejection::new(ErrorCode::KAFKA_STORAGE_ERROR, "the object store did not take the batch")
             }
             Self::Peer(_) | Self::OwnerGone | Self::Response(_) => BatchRejection::new(
-                ErrorCode::NOT_LEADER_OR_FOLLOWER,
+                ErrorCode::REQUEST_TIMED_OUT,
                 "the partition's owner in another zone did not confirm the batch",
             ),
         }
     }
 }
 
-impl RelayLanes {
-    pub(crate) fn new() -> Self {
-        Self { queues: Mutex::default(), log_limit: LogLimit::once_per_minute() }
+/// Waits for the connection's earlier requests if a lane has failed or a shard has moved since the last one. Otherwise a batch could take a
+/// new lane past its failed predecessor, and a partition that has forgotten the producer would accept it (`docs/adr/0010`).
+pub(crate) async fn wait_if_routes_changed(incoming: &Incoming, guard: &mut EnqueueGuard<'_>) {
+    let broker = &incoming.broker;
+    let routes = || {
+        let epochs =
+            broker.local_shards.image.load().shards().map(|(_, shard)| u64::from(shard.epoch.0)).sum();
+        RouteVersion { lane_failures: broker.relay_lanes.failures.load(Relaxed), epochs }
+    };
+    if incoming.may_proxy() && *incoming.produce_order.routes.lock() != routes() {
+        guard.wait_for_earlier_requests().await;
+        *incoming.produce_order.routes.lock() = routes();
     }
 }
 
-fn request_bytes(request: &StagedRequest) -> usize {
-    request.batches.iter().map(|staged| staged.batch.bytes().len()).sum()
-}
-
-impl LaneQueue {
-    fn purge(&mut self) {
-        self.requests.retain(|(_, caller)| !caller.is_closed());
-        self.bytes = self.requests.iter().map(|(request, _)| request_bytes(request)).sum();
-    }
-
-    fn take_call(&mut self) -> (Vec<StagedRequest>, Callers) {
-        let (mut requests, mut callers, before) = (Vec::new(), Vec::new(), self.bytes);
-        while before - self.bytes < CALL_BYTES
-            && let Some((request, caller)) = self.requests.pop_front()
-        {
-            self.bytes -= request_bytes(&request);
-            callers.push((request.batches.len(), caller));
-            requests.push(request);
-        }
-        (requests, callers)
-    }
-}
-
-/// Queues a request before it returns. The future has an outcome for each batch.
+/// Queues a request before it returns, unless a lane has failed since [`wait_if_routes_changed`]. The future has an outcome for each batch.
 pub(super) fn relay(
-    broker: &Arc<Broker>,
+    incoming: &Incoming,
     owner: BrokerId,
     request: StagedRequest,
 ) -> impl Future<Output = RelayResult> + use<> {
     let ((caller, result), key) = (oneshot::channel(), (owner, !request.transactional_id.is_empty()));
+    let (broker, known_failures) = (&incoming.broker, incoming.produce_order.routes.lock().lane_failures);
     let mut queues = broker.relay_lanes.queues.lock();
-    let queue = queues.entry(key).or_insert_with(|| {
-        let writer = broker.staging.get().expect("a proxy has a store").writer();
-        let (id, completed) = (broker.env.entropy.u64(), AtomicU64::new(0));
-        tokio::spawn(Lane { broker: Arc::clone(broker), key, id, writer, completed }.run());
-        LaneQueue::default()
-    });
-    queue.bytes += request_bytes(&request);
-    queue.requests.push_back((request, caller));
-    queue.wake.notify_one();
+    if broker.relay_lanes.failures.load(Relaxed) == known_failures {
+        let queue = queues.entry(key).or_insert_with(|| {
+            let writer = broker.staging.get().expect("a proxy has a store").writer();
+            let (id, completed) = (broker.env.entropy.u64(), AtomicU64::new(0));
+            tokio::spawn(Lane { broker: Arc::clone(broker), key, id, writer, completed }.run());
+            LaneQueue::default()
+        });
+        queue.bytes += request_bytes(&request);
+        queue.requests.push_back((request, caller));
+        queue.wake.notify_one();
+    }
     async { result.await.unwrap_or_else(|_| Err(RelayError::OwnerGone.rejection())) }
 }
 
@@ -162,7 +129,11 @@ impl Lane {
         if lanes.log_limit.allows(self.broker.env.clock.monotonic()) {
             tracing::warn!(owner, %error, "batches did not reach their owner in another zone; their producers retry");
         }
-        let queued = lanes.queues.lock().remove(&self.key).unwrap_or_default().requests;
+        let queued = {
+            let mut queues = lanes.queues.lock();
+            lanes.failures.fetch_add(1, Relaxed);
+            queues.remove(&self.key).unwrap_or_default().requests
+        };
         let queued = queued.into_iter().map(|(request, caller)| (request.batches.len(), caller));
         for (count, caller) in in_flight.into_iter().flatten().chain(queued) {
             let assumed = planted(Bug::RelayAssumesSuccess).then(|| vec![empty_response(0); count]);

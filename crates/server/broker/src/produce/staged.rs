@@ -6,20 +6,19 @@ use std::{collections::BTreeMap, future::poll_fn, pin::pin, sync::Arc, task::Pol
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use klamm_env::MemoryPool;
 use klamm_machine::Corrupt;
 use klamm_model::{Bug, PartitionId, ShardId, StorageClass, planted};
 use klamm_partition::Command;
 use klamm_peer::Refusal;
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_shard::{Ack, BlobError};
-use parking_lot::Mutex;
 use tokio::{sync::watch, task::coop::unconstrained, time::timeout};
 
 use super::{
     admission::locate_writable,
     append::apply_reply,
-    failed_batches::{BatchSequence, FailedBatches, PREDECESSOR_FAILED_MESSAGE},
+    failed_batches::{BatchSequence, PREDECESSOR_FAILED_MESSAGE},
+    lanes::{APPEND_TIMEOUT, StagedAppends, Turn},
     plan::produce_command,
     refusal::BatchRejection,
     response::{empty_response, error_response},
@@ -30,28 +29,8 @@ use crate::{
     transactions,
 };
 
-pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(20);
-/// A lane without calls is forgotten after this time, or up to twice that.
-const LANE_TTL: Duration = Duration::from_secs(60);
-/// The most staged bytes that are being read or appended. A single larger call is accepted.
-const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
-/// The next number of a lane in which a call has failed.
-const FAILED_LANE: u64 = u64::MAX;
-
-/// An owner's state for the calls of all proxies.
-pub(crate) struct StagedAppends {
-    lanes: Mutex<Lanes>,
-    /// The batches that this owner has refused. Their successors can be on the way before the proxy knows.
-    failed_batches: Mutex<FailedBatches>,
-    memory: Arc<MemoryPool>,
-}
-
-#[derive(Default)]
-struct Lanes {
-    /// For each lane, the number of the call whose turn it is, and the monotonic time of its last call.
-    turns: BTreeMap<u64, (watch::Sender<u64>, Duration)>,
-    next_sweep: Duration,
-}
+/// The turn of a lane in which a call has failed.
+const FAILED_LANE: Turn = (u64::MAX, true);
 
 #[derive(Debug, thiserror::Error)]
 enum StagedError {
@@ -86,23 +65,6 @@ struct Submission {
 }
 
 impl StagedAppends {
-    pub(crate) fn new() -> Self {
-        let (lanes, failed_batches) = Default::default();
-        Self { lanes, failed_batches, memory: MemoryPool::new(IN_FLIGHT_BYTES_MAX) }
-    }
-
-    fn turn_of(&self, reference: &StagedReference, now: Duration) -> watch::Sender<u64> {
-        let mut lanes = self.lanes.lock();
-        if now >= lanes.next_sweep {
-            lanes.turns.retain(|_, (_, used)| now < *used + LANE_TTL);
-            lanes.next_sweep = now + LANE_TTL;
-        }
-        let (turn, used) = lanes.turns.entry(reference.lane).or_insert_with(|| (watch::Sender::new(0), now));
-        *used = now;
-        turn.send_modify(|turn| *turn = reference.completed.max(*turn));
-        turn.clone()
-    }
-
     /// Groups the admitted batches by shard, and returns the outcomes so far.
     fn plan(&self, batches: Vec<CheckedBatch>, now: Duration) -> (Vec<Submission>, Vec<Outcome>) {
         let (mut submissions, mut outcomes) = (BTreeMap::<ShardId, Submission>::new(), Vec::new());
@@ -133,6 +95,12 @@ impl StagedAppends {
     }
 }
 
+/// Waits for a call's turn. Returns false if that has passed, or a copy of the call has claimed it.
+async fn claim_turn(turn: &watch::Sender<Turn>, number: u64) -> bool {
+    let _ = turn.subscribe().wait_for(|turn| turn.0 >= number).await;
+    turn.send_if_modified(|turn| turn.0 == number && !std::mem::replace(&mut turn.1, true))
+}
+
 impl Broker {
     /// Serves [`crate::cluster::calls::AppendStaged`].
     pub(crate) async fn handle_append_staged(
@@ -151,7 +119,7 @@ impl Broker {
     async fn append_staged(
         self: &Arc<Self>,
         reference: &StagedReference,
-        turn: &watch::Sender<u64>,
+        turn: &watch::Sender<Turn>,
     ) -> Result<Vec<Outcome>, StagedError> {
         let (state, range) = (&self.staged_appends, &reference.location.range);
         let (bytes, mut memory) = (range.end.saturating_sub(range.start) as usize, state.memory.lease());
@@ -164,13 +132,7 @@ impl Broker {
         let checks: Vec<_> = requests.into_iter().map(|request| self.check_staged(request)).collect();
         let batches = join_all(checks).await.into_iter().flatten().collect();
 
-        let mut turns = turn.subscribe();
-        let is_in_turn = planted(Bug::RelayOutOfOrder)
-            || turns
-                .wait_for(|turn| *turn >= reference.number)
-                .await
-                .is_ok_and(|turn| *turn == reference.number);
-        if !is_in_turn {
+        if !planted(Bug::RelayOutOfOrder) && !claim_turn(turn, reference.number).await {
             return Err(StagedError::OutOfTurn);
         }
         let (mut submissions, mut outcomes) = state.plan(batches, self.env.clock.monotonic());
@@ -184,7 +146,7 @@ impl Broker {
         // The first poll queues the batches. They have lingered at the proxy, so only a put budget may hold them again.
         let mut appends = pin!(unconstrained(join_all(appends)));
         let first_poll = poll_fn(|context| Poll::Ready(appends.as_mut().poll(context))).await;
-        turn.send_modify(|turn| *turn = reference.number.saturating_add(1).max(*turn));
+        turn.send_modify(|turn| *turn = (reference.number.saturating_add(1), false).max(*turn));
         submissions.iter().for_each(|submission| submission.shard.shard.expedite());
 
         let results = match first_poll {

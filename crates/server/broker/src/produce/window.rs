@@ -60,11 +60,11 @@ impl InFlightGuard<'_> {
     }
 
     /// Delays the next response if the window is full, and this request has waited for the put budget.
-    pub(crate) fn on_response(self, now: Duration, put_interval: Duration) {
+    pub(crate) fn on_response(self, stored_at: Duration, now: Duration, put_interval: Duration) {
         let mut requests = self.window.0.lock();
         if requests.waiting.len() == IN_FLIGHT_MAX
             && requests.waiting.values().map(|(bytes, _)| bytes).sum::<usize>() <= PACED_WINDOW_BYTES_MAX
-            && now >= self.started + put_interval / 2
+            && stored_at >= self.started + put_interval / 3
         {
             requests.next_response = now + put_interval.saturating_sub(UNPACED_TIME) / IN_FLIGHT_MAX as u32;
         }
@@ -102,7 +102,7 @@ fn responses_are_paced_only_for_a_full_window_of_small_requests_that_waited() {
         let window = ProduceWindow::default();
         let mut requests: Vec<_> =
             (0..count).map(|_| window.track_request(bytes, Vec::new(), ms(0))).collect();
-        requests.remove(0).on_response(ms(took), ms(1000));
-        assert_eq!(requests[0].response_delay(ms(took)), ms(delay));
+        requests.remove(0).on_response(ms(took), ms(900), ms(1000));
+        assert_eq!(requests[0].response_delay(ms(900)), ms(delay));
     }
 }

@@ -5,12 +5,14 @@
 use std::{
     ops::Range,
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
 use klamm_cluster::Topic;
 use klamm_env::offload;
 use klamm_group::{DeadLetterCause, DeadLetterRange, DeliveryRequest, GroupId, PartitionDelivery};
 use klamm_model::{Offset, PartitionId};
+use klamm_peer::Refusal;
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_records::{
     BatchBuilder, BatchError, BatchHeader, DecompressCap, Limits, RecordIter, decompress, single, validate,
@@ -20,6 +22,7 @@ use klamm_shard::{ReadError, ReadLimits};
 use super::{cursor::ShareCursor, leading::LeaderPartition};
 use crate::{
     Broker, LogConfig, Operation,
+    cluster::calls::CopyDeadLetters,
     config::share_settings::DeadLetterTopic,
     fetch::batches::{StoredBatch, batches},
     produce::schemas::{BatchSchemaCheck, RegistryView},
@@ -30,6 +33,7 @@ use crate::{
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// An upper bound for the lengths and deltas in the encoding of a dead letter and its headers.
 const LETTER_FRAMING_BYTES_MAX: usize = 64;
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Spawns a task that copies a partition's dead letters, unless there are none or such a task is already running.
 pub(super) fn spawn_copy_task(
@@ -43,6 +47,9 @@ pub(super) fn spawn_copy_task(
     }
     let (broker, group, cursor) = (Arc::clone(broker), group.clone(), Arc::clone(cursor));
     tokio::spawn(async move {
+        if request_copy_by_owner(&broker, &group, id).await {
+            return cursor.is_archiving.store(false, Ordering::Release);
+        }
         let mut result = Ok(());
         while result.is_ok() && !cursor.dead_letters().is_empty() {
             result = copy_and_archive_batch(&broker, &group, id, &cursor).await;
@@ -66,15 +73,7 @@ async fn copy_and_archive_batch(
     id: PartitionId,
     cursor: &ShareCursor,
 ) -> Result<(), ErrorCode> {
-    let leading = broker.leader_partition(id, broker.staging.get().is_some())?;
-    let settings = broker.share_settings(group.as_str());
-    // A read replica can lag behind the records that a member has rejected through another broker.
-    let end = leading.view.watermarks().high_watermark;
-    if broker.leader_partition(id, false).is_err()
-        && cursor.dead_letters().iter().any(|each| each.offsets.end > end)
-    {
-        return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
-    }
+    let (leading, settings) = (broker.leader_partition(id, false)?, broker.share_settings(group.as_str()));
     let mut archived = cursor.copied.lock().clone();
     if archived.is_empty() {
         archived = copy_or_drop(
@@ -86,24 +85,62 @@ async fn copy_and_archive_batch(
         .await?;
         cursor.copied.lock().clone_from(&archived);
     }
+    report_archived(broker, group, PartitionDelivery { archived, ..leading.delivery() }, cursor).await?;
+    cursor.copied.lock().clear();
+    Ok(())
+}
+
+/// Sends a delivery without a member, and updates the cursor from the reply.
+async fn report_archived(
+    broker: &Broker,
+    group: &GroupId,
+    partition: PartitionDelivery,
+    cursor: &ShareCursor,
+) -> Result<(), ErrorCode> {
     let delivery = DeliveryRequest {
         group: group.clone(),
         member: "".into(),
         session: 0,
         offer: 0,
-        rules: settings.rules,
+        rules: broker.share_settings(group.as_str()).rules,
         splits_batches: false,
         is_final: false,
-        partitions: vec![PartitionDelivery { archived, ..leading.delivery() }],
+        partitions: vec![partition],
     };
     let sent = broker.env.clock.monotonic();
     let replies =
         broker.send_share_delivery(delivery).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-    cursor.copied.lock().clear();
     replies
         .iter()
         .for_each(|reply| cursor.update_from_reply(&reply.availability, sent, broker.env.clock.monotonic()));
     Ok(())
+}
+
+/// The proxies of all zones learn of the same dead letters, so only the owner copies them. Returns false unless this broker is a proxy.
+async fn request_copy_by_owner(broker: &Broker, group: &GroupId, id: PartitionId) -> bool {
+    let (Some(_), Ok(Some((peers, image, owner)))) = (broker.staging.get(), broker.remote_leader(id)) else {
+        return false;
+    };
+    // After a failure, the group's next fetch repeats the call.
+    let _ = peers
+        .call_or_relay(CopyDeadLetters, &image, owner, &(group.as_str().to_owned(), id), CALL_TIMEOUT)
+        .await;
+    true
+}
+
+impl Broker {
+    /// Serves [`CopyDeadLetters`].
+    pub(crate) async fn handle_copy_dead_letters(
+        self: &Arc<Self>,
+        (group, id): (String, PartitionId),
+    ) -> Result<(), Refusal> {
+        let (group, refusal) = (GroupId::from(group.as_str()), |code: ErrorCode| Refusal::new(code.text()));
+        let delivery = self.leader_partition(id, false).map_err(refusal)?.delivery();
+        let cursor = self.share_sessions.cursor(&group, id);
+        report_archived(self, &group, delivery, &cursor).await.map_err(refusal)?;
+        spawn_copy_task(self, &group, id, &cursor);
+        Ok(())
+    }
 }
 
 /// Copies pending records to the dead-letter topic, or drops them if no usable topic is configured. Returns the offsets that no longer need

@@ -120,7 +120,7 @@ impl ShareSessions {
         Ok(Arc::clone(session))
     }
 
-    fn cursor(&self, group: &GroupId, id: PartitionId) -> Arc<ShareCursor> {
+    pub(super) fn cursor(&self, group: &GroupId, id: PartitionId) -> Arc<ShareCursor> {
         let mut cursors = self.cursors.lock();
         if cursors.all.len() >= (2 * cursors.size_after_sweep).max(CURSORS_BEFORE_SWEEP_MIN) {
             cursors.all.retain(|_, cursor| cursor.strong_count() > 0);

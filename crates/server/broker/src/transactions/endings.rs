@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use klamm_cluster::Cluster;
 use klamm_group::{Command as GroupCommand, Request, Transaction};
 use klamm_model::PartitionId;
@@ -41,12 +42,14 @@ impl LocalShards {
         let transaction = Transaction { producer: ending.producer_id, number: ending.number.unwrap_or(0) };
         if !groups.is_empty() {
             let shard = self.groups().get(shard).cloned().ok_or(ShardError::NotServing)?;
+            let mut writes = Vec::new();
             for group in groups {
                 let group = group.as_ref().into();
                 let request = Request::EndTransaction { group, transaction, commit: ending.commit };
-                if submit_group_command(&shard.shard, GroupCommand { epoch: None, request }).await?
-                    != klamm_group::Reply::Done
-                {
+                writes.push(submit_group_command(&shard.shard, GroupCommand { epoch: None, request }));
+            }
+            for reply in join_all(writes).await {
+                if reply? != klamm_group::Reply::Done {
                     return Err(EffectError::Full);
                 }
             }

@@ -47,10 +47,12 @@ fn owner_of(incoming: &Incoming, topic: &str, index: i32) -> Option<BrokerId> {
     Some(incoming.proxied_owner(&*incoming.broker.topic(topic, Uuid::ZERO).ok()?, index)?.1)
 }
 
-async fn send_to_all(incoming: &Incoming, owners: BTreeSet<BrokerId>) -> Vec<Vec<u8>> {
+async fn send_to_all(incoming: &Incoming, owners: &[Option<BrokerId>]) -> Vec<(BrokerId, Vec<u8>)> {
+    let owners: BTreeSet<BrokerId> = owners.iter().flatten().copied().collect();
     let calls: Vec<_> =
-        owners.into_iter().map(|owner| Box::pin(send(incoming, owner, incoming.frame.clone()))).collect();
-    join_all(calls).await.into_iter().flatten().collect()
+        owners.iter().map(|owner| Box::pin(send(incoming, *owner, incoming.frame.clone()))).collect();
+    let frames = join_all(calls).await;
+    owners.into_iter().zip(frames).filter_map(|(owner, frame)| Some((owner, frame?))).collect()
 }
 
 /// Defines a function that completes a response. The last arguments are its topics, and the fields with a topic's name and a partition's
@@ -61,17 +63,20 @@ macro_rules! completions {
             incoming: &Incoming,
             mut $value: klamm_protocol::$response<'a>,
         ) -> klamm_protocol::$response<'a> {
-            let mut owners = BTreeSet::new();
+            // For each partition, the owner that has to respond for it.
+            let mut owners = Vec::new();
             for topic in $topics.filter(|_| incoming.may_proxy()) {
-                let missing = topic.partitions.iter().filter(|each| each.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER);
-                owners.extend(missing.filter_map(|each| owner_of(incoming, &topic.$name, each.$index)));
+                for each in &topic.partitions {
+                    let is_missing = each.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER;
+                    owners.push(owner_of(incoming, &topic.$name, each.$index).filter(|_| is_missing));
+                }
             }
-            for frame in send_to_all(incoming, owners).await {
-                let own = $topics.flat_map(|topic| &mut topic.partitions);
+            for (responder, frame) in send_to_all(incoming, &owners).await {
+                let local = $topics.flat_map(|topic| &mut topic.partitions).zip(&owners);
                 let Some(mut $value) = leader_query::decode::<klamm_protocol::$request<'_>>(&frame, incoming.version) else { continue };
-                for (own, owners) in own.zip($topics.flat_map(|topic| &mut topic.partitions)) {
-                    if own.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER && own.$index == owners.$index {
-                        std::mem::swap(own, owners);
+                for ((local, owner), remote) in local.zip($topics.flat_map(|topic| &mut topic.partitions)) {
+                    if *owner == Some(responder) && local.$index == remote.$index {
+                        std::mem::swap(local, remote);
                     }
                 }
             }

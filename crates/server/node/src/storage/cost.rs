@@ -173,6 +173,9 @@ impl MeasuredStores {
             listen: "127.0.0.1:0".to_owned(),
             store_meta: meta,
             store_index: log.clone(),
+            // A bundle log lives no longer than this, so `wait_until_sealed` covers its checkpoints.
+            klamm_erase_interval_ms: backends[&log].pace().file_age_max.unwrap_or_default().as_millis()
+                as u64,
             store_log: log,
             ..Config::default()
         };
