@@ -15,4 +15,5 @@ pub(crate) mod nodes;
 pub(crate) mod outbox;
 pub(crate) mod peer_rpc;
 pub(crate) mod read_barrier;
+mod store_waits;
 pub(crate) mod topics;

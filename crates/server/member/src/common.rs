@@ -81,10 +81,11 @@ impl MemberContext {
         self.host.prepare(&self.local_shards.image.load(), shards).await;
     }
 
-    /// Returns the longest time that one of this broker's shards has currently been waiting for its store.
+    /// Returns the longest time that one of this broker's shards, or its proxy, has currently been waiting for its store.
     pub(crate) fn longest_store_wait(&self) -> Duration {
-        let since = self.host.waits_since();
-        since.map_or(Duration::ZERO, |since| self.env.clock.monotonic().saturating_sub(since))
+        let now = self.env.clock.monotonic();
+        let since = self.host.waits_since().into_iter().chain(self.local_shards.proxy_waits_since(now)).min();
+        since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 
     /// Returns the bytes written to each partition shard that this broker serves.

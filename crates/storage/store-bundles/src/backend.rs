@@ -93,7 +93,9 @@ impl Backend for BundlingBackend {
     }
 
     fn pace(&self) -> Pace {
-        self.shared.backend.pace()
+        // A log can be deleted only after its shards have made a checkpoint, even if they are idle.
+        let pace = self.shared.backend.pace();
+        Pace { file_age_max: pace.file_age_max.or(Pace::OBJECT.file_age_max), ..pace }
     }
 
     fn blobs(&self) -> Arc<dyn Blobs> {

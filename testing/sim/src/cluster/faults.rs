@@ -394,8 +394,7 @@ impl Faults {
             return;
         }
         match self.dice.within(0..LASTING) {
-            // A proxy can't serve its clients without a connection to the owner.
-            0 if !self.has_zones => {
+            0 => {
                 self.log.count("brokers that never see each other again", 1);
                 self.cut(sim, u64::MAX, CUTS_OF_BROKERS);
             }

@@ -1,5 +1,6 @@
 //! The scenario `zones`: brokers and clients in three zones, with and without a put budget (ADRs 0073 and 0074).
 
+use klamm_model::{Bug, planted};
 use klamm_node::Config;
 
 use super::{
@@ -44,7 +45,7 @@ pub(super) fn check_end(
     if log.counted(PROXIED_BATCHES) == 0 {
         return Err("no batch was acknowledged by a proxy".to_owned());
     }
-    if !seed.is_multiple_of(CLEANUP_SEED_STEP) {
+    if !seed.is_multiple_of(CLEANUP_SEED_STEP) || Bug::ZONES.into_iter().any(planted) {
         return Ok(());
     }
     faults.repair_all(sim);

@@ -17,6 +17,7 @@ use klamm_records::crc32c;
 use klamm_shard::{Image, Partitions, Replication, Shard, ShardError};
 use tokio::sync::Notify;
 
+use super::store_waits::StoreWaits;
 use crate::{GroupShard, PeerClient, Tunables};
 
 /// A sentinel that is not the id of any broker.
@@ -51,6 +52,7 @@ struct ServingState {
     peers: ArcSwapOption<PeerClient>,
     tunables: ArcSwapOption<Tunables>,
     tunables_changed: Notify,
+    proxy_waits: StoreWaits,
     /// Whether this broker has been out of contact with the controller for so long that other brokers may own its shards.
     is_cut_off: AtomicBool,
     /// See [`LocalShards::set_unfenced_until`].
@@ -152,6 +154,15 @@ impl LocalShards {
     /// soon.
     pub(crate) fn is_broker_down(&self, broker: BrokerId) -> bool {
         self.served.down_broker.load(Ordering::Relaxed) == broker
+    }
+
+    pub(crate) fn proxy_waits(&self) -> &StoreWaits {
+        &self.served.proxy_waits
+    }
+
+    /// Returns the monotonic time since which this broker has tried in vain to stage batches, if it is trying.
+    pub fn proxy_waits_since(&self, now: Duration) -> Option<Duration> {
+        self.served.proxy_waits.since(now)
     }
 
     /// Completes when the metadata shows that a broker is fenced or gone.

@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
-use klamm_env::{LogLimit, MemoryPool};
+use klamm_env::{LogLimit, MemoryPool, watch};
 use klamm_model::BrokerId;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, oneshot};
 
 use super::{
     failed_batches::FailedBatches,

@@ -52,6 +52,8 @@ enum RelayError {
     Peer(#[from] PeerError),
     #[error("the owner is no longer live")]
     OwnerGone,
+    #[error("this broker is fenced, or has lost contact with the controller")]
+    CutOff,
     #[error(transparent)]
     Response(#[from] Corrupt),
 }
@@ -63,7 +65,7 @@ impl RelayError {
             Self::Store(_) | Self::StoreTimeout => {
                 BatchRejection::new(ErrorCode::KAFKA_STORAGE_ERROR, "the object store did not take the batch")
             }
-            Self::Peer(_) | Self::OwnerGone | Self::Response(_) => BatchRejection::new(
+            Self::Peer(_) | Self::OwnerGone | Self::CutOff | Self::Response(_) => BatchRejection::new(
                 ErrorCode::REQUEST_TIMED_OUT,
                 "the partition's owner in another zone did not confirm the batch",
             ),
@@ -166,6 +168,9 @@ impl Lane {
                     }
                 }
                 () = &mut purge => {
+                    if self.broker.local_shards.is_cut_off() {
+                        return Err(RelayError::CutOff);
+                    }
                     self.with_queue(LaneQueue::purge);
                     purge.set(sleep(PURGE_INTERVAL));
                 }
@@ -202,7 +207,10 @@ impl Lane {
         let (value, checksum) = encode_requests(requests);
         let (staging, broker) = (self.writer.stage(value), &self.broker);
         Box::pin(async move {
+            let mut wait = broker.local_shards.proxy_waits().start(&*broker.env.clock);
             let staged = timeout(STAGING_TIMEOUT, staging).await.map_err(|_| RelayError::StoreTimeout)??;
+            wait.has_succeeded = true;
+            drop(wait);
             let (location, completed) = (staged.location.clone(), self.completed.load(Relaxed));
             broker.zone_counters.add_staged(location.range.end - location.range.start);
             let reference = StagedReference { lane: self.id, number, completed, location, checksum };

@@ -6,13 +6,14 @@ use std::{collections::BTreeMap, future::poll_fn, pin::pin, sync::Arc, task::Pol
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use klamm_env::watch;
 use klamm_machine::Corrupt;
 use klamm_model::{Bug, PartitionId, ShardId, StorageClass, planted};
 use klamm_partition::Command;
 use klamm_peer::Refusal;
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_shard::{Ack, BlobError};
-use tokio::{sync::watch, task::coop::unconstrained, time::timeout};
+use tokio::{task::coop::unconstrained, time::timeout};
 
 use super::{
     admission::locate_writable,

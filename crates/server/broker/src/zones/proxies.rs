@@ -31,7 +31,10 @@ impl Broker {
         let live = image.brokers().filter(|broker| broker.status == BrokerStatus::Live);
         let in_zone = live.filter(|broker| broker.registration.rack.as_deref() == Some(zone));
         let ids = in_zone.map(|broker| broker.registration.id);
-        ids.filter(|id| !self.local_shards.is_broker_down(*id)).max_by_key(|id| rendezvous_weight(shard, *id))
+        // A broker that is cut off may not be able to read that it was fenced.
+        let cut_off = self.local_shards.is_cut_off().then_some(self.config.id);
+        let available = ids.filter(|id| Some(*id) != cut_off && !self.local_shards.is_broker_down(*id));
+        available.max_by_key(|id| rendezvous_weight(shard, *id))
     }
 }
 
