@@ -528,7 +528,7 @@ impl Sandbox {
                 start().keeps_running(|job| Ok(job.read("stdout").contains("orders")))
             }
             // A full measurement takes minutes. The test `stores::cost` runs a short one to completion.
-            Some("storage") if has("cost") => {
+            Some("storage") if has("cost") && !has("--cluster") => {
                 start().keeps_running(|job| Ok(job.read("stderr").lines().any(|line| line == "writing")))
             }
             _ => start().succeeds().map(drop),

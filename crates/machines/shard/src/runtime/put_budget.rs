@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use klamm_machine::Machine;
+use klamm_machine::{Machine, SPACE_BYTES_FROM_ENCODING};
 use klamm_store::{Admission, Bundled, Key, WriteGate};
 
 use crate::handle::{Ack, Request};
@@ -33,8 +33,7 @@ impl BudgetGate {
             let revocable = request.revocable.as_ref().map(|commands| commands.lock());
             let commands = revocable.as_deref().unwrap_or(&request.commands);
             if !commands.is_empty() || request.ack == Ack::Proven {
-                *self.pending_bytes.get_or_insert(0) +=
-                    commands.iter().filter_map(M::space_bytes).sum::<u64>() as usize;
+                *self.pending_bytes.get_or_insert(0) += known_bytes(commands.iter().map(M::space_bytes));
                 self.is_urgent |= commands.iter().any(M::is_urgent);
             }
         }
@@ -79,4 +78,16 @@ impl Drop for BudgetGate {
         self.end();
         self.gate.iter().for_each(|gate| gate.release());
     }
+}
+
+/// Adds up the results of [`Machine::space_bytes`]. A record of unknown size counts as empty, so that it can't pass for a large put.
+fn known_bytes(sizes: impl Iterator<Item = Option<u64>>) -> usize {
+    sizes.flatten().filter(|bytes| *bytes != SPACE_BYTES_FROM_ENCODING).sum::<u64>() as usize
+}
+
+#[cfg(test)]
+#[test]
+fn records_of_unknown_size_do_not_escape_the_budget() {
+    let unknown = Some(SPACE_BYTES_FROM_ENCODING);
+    assert_eq!(known_bytes([Some(100), unknown, None, unknown].into_iter()), 100);
 }
