@@ -13,7 +13,7 @@ use crate::cli::{
 pub(super) async fn run(remote: &ConnectionArgs, list: &OutputArgs) -> Result<(), CliError> {
     let estimate = estimate_cost(&remote.client().await?).await?;
     for warning in &estimate.warnings {
-        print_stderr(format_args!("klamm: the estimate is incomplete: {warning}"));
+        print_stderr(format_args!("warning: the estimate is incomplete: {warning}"));
     }
     if list.output == OutputFormat::Json {
         return print_json(&json!(estimate));
