@@ -103,7 +103,8 @@ impl SyncRound<'_> {
         }
         let partitions = Box::pin(self.sync_topics(&metadata, sync_state, &mut outcome)).await;
         if self.stored.copies(Part::Groups)
-            && let Err(error) = Box::pin(self.sync_groups(&partitions, sync_state, &mut outcome)).await
+            && let Err(error) =
+                Box::pin(self.sync_groups(&metadata, &partitions, sync_state, &mut outcome)).await
         {
             outcome.errors.push(error.to_string());
         }

@@ -10,7 +10,7 @@ mod marks;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use klamm_client::{At, Client, Error, ErrorCode, GroupType, ListedGroup, TopicPartition};
+use klamm_client::{At, Client, Error, ErrorCode, GroupType, ListedGroup, Metadata, TopicPartition};
 use klamm_model::{FormatLevel, Offset};
 
 use self::{
@@ -152,6 +152,7 @@ impl GroupComparison {
 impl SyncRound<'_> {
     pub(super) async fn sync_groups(
         &self,
+        metadata: &Metadata,
         partitions: &BTreeSet<TopicPartition>,
         sync_state: &mut SyncState,
         outcome: &mut RoundOutcome,
@@ -196,6 +197,20 @@ impl SyncRound<'_> {
                         unread.insert(id);
                     }
                 }
+            }
+        }
+        if compared.iter().any(|(_, comparison)| !comparison.changed.is_empty()) {
+            // Offsets are read by name. Those of a topic that was recreated during this round do not refer to the copied records.
+            let current = self.source.refresh(None, false).await.map_err(SyncError::Source)?;
+            let is_recreated = |name: &str| {
+                metadata
+                    .topics
+                    .get(name)
+                    .zip(current.topics.get(name))
+                    .is_some_and(|(old, new)| old.id != new.id)
+            };
+            for (_, comparison) in &mut compared {
+                comparison.changed.retain(|topic_partition, _| !is_recreated(&topic_partition.topic));
             }
         }
         if !self.is_dry_run() && self.host.image().format_level() >= FormatLevel::MIRRORED_OFFSET_MARKS {
