@@ -70,9 +70,9 @@ def test_views_equal_their_queries_after_kills(broker):
 
 def test_views_move_to_another_broker(s3, start):
     views = ["tumble_final", "session_changes"]
-    first = start("store=s3://klamm/cluster", environment=s3)
+    first = start("store=s3://klamm/cluster", "klamm.put.interval.ms=5", environment=s3)
     create(first, views)
-    second = start("store=s3://klamm/cluster", environment=s3)
+    second = start("store=s3://klamm/cluster", "klamm.put.interval.ms=5", environment=s3)
     for step in range(4):
         second.settle(*views)
         feed(second, step)
