@@ -68,6 +68,8 @@ impl FormatLevel {
     pub const BUNDLES: Self = Self(3);
     /// The calls with which a broker serves the clients of its zone for partitions that it does not own (`docs/adr/0074`).
     pub const ZONES: Self = Self(3);
+    /// The topic configurations `klamm.iceberg.*`.
+    pub const ICEBERG: Self = Self(3);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///

@@ -17,7 +17,14 @@ const LEVELS_SEPARATOR: &str = "+levels.";
 const BLOCKERS_LISTED_MAX: usize = 20;
 /// Topic configurations with the format level that each needs. A controller of a lower level would reject such a configuration, and every
 /// later change of a topic that has it.
-const TOPIC_CONFIG_LEVELS: [(&str, FormatLevel); 10] = [
+const TOPIC_CONFIG_LEVELS: [(&str, FormatLevel); 17] = [
+    ("klamm.iceberg.commit.interval.ms", FormatLevel::ICEBERG),
+    ("klamm.iceberg.incompatible.schema", FormatLevel::ICEBERG),
+    ("klamm.iceberg.mode", FormatLevel::ICEBERG),
+    ("klamm.iceberg.partitioning", FormatLevel::ICEBERG),
+    ("klamm.iceberg.purge.interval.ms", FormatLevel::ICEBERG),
+    ("klamm.iceberg.retention.wait.ms", FormatLevel::ICEBERG),
+    ("klamm.iceberg.snapshot.retention.ms", FormatLevel::ICEBERG),
     ("klamm.replication.factor", FormatLevel::REPLICATION_FACTORS),
     ("klamm.validate.compressed", FormatLevel::VALIDATE_COMPRESSED),
     ("klamm.key.schema.validation", FormatLevel::SCHEMA_REGISTRY),

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use klamm_model::{LevelTooLow, StorageClass};
 
 pub use form::{InvalidValue, ValueType};
-pub use table::{CONFIGS, Config, REPLICATION_FACTOR, STORAGE_CLASS};
+pub use table::{CONFIGS, Config, ICEBERG_MODE, REPLICATION_FACTOR, STORAGE_CLASS};
 
 /// A topic's configuration overrides, by name. All other configurations have the broker's defaults.
 pub type Configs = BTreeMap<String, String>;
@@ -28,6 +28,14 @@ pub fn configs_bytes(configs: &Configs) -> usize {
 /// Returns the definition of the topic configuration with this name.
 pub fn find(name: &str) -> Option<&'static Config> {
     CONFIGS.iter().find(|config| config.name == name)
+}
+
+/// Returns a topic's value of a configuration that has no broker key.
+///
+/// # Panics
+/// If there is no configuration with this name.
+pub fn value_or_default<'a>(configs: &'a Configs, name: &str) -> &'a str {
+    configs.get(name).map_or_else(|| find(name).expect("it is a topic configuration").default, String::as_str)
 }
 
 /// Splits a list value into its items, and omits empty ones.

@@ -10,6 +10,7 @@ mod decimal;
 mod decode;
 mod defaults;
 mod encode;
+mod flatten;
 mod logical;
 mod names;
 mod print;
@@ -22,7 +23,7 @@ mod types;
 mod wire;
 
 use self::{print::Style, tidy::SchemaTidier, types::TypeTable};
-use crate::{InvalidSchema, Mismatch, Shape, Template, template::Attempt};
+use crate::{Datum, FieldIdentity, InvalidSchema, Mismatch, Shape, Template, template::Attempt};
 
 pub(crate) struct AvroSchema {
     text: Box<str>,
@@ -87,7 +88,16 @@ impl AvroSchema {
         encode::encode(&self.table, json)
     }
 
-    pub(crate) fn shape(&self) -> Shape {
+    pub(crate) fn flatten<'a>(
+        &'a self,
+        shape: &Shape,
+        body: &'a [u8],
+        out: &mut Vec<Datum<'a>>,
+    ) -> Result<(), Mismatch> {
+        flatten::flatten(&self.table, shape, body, out)
+    }
+
+    pub(crate) fn shape(&self) -> (Shape, Vec<FieldIdentity>) {
         shape::shape(&self.table)
     }
 

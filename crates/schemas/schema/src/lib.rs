@@ -6,6 +6,7 @@
 
 mod avro;
 mod closure;
+mod datum;
 mod error;
 mod frame;
 mod json;
@@ -17,9 +18,10 @@ mod shape;
 mod template;
 mod window;
 
+pub use datum::Datum;
 pub use error::{InvalidSchema, Mismatch};
 pub use frame::{FramedPayload, Guid, InvalidGuid, SchemaId, Side, frame};
 pub use schema::{Import, Schema, SchemaType};
-pub use shape::{Field, Shape, TimeUnit};
+pub use shape::{Field, FieldIdentity, Shape, TimeUnit};
 pub use template::Template;
 pub use window::Window;

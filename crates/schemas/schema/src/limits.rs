@@ -14,6 +14,8 @@ pub const DEPTH_MAX: usize = 100;
 pub const INCOMPATIBILITIES_MAX: usize = 100;
 /// The maximum size of one record as JSON, in bytes.
 pub const RECORD_JSON_BYTES_MAX: usize = 64 << 20;
+/// The maximum number of values in a record that is decoded to [`crate::Datum`]s.
+pub const DATUMS_MAX: usize = 1 << 20;
 
 /// In a JSON Schema, the maximum length of a chain of `$ref`, `allOf` and similar keywords that apply to the same value.
 pub const JSON_KEYWORD_CHAIN_MAX: usize = 64;

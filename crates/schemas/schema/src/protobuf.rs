@@ -43,7 +43,7 @@ use self::{
     validate::UnknownFields,
 };
 use crate::{
-    InvalidSchema, Mismatch, Shape, Template,
+    FieldIdentity, InvalidSchema, Mismatch, Shape, Template,
     limits::{Origin, SCHEMA_BYTES_MAX},
     template::most_detailed,
 };
@@ -166,7 +166,7 @@ impl ProtobufSchema {
         Ok([wire::encode_message_indexes(&message.indexes), bytes].concat())
     }
 
-    pub(crate) fn shape(&self, message: Option<&str>) -> Result<Shape, InvalidSchema> {
+    pub(crate) fn shape(&self, message: Option<&str>) -> Result<(Shape, Vec<FieldIdentity>), InvalidSchema> {
         Ok(shape::from_message(&self.model, self.model.select_message(message)?))
     }
 

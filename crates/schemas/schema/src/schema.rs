@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr, sync::Arc};
 
 use crate::{
-    InvalidSchema, Mismatch, Shape, Side, Template, Window, avro,
+    Datum, FieldIdentity, InvalidSchema, Mismatch, Shape, Side, Template, Window, avro,
     closure::{Reference, ReferenceClosure},
     json::{self, Policy, Source},
     limits::{IMPORT_DEPTH_MAX, INCOMPATIBILITIES_MAX, Origin, SCHEMA_BYTES_MAX},
@@ -265,6 +265,22 @@ impl Schema {
         }
     }
 
+    /// Appends the values of an Avro record to `out`. `shape` is the schema's shape, in which any part may be replaced by [`Shape::Json`].
+    ///
+    /// # Errors
+    /// If this is no Avro schema, the record does not match it, or a value exceeds its [`Datum`].
+    pub fn flatten_avro<'a>(
+        &'a self,
+        shape: &Shape,
+        body: &'a [u8],
+        out: &mut Vec<Datum<'a>>,
+    ) -> Result<(), Mismatch> {
+        match &self.parsed {
+            ParsedSchema::Avro(parsed) => parsed.flatten(shape, body, out),
+            _ => Err(Mismatch::new("the schema is not an Avro schema")),
+        }
+    }
+
     /// Decodes a record's key or value like [`Self::decode`]. A key may be followed by a [`Window`], and then has the JSON form of
     /// [`Window::to_json`].
     ///
@@ -342,13 +358,24 @@ impl Schema {
     /// # Errors
     /// If there is no such message.
     pub fn shape(&self, message: Option<&str>) -> Result<Shape, InvalidSchema> {
+        self.shape_with_identities(message).map(|(shape, _)| shape)
+    }
+
+    /// Like [`Self::shape`], with the identity of each field, depth first. The list is empty for JSON Schema, whose fields have only names.
+    ///
+    /// # Errors
+    /// If there is no such message.
+    pub fn shape_with_identities(
+        &self,
+        message: Option<&str>,
+    ) -> Result<(Shape, Vec<FieldIdentity>), InvalidSchema> {
         match &self.parsed {
             ParsedSchema::Protobuf(parsed) => parsed.shape(message),
             _ if message.is_some() => {
                 Err(InvalidSchema("only Protobuf schemas have messages to choose from".to_owned()))
             }
             ParsedSchema::Avro(parsed) => Ok(parsed.shape()),
-            ParsedSchema::Json(parsed) => Ok(parsed.shape()),
+            ParsedSchema::Json(parsed) => Ok((parsed.shape(), Vec::new())),
         }
     }
 

@@ -69,3 +69,12 @@ pub struct Field {
     /// The field's type.
     pub shape: Shape,
 }
+
+/// What identifies a field in other versions of its schema, besides its name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FieldIdentity {
+    /// The earlier names of an Avro field.
+    pub aliases: Vec<String>,
+    /// The number of a Protobuf field.
+    pub number: Option<u32>,
+}

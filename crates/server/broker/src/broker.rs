@@ -140,6 +140,7 @@ pub struct Broker {
     pub(crate) table_store: OnceLock<Option<Arc<dyn TableStore>>>,
     /// The entry of [`BrokerConfig::log_dirs`] that holds each shard, for a storage class that can have several directories.
     pub(crate) shard_dirs: OnceLock<BTreeMap<ShardId, String>>,
+    pub(crate) exports: crate::iceberg::Exports,
     /// The service that runs this broker's mirrors.
     pub(crate) mirrors: OnceLock<Weak<dyn mirror::Service>>,
     /// When the broker started, on the monotonic clock.
@@ -207,6 +208,7 @@ impl Broker {
             shard_dirs: OnceLock::new(),
             started: env.clock.monotonic(),
             host: OnceLock::new(),
+            exports: Default::default(),
             mirrors: OnceLock::new(),
             audit: Arc::new(AuditQueue::new(config.id, Arc::clone(&env.clock))),
             sessions: LocalSessions::default(),

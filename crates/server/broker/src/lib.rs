@@ -15,6 +15,7 @@ mod fetch;
 mod groups;
 mod handlers;
 pub mod history;
+pub mod iceberg;
 mod maintenance;
 pub mod mirror;
 mod observability;

@@ -48,6 +48,8 @@ const WITHOUT_EFFECT: [&str; 17] = [
     "unclean.leader.election.enable",
 ];
 
+/// The name of the configuration that exports a topic as an Iceberg table.
+pub const ICEBERG_MODE: &str = "klamm.iceberg.mode";
 /// The name of the configuration that sets a topic's number of replicas on the brokers' own disks.
 pub const REPLICATION_FACTOR: &str = "klamm.replication.factor";
 /// The name of the configuration that sets a topic's storage class.
@@ -95,6 +97,20 @@ configs! {
     "follower.replication.throttled.replicas" = "", Replicas, None;
     /// No effect: partitions share files, which have Klamm's own index.
     "index.interval.bytes" = "4096", Int(0), Some("log.index.interval.bytes");
+    /// How often new records are committed to the topic's Iceberg table, in milliseconds.
+    "klamm.iceberg.commit.interval.ms" = "10000", IntRange(100, 3_600_000), None;
+    /// What happens if a field no longer fits its Iceberg column: pause the export, add-column beside the old one, or reject the records.
+    "klamm.iceberg.incompatible.schema" = "pause", OneOf(&["pause", "add-column", "reject"]), None;
+    /// Exports the topic as an Iceberg table: append gives a row for each record, and upsert the latest row of each key.
+    "klamm.iceberg.mode" = "off", OneOf(&["off", "append", "upsert"]), None;
+    /// The unit of the records' timestamps by which new files of the Iceberg table are partitioned.
+    "klamm.iceberg.partitioning" = "day", OneOf(&["none", "hour", "day", "month", "year"]), None;
+    /// How long a replaced or deleted row may stay in the Iceberg table's current files, in milliseconds.
+    "klamm.iceberg.purge.interval.ms" = "86400000", Long(0), None;
+    /// How long retention and compaction wait for the export of a record to the Iceberg table, in milliseconds.
+    "klamm.iceberg.retention.wait.ms" = "86400000", Long(0), None;
+    /// How long a replaced snapshot of the Iceberg table stays readable, in milliseconds.
+    "klamm.iceberg.snapshot.retention.ms" = "3600000", Long(0), None;
     /// Schema validation of record keys: id checks that a key names a schema of its subject; payload also checks that it matches the
     /// schema.
     "klamm.key.schema.validation" = "off", SCHEMA_VALIDATION_TYPE, None;

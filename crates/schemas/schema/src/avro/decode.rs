@@ -40,6 +40,17 @@ pub(super) fn decode(
     String::from_utf8(decoder.out).map_err(|error| Mismatch::new(error.to_string()))
 }
 
+/// Decodes the value of type `id` at the start of `input`. The record must already be known to be well-formed.
+pub(super) fn decode_part(
+    table: &TypeTable,
+    id: TypeId,
+    input: &mut Cursor<'_>,
+) -> Result<Vec<u8>, Mismatch> {
+    let mut decoder =
+        Decoder { writer: table, reader: table, out: Vec::new(), comparisons: 0, keeps_symbols: true };
+    decoder.decode_value(id, id, input, 0).map(|()| decoder.out)
+}
+
 struct Decoder<'a> {
     writer: &'a TypeTable,
     reader: &'a TypeTable,

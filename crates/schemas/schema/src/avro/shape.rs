@@ -5,13 +5,14 @@ use super::{
     logical::DURATION_MEMBER_NAMES,
     types::{Kind, LogicalType, TypeId, TypeTable},
 };
-use crate::{Field, Shape, limits::DEPTH_MAX};
+use crate::{Field, FieldIdentity, Shape, limits::DEPTH_MAX};
 
 /// The approximate memory budget of one shape.
 const SHAPE_BYTES_MAX: usize = 4 << 20;
 
-pub(super) fn shape(table: &TypeTable) -> Shape {
-    ShapeBuilder { table, enclosing: Vec::new(), bytes: 0 }.shape(table.root)
+pub(super) fn shape(table: &TypeTable) -> (Shape, Vec<FieldIdentity>) {
+    let mut builder = ShapeBuilder { table, enclosing: Vec::new(), bytes: 0, identities: Vec::new() };
+    (builder.shape(table.root), builder.identities)
 }
 
 struct ShapeBuilder<'a> {
@@ -19,6 +20,7 @@ struct ShapeBuilder<'a> {
     /// The types that enclose the current one, outermost first.
     enclosing: Vec<TypeId>,
     bytes: usize,
+    identities: Vec<FieldIdentity>,
 }
 
 impl<'a> ShapeBuilder<'a> {
@@ -26,6 +28,9 @@ impl<'a> ShapeBuilder<'a> {
         let table = self.table;
         self.bytes += size_of::<Field>();
         if let Some(logical) = table[id].logical {
+            if logical == LogicalType::Duration {
+                self.identities.extend(DURATION_MEMBER_NAMES.map(|_| FieldIdentity::default()));
+            }
             return logical_shape(logical);
         }
         match &table[id].kind {
@@ -67,8 +72,16 @@ impl<'a> ShapeBuilder<'a> {
 
     fn record_shape(&mut self, outer: TypeId, members: impl Iterator<Item = (&'a str, TypeId)>) -> Shape {
         let mut fields = Vec::new();
-        for (name, id) in members {
-            self.bytes += name.len();
+        for (position, (name, id)) in members.enumerate() {
+            let aliases: Vec<String> = match &self.table[outer].kind {
+                Kind::Record(record) => {
+                    record.fields[position].aliases.iter().map(|alias| alias.to_string()).collect()
+                }
+                _ => Vec::new(),
+            };
+            self.bytes +=
+                name.len() + aliases.iter().map(|alias| size_of::<String>() + alias.len()).sum::<usize>();
+            self.identities.push(FieldIdentity { aliases, number: None });
             fields.push(Field { name: name.to_owned(), shape: self.nested_shape(outer, id) });
         }
         Shape::Record(fields)

@@ -6,21 +6,23 @@ use super::{
     model::{Field, Label, Message, Model, Type},
     scalar::Scalar,
 };
-use crate::{Shape, TimeUnit};
+use crate::{FieldIdentity, Shape, TimeUnit};
 
 /// The maximum total number of fields in a shape. The outermost record always has all of its fields.
 const FIELDS_MAX: usize = 10_000;
 /// The maximum nesting depth of records in a shape.
 const RECORDS_DEPTH_MAX: usize = 32;
 
-pub(super) fn from_message(model: &Model, message: &Message) -> Shape {
-    ShapeBuilder { model, enclosing: Vec::new(), fields: 0 }.message_shape(message, None)
+pub(super) fn from_message(model: &Model, message: &Message) -> (Shape, Vec<FieldIdentity>) {
+    let mut builder = ShapeBuilder { model, enclosing: Vec::new(), fields: 0, identities: Vec::new() };
+    (builder.message_shape(message, None), builder.identities)
 }
 
 struct ShapeBuilder<'a> {
     model: &'a Model,
     enclosing: Vec<&'a str>,
     fields: usize,
+    identities: Vec<FieldIdentity>,
 }
 
 impl<'a> ShapeBuilder<'a> {
@@ -49,10 +51,10 @@ impl<'a> ShapeBuilder<'a> {
         }
         self.fields += message.fields.len();
         self.enclosing.push(&message.name);
-        let fields = message
-            .fields
-            .iter()
-            .map(|field| crate::Field { name: field.name.clone(), shape: self.field_shape(field) });
+        let fields = message.fields.iter().map(|field| {
+            self.identities.push(FieldIdentity { aliases: Vec::new(), number: Some(field.number) });
+            crate::Field { name: field.name.clone(), shape: self.field_shape(field) }
+        });
         let fields = fields.collect();
         self.enclosing.pop();
         Shape::Record(fields)

@@ -9,7 +9,10 @@ mod leader;
 
 use std::sync::Arc;
 
-use klamm_cluster::{Command, NewTopic, Topic, topic_config::Configs};
+use klamm_cluster::{
+    Command, NewTopic, Topic,
+    topic_config::{Configs, ICEBERG_MODE},
+};
 use klamm_model::{PartitionId, StorageClass};
 use klamm_protocol::ErrorCode;
 
@@ -61,7 +64,8 @@ impl Fork {
         let source = incoming.find_authorized_topic(Operation::Read, name, klamm_protocol::Uuid::ZERO);
         let source = source.map_err(|code| (code, format!("can't fork topic '{name}': {}", code.text())))?;
         offsets_topic::require_stored_topic(source.id, "forked")?;
-        for (name, value) in &source.configs {
+        // A fork copies no records, but its table would.
+        for (name, value) in source.configs.iter().filter(|(name, _)| *name != ICEBERG_MODE) {
             configs.entry(name.clone()).or_insert_with(|| value.clone());
         }
         Ok(Some(Self { source, until }))

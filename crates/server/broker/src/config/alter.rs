@@ -298,6 +298,11 @@ async fn alter_topic(
             return Err(refusal);
         }
     }
+    if !crate::iceberg::is_exported(&topic.configs)
+        && let Ok((after, _)) = broker.local_shards.image.load().topic_configs_after(topic.id, &change)
+    {
+        broker.require_export_support(&after)?;
+    }
     let result = if validate_only {
         broker.local_shards.image.load().topic_configs_after(topic.id, &change).map(drop)
     } else {

@@ -10,7 +10,7 @@ use klamm_protocol::{
 };
 
 use crate::{
-    Broker, mirror,
+    Broker, iceberg, mirror,
     registry::wire,
     request::{
         apis::served,
@@ -21,6 +21,14 @@ use crate::{
 
 /// The node id that a client sends if it expects no particular broker.
 const ANY_NODE: i32 = -1;
+/// The private APIs that are advertised only to one client id, each with its key and version.
+const PRIVATE_APIS: [(&str, (i16, i16)); 5] = [
+    (klamm_backup_api::CLIENT_ID, (klamm_backup_api::API_KEY, klamm_backup_api::API_VERSION)),
+    (snapshot::CLIENT_ID, snapshot::API),
+    (mirror::wire::CLIENT_ID, mirror::wire::API),
+    (klamm_access_api::CLIENT_ID, klamm_access_api::API),
+    (iceberg::CLIENT_ID, iceberg::API),
+];
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -45,20 +53,9 @@ pub(crate) async fn handle<'a>(
     }
     incoming.login.set_software(&request.client_software_name, &request.client_software_version);
     let mut api_keys: Vec<_> = served().iter().map(|served| advertised_versions(served.key)).collect();
-    if &*incoming.client.name == klamm_backup_api::CLIENT_ID {
-        let (api_key, version) = (klamm_backup_api::API_KEY, klamm_backup_api::API_VERSION);
-        api_keys.push(ApiVersion { api_key, min_version: version, max_version: version });
-    }
-    if &*incoming.client.name == snapshot::CLIENT_ID {
-        let (api_key, version) = snapshot::API;
-        api_keys.push(ApiVersion { api_key, min_version: version, max_version: version });
-    }
-    if &*incoming.client.name == mirror::wire::CLIENT_ID {
-        let (api_key, version) = mirror::wire::API;
-        api_keys.push(ApiVersion { api_key, min_version: version, max_version: version });
-    }
-    if &*incoming.client.name == klamm_access_api::CLIENT_ID {
-        let (api_key, version) = klamm_access_api::API;
+    if let Some(&(_, (api_key, version))) =
+        PRIVATE_APIS.iter().find(|(client_id, _)| *client_id == &*incoming.client.name)
+    {
         api_keys.push(ApiVersion { api_key, min_version: version, max_version: version });
     }
     if request.client_software_name == wire::REQUIRED_CLIENT_SOFTWARE_NAME {

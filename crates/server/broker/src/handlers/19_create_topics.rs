@@ -79,6 +79,7 @@ async fn create(
     }
     let class = fork.as_ref().map_or(broker.config.storage_class, Fork::class);
     let mut plan = broker.plan_topic(&topic.name, partitions, configs.clone(), class)?;
+    broker.require_export_support(&plan.configs)?;
     let assigned = topic.assignments.first().map(|assignment| assignment.broker_ids.len());
     let factor = assigned.or(usize::try_from(topic.replication_factor).ok());
     if let Some(factor) = factor

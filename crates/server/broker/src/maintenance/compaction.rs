@@ -21,7 +21,7 @@ use klamm_shard::{Ack, CompactionPlan, ReadError, ReadLimits, ShardState};
 use tokio::{sync::Mutex, task::JoinHandle, time::timeout};
 
 use self::schedule::{CompactionSchedule, CompactionTrigger};
-use crate::{Broker, PartitionShard};
+use crate::{Broker, PartitionShard, iceberg::Cleanup};
 
 /// The memory for one key in the offset map of a partition that is being compacted, including the hash table's spare capacity.
 const OFFSET_MAP_ENTRY_BYTES: usize = 48;
@@ -287,6 +287,7 @@ impl Broker {
         let marks = view.watermarks();
         let (dirt, transactions) = (view.dirty_stats(), view.transactions());
         let end = dirt.sealed_end.min(marks.last_stable_offset);
+        let end = self.cleanup_limit(Cleanup::Compaction, &schedule.topic, view.id.index, end);
         let now_ms = self.env.clock.steady_ms();
         let lag_cutoff_ms = now_ms.saturating_sub(log.compaction_lag_min_ms);
         let mut offset_map = KeyOffsetMap::new([self.env.entropy.u64(), self.env.entropy.u64()], keys_max);

@@ -2,7 +2,7 @@
 //! past the batches that may be deleted. [`Partitions::retention_start_offset`] computes the new log start offset, and the shard frees the space below
 //! it. Failures are logged and retried in the next round.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use klamm_cluster::{Cluster, Topic};
 use klamm_model::{Bug, PartitionId, ShardId, planted};
@@ -10,7 +10,7 @@ use klamm_partition::{Command, Reply};
 use klamm_shard::{Ack, Image, Keep, Partitions};
 use tokio::task::JoinHandle;
 
-use crate::{Broker, LogConfig, PartitionShard};
+use crate::{Broker, LogConfig, PartitionShard, iceberg::Cleanup};
 
 /// The maximum number of `MoveLogStart` commands in one submission to a shard.
 const LOG_START_MOVES_PER_SUBMIT_MAX: usize = 128;
@@ -72,6 +72,7 @@ impl Broker {
     /// Applies retention now, in one pass over all partitions.
     #[klamm_env::boxed]
     pub async fn apply_retention(&self) {
+        self.prune_cleanup_waits();
         let shards = self.local_shards.shards();
         // Consecutive partitions of a topic are in different shards, so the commands are collected per shard.
         let mut by_shard = BTreeMap::<ShardId, PendingLogStartMoves<'_>>::new();
@@ -91,7 +92,10 @@ impl Broker {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let Some(shard) = shards.get(&partition.shard) else { continue };
                 let id = PartitionId { topic: topic.id, index };
-                if let Some(to) = new_log_start(&shard.view, id, &keep).await {
+                if let Some(expired) = expired_offsets(&shard.view, id, &keep).await
+                    && let to = self.cleanup_limit(Cleanup::Retention, &topic, index, expired.end)
+                    && to > expired.start
+                {
                     let moves = by_shard.entry(partition.shard).or_insert_with(|| PendingLogStartMoves {
                         image: &self.local_shards.image,
                         shard,
@@ -121,11 +125,11 @@ impl Broker {
     }
 }
 
-/// Returns the log start offset that retention requires for a partition, or None if its log start stays where it is.
-async fn new_log_start(partitions: &Partitions, id: PartitionId, keep: &Keep) -> Option<i64> {
+/// Returns the offsets that retention would delete from a partition, or None if there are none.
+async fn expired_offsets(partitions: &Partitions, id: PartitionId, keep: &Keep) -> Option<Range<i64>> {
     let view = partitions.get(id)?;
     match partitions.retention_start_offset(&view, keep).await {
-        Ok(to) => (to > view.watermarks().log_start).then_some(to),
+        Ok(to) => Some(view.watermarks().log_start..to).filter(|expired| !expired.is_empty()),
         Err(error) => {
             tracing::warn!(partition = %id, %error, "retention can't determine which records have expired; trying again in the next round");
             None

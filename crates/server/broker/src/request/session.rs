@@ -58,6 +58,7 @@ const PRIVATE_APIS: &[PrivateApi] = &[
     snapshot::wire::PRIVATE_API,
     mirror::wire::PRIVATE_API,
     access_api::PRIVATE_API,
+    crate::iceberg::PRIVATE_API,
 ];
 
 /// The APIs that only the controller handles; other brokers forward them. A Metadata request is forwarded too if it may create a topic.

@@ -31,7 +31,7 @@ pub(super) struct CompactionSchedule {
     pub(super) log: LogConfig,
     /// The time at which the first tombstone expires; `i64::MIN` until the log has been searched for tombstones.
     pub(super) horizon_ms: i64,
-    topic: Arc<Topic>,
+    pub(super) topic: Arc<Topic>,
     /// The first uncompacted offset and its timestamp. Tracked only for topics with `max.compaction.lag.ms`.
     first_dirty: Option<(Offset, i64)>,
     /// The first offset that is not in a segment yet, and the time when this schedule first saw it.
