@@ -3,6 +3,9 @@
 import base64
 import os
 import re
+import signal
+import socket
+import struct
 import subprocess
 import time
 import urllib.request
@@ -134,6 +137,29 @@ def test_proxy_lists_offsets_deletes_records_and_reports_out_of_range(cluster: Z
     assert first_value(1000) == b"4"
     # The proxy's read replica may learn of the deletion later than the owner.
     wait_for("a deleted offset is reset", lambda: first_value(1) == b"4")
+
+
+def test_first_fetch_reports_all_acknowledged_records(cluster: ZonedCluster) -> None:
+    index, proxy = cluster.create_proxied("ends"), cluster.processes[0]
+    producer = new_producer(cluster, client_id="klamm_zone=c", bootstrap_servers=cluster.plain[2])
+    send(producer, "ends", [{"value": "first"}], index)
+    # This starts the read replica.
+    assert stored(cluster, "ends")[index] == [b"first"]
+    host, port = cluster.plain[0].split(":")
+    for offset in range(1, 11):
+        # Fetch v4 without a wait. A client library could not send its first fetch to a paused broker.
+        header = struct.pack(">hhih3s", 1, 4, 0, 3, b"app")
+        request = header + struct.pack(">iiiibih4siiqi", -1, 0, 1, 1000, 0, 1, 4, b"ends", 1, index, offset, 1000)
+        with socket.create_connection((host, int(port)), DEADLINE_S) as connection, connection.makefile("rb") as responses:
+            proxy.send_signal(signal.SIGSTOP)
+            try:
+                send(producer, "ends", [{"value": "next"}], index)
+                connection.sendall(struct.pack(">i", len(request)) + request)
+            finally:
+                proxy.send_signal(signal.SIGCONT)
+            response = responses.read(*struct.unpack(">i", responses.read(4)))
+        *_, error, high_watermark = struct.unpack_from(">iiih4siihq", response)
+        assert (error, high_watermark) == (0, offset + 1)
 
 
 def test_share_consumer_gets_each_record_once(cluster: ZonedCluster) -> None:

@@ -15,6 +15,7 @@ use crate::{
         long_poll::apply_quota,
         lookup_context::LookupInputs,
         partition_set::PartitionSet,
+        proxied,
         racks::{self, PreferredReplicas},
         read::{ReadOutput, StateBeforeRead},
         requested::{FetchParams, PartitionKey, RequestedPartition},
@@ -44,6 +45,9 @@ pub(crate) async fn fetch(
     } else {
         (partitions.take_listed(), params.wait)
     };
+    if incoming.may_proxy() {
+        Box::pin(proxied::catch_up_new_partitions(incoming, partitions, &positions)).await;
+    }
     let (requested, params) = (partitions.requested(&positions), FetchParams { wait, ..*params });
     let (mut results, preferred) = Box::pin(derived::fetch(incoming, rack, &requested, &params)).await;
     for result in &mut results {

@@ -20,6 +20,7 @@ use crate::{
     auth::authorizer::Operation,
     cluster::leader_query::{self, LENGTH_BYTES},
     fetch::{
+        partition_set::PartitionSet,
         requested::{FetchParams, RequestedPartitions},
         result::PartitionResult,
     },
@@ -32,6 +33,30 @@ const OWNER_WAIT_MAX: Duration = Duration::from_millis(100);
 const OWNER_TIMEOUT: Duration = Duration::from_secs(3);
 const OWNER_RESPONSE_BYTES_MAX: usize = 4 << 20;
 const REPLICA_ERRORS: [ErrorCode; 2] = [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::UNKNOWN_LEADER_EPOCH];
+
+/// Lets the read replicas catch up for the partitions whose offsets this connection or session has not received yet. Otherwise, a consumer
+/// that stops at the end could miss records that were acknowledged before it started.
+pub(super) async fn catch_up_new_partitions(
+    incoming: &Incoming,
+    partitions: &PartitionSet,
+    positions: &[usize],
+) {
+    let mut owners = BTreeMap::new();
+    for &position in positions {
+        let key = partitions.key(position);
+        if partitions.reported(position).is_none()
+            && let Ok(topic) = incoming.topic(Operation::Read, &key.name, key.id)
+            && let Some((shard, owner)) = incoming.proxied_owner(&topic, key.index)
+        {
+            owners.insert(shard, owner);
+        }
+    }
+    let mut waits = Vec::new();
+    for (shard, owner) in owners {
+        waits.push(Box::pin(incoming.broker.catch_up_read_replica(shard, owner)));
+    }
+    incoming.wait_for(join_all(waits)).await;
+}
 
 /// Starts the read replicas that a fetch needs. Returns the owner of each proxied partition, by its position.
 pub(super) async fn start_replicas(

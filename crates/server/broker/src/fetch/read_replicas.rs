@@ -10,7 +10,7 @@ use std::{
 };
 
 use klamm_env::Backoff;
-use klamm_model::{ShardId, Slot, StorageClass};
+use klamm_model::{BrokerId, ShardId, Slot, StorageClass};
 use klamm_peer::Refusal;
 use klamm_shard::{FollowError, ReadReplica, ShardStore};
 use parking_lot::RwLock;
@@ -42,6 +42,9 @@ const RESTART_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
 /// How long after its start the fetches at a proxy wait for a read replica, and how often they check it.
 const FIRST_LOAD_WAIT: Duration = Duration::from_secs(3);
 const FIRST_LOAD_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a consumer's first fetch at a proxy waits for the owner, and then for the read replica, and how often it checks the replica.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// The capacity of the queue of read replicas that are waiting to start.
 const START_QUEUE_CAPACITY: usize = 256;
 
@@ -76,6 +79,10 @@ pub(crate) struct ReadReplicas {
 #[derive(Default)]
 struct FollowedShard {
     shard: Option<PartitionShard>,
+    /// The replica has published all entries below this slot.
+    published_end: Slot,
+    /// The replica does not serve until `published_end` reaches this slot.
+    required_end: Slot,
     lease_end: Duration,
     started_at: Duration,
     used_at: Duration,
@@ -88,10 +95,11 @@ impl ReadReplicas {
         self.starts.get().is_some()
     }
 
-    /// Returns the read replica of a shard, if its lease is valid and it has not failed.
+    /// Returns the read replica of a shard, if its lease is valid, it has not failed, and it has the required entries.
     pub(crate) fn serving(&self, shard: ShardId, now: Duration) -> Option<PartitionShard> {
         let shards = self.shards.read();
-        shards.get(&shard).filter(|followed| now < followed.lease_end && !followed.has_failed)?.shard.clone()
+        let caught_up = shards.get(&shard).filter(|followed| followed.published_end >= followed.required_end);
+        caught_up.filter(|followed| now < followed.lease_end && !followed.has_failed)?.shard.clone()
     }
 
     /// Marks a read replica as used, so that it does not stop as idle.
@@ -112,7 +120,19 @@ impl ReadReplicas {
 
     fn publish(&self, id: ShardId, replica: &ReadReplica, lease_end: Duration) {
         let shard = PartitionShard { shard: replica.handle(), view: replica.partitions(), replication: None };
-        self.update(id, |followed| (followed.shard, followed.lease_end) = (Some(shard), lease_end));
+        self.update(id, |followed| {
+            (followed.shard, followed.lease_end) = (Some(shard), lease_end);
+            followed.published_end = replica.next();
+        });
+    }
+
+    fn is_running(&self, shard: ShardId) -> bool {
+        self.shards.read().get(&shard).is_some_and(|followed| !followed.has_failed)
+    }
+
+    fn serves_below(&self, shard: ShardId, end: Slot, now: Duration) -> bool {
+        let is_behind = self.shards.read().get(&shard).is_some_and(|followed| followed.published_end < end);
+        is_behind && self.serving(shard, now).is_some()
     }
 
     fn is_in_use(&self, shard: ShardId, now: Duration) -> Result<bool, ReadReplicaError> {
@@ -157,6 +177,32 @@ impl Broker {
         while shards.iter().any(is_loading) {
             sleep(FIRST_LOAD_CHECK_INTERVAL).await;
         }
+    }
+
+    /// Waits until a read replica has the entries that are durable now. A replica that takes too long stops serving until it has them.
+    /// Has no effect if the owner does not respond.
+    pub(crate) async fn catch_up_read_replica(&self, shard: ShardId, owner: BrokerId) {
+        let replicas = &self.read_replicas;
+        // A replica that starts later polls the owner before it serves.
+        if !replicas.is_running(shard) {
+            return;
+        }
+        let Some(peers) = self.local_shards.peers() else { return };
+        let image = self.local_shards.image.load();
+        // Without `is_serving`, the owner responds at once, and stops selecting `follower`. It never selects itself anyway.
+        let poll = ReplicaPollRequest { shard, follower: owner, next: Slot(0), is_serving: false };
+        let Ok(durable) = peers.call_or_relay(PollDurable, &image, owner, &poll, CATCH_UP_TIMEOUT).await
+        else {
+            return;
+        };
+        let end = durable.0;
+        let caught_up = async {
+            while replicas.serves_below(shard, end, self.env.clock.monotonic()) {
+                sleep(CATCH_UP_CHECK_INTERVAL).await;
+            }
+        };
+        let _ = timeout(CATCH_UP_TIMEOUT, caught_up).await;
+        replicas.update(shard, |followed| followed.required_end = followed.required_end.max(end));
     }
 
     /// Starts a read replica at the owner's request, unless it runs already.
