@@ -1,1 +1,6 @@
-//! To be written.
+//! The messages of the brokers' private API for Iceberg tables, and its client. Messages are JSON. For compatibility between releases,
+//! fields are only ever added, each with a default.
+
+mod messages;
+
+pub use messages::*;

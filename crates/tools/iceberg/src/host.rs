@@ -1,0 +1,56 @@
+//! What the exports need from their broker.
+
+use std::{path::PathBuf, time::Duration};
+
+use klamm_client::Client;
+pub use klamm_iceberg_format::{Mode, OnIncompatible, Partitioning};
+use klamm_registry_client::RegistryClient;
+
+use crate::{outside::OutsideCatalog, warehouse::Warehouse};
+
+/// The resources of a broker's exports.
+pub struct Host {
+    /// The broker's id.
+    pub broker: i32,
+    /// The cluster's id.
+    pub cluster_id: [u8; 16],
+    /// A client of this cluster with all rights.
+    pub client: Client,
+    /// The registry of the topics' schemas.
+    pub registry: RegistryClient,
+    /// The store of the tables, or a message that says how to configure one.
+    pub warehouse: Result<Warehouse, String>,
+    /// An existing folder for the temporary files of key indexes.
+    pub scratch_folder: PathBuf,
+    /// The memory that all exports share.
+    pub memory_bytes: usize,
+    /// Another catalog, which gets each commit too.
+    pub outside_catalog: Option<OutsideCatalog>,
+}
+
+/// An exported topic and its settings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExportedTopic {
+    /// The topic's name.
+    pub name: String,
+    /// The topic's id.
+    pub id: [u8; 16],
+    /// The number of its partitions.
+    pub partitions: usize,
+    /// True if this broker runs the export.
+    pub is_local: bool,
+    /// `klamm.iceberg.mode`
+    pub mode: Mode,
+    /// `klamm.iceberg.partitioning`
+    pub partitioning: Partitioning,
+    /// `klamm.iceberg.incompatible.schema`
+    pub on_incompatible: OnIncompatible,
+    /// `klamm.iceberg.commit.interval.ms`
+    pub commit_interval: Duration,
+    /// `klamm.iceberg.snapshot.retention.ms`
+    pub snapshot_retention_ms: i64,
+    /// `klamm.iceberg.purge.interval.ms`
+    pub purge_interval_ms: i64,
+    /// For keys and for values: true if their subjects are named after the records' types.
+    pub has_record_subjects: [bool; 2],
+}
