@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use klamm_client::Client;
-pub use klamm_iceberg_format::{Mode, OnIncompatible, Partitioning};
+use klamm_iceberg_format::{Mode, OnIncompatible, Partitioning};
 use klamm_registry_client::RegistryClient;
 
 use crate::{outside::OutsideCatalog, warehouse::Warehouse};

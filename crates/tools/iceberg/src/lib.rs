@@ -1,1 +1,33 @@
-//! To be written.
+//! Exports topics to Iceberg tables, and maintains them (`docs/adr/0075`).
+//!
+//! Code map: [`Exports`] runs a `task` for each topic that this broker exports. In each round, the task reads the new records (`round`),
+//! turns them into files (`batch`, `key_index`), and commits those with the offsets (`export`, `table`). Between rounds, it rewrites the
+//! files that `plan` selects (`compaction`), and deletes those that no snapshot has (`sweep`).
+
+mod batch;
+mod compaction;
+mod deletes;
+mod error;
+mod export;
+mod exports;
+mod file_name;
+mod host;
+mod key_index;
+mod memory;
+mod outside;
+mod plan;
+mod round;
+mod snapshot;
+mod sweep;
+mod table;
+mod task;
+mod warehouse;
+
+#[cfg(test)]
+mod tests;
+
+pub use exports::Exports;
+pub use host::{ExportedTopic, Host};
+pub use klamm_iceberg_format::{Mode, OnIncompatible, Partitioning};
+pub use outside::{InvalidCatalog, OutsideCatalog, OutsideCatalogSettings};
+pub use warehouse::Warehouse;

@@ -1,0 +1,180 @@
+//! Rows in memory, as Parquet's columns of levels and values.
+
+use std::{mem, sync::Arc};
+
+use crate::{
+    layout::{Layout, Leaf, Levels},
+    schema::Primitive,
+};
+
+/// The memory of one value besides its bytes: two levels and a word.
+const VALUE_OVERHEAD_BYTES: usize = 12;
+
+/// Rows of one [`Layout`].
+pub struct Columns {
+    pub(crate) layout: Arc<Layout>,
+    pub(crate) columns: Vec<Column>,
+    pub(crate) rows: usize,
+    bytes: usize,
+}
+
+/// One leaf column. Only values with the leaf's maximum definition level have a word.
+pub(crate) struct Column {
+    pub(crate) leaf: Leaf,
+    pub(crate) definitions: Vec<i16>,
+    pub(crate) repetitions: Vec<i16>,
+    /// An integer, the bits of an `f64`, or the end of a value in `data`.
+    pub(crate) words: Vec<i64>,
+    pub(crate) data: Vec<u8>,
+    /// The number of rows that have started in this column.
+    rows: usize,
+}
+
+/// A value of a column.
+#[derive(Clone, Copy)]
+pub(crate) enum Cell<'a> {
+    Word(i64),
+    Bytes(&'a [u8]),
+}
+
+impl Column {
+    fn new(leaf: Leaf) -> Self {
+        let (definitions, repetitions, words, data) = Default::default();
+        Self { leaf, definitions, repetitions, words, data, rows: 0 }
+    }
+
+    fn has_bytes(&self) -> bool {
+        matches!(self.leaf.primitive, Primitive::String | Primitive::Binary | Primitive::Decimal { precision: 19.., .. })
+    }
+
+    pub(crate) fn push_levels(&mut self, levels: Levels) {
+        self.definitions.push(levels.definition);
+        self.repetitions.push(levels.repetition);
+        self.rows += usize::from(levels.repetition == 0);
+    }
+
+    pub(crate) fn push_cell(&mut self, cell: Cell<'_>) {
+        self.words.push(match cell {
+            Cell::Word(word) => word,
+            Cell::Bytes(bytes) => {
+                self.data.extend_from_slice(bytes);
+                self.data.len() as i64
+            }
+        });
+    }
+
+    /// Iterates over the levels, each with its value unless that is null.
+    pub(crate) fn cells(&self) -> impl Iterator<Item = (Levels, Option<Cell<'_>>)> {
+        let (mut words, mut start, has_bytes) = (self.words.iter(), 0, self.has_bytes());
+        self.definitions.iter().zip(&self.repetitions).map(move |(&definition, &repetition)| {
+            let word = if definition == self.leaf.max.definition { words.next() } else { None };
+            let cell = word.map(|&word| match has_bytes {
+                true => Cell::Bytes(&self.data[mem::replace(&mut start, word as usize)..word as usize]),
+                false => Cell::Word(word),
+            });
+            (Levels { definition, repetition }, cell)
+        })
+    }
+
+    fn truncate(&mut self, rows: usize) {
+        while self.rows > rows {
+            if self.definitions.pop() == Some(self.leaf.max.definition) {
+                self.words.pop();
+            }
+            self.rows -= usize::from(self.repetitions.pop() == Some(0));
+        }
+        if self.has_bytes() {
+            self.data.truncate(self.words.last().map_or(0, |end| *end as usize));
+        }
+    }
+}
+
+/// Calls `consume` with the cell of an integer or an unscaled decimal in a column of this type.
+pub(crate) fn with_number_cell(primitive: Primitive, number: i128, consume: impl FnOnce(Cell<'_>)) {
+    match primitive.fixed_bytes() {
+        Some(bytes) => consume(Cell::Bytes(&number.to_be_bytes()[16 - bytes..])),
+        None => consume(Cell::Word(number as i64)),
+    }
+}
+
+impl Columns {
+    /// Creates columns without rows.
+    pub fn new(layout: &Arc<Layout>) -> Self {
+        let columns = layout.leaves.iter().copied().map(Column::new).collect();
+        Self { layout: Arc::clone(layout), columns, rows: 0, bytes: 0 }
+    }
+
+    /// Returns the number of complete rows.
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
+    /// Returns the approximate memory of all values that were appended.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn recount_bytes(&mut self) {
+        let bytes = |column: &Column| column.definitions.len() * size_of::<Levels>() + size_of_val(&*column.words) + column.data.len();
+        self.bytes = self.columns.iter().map(bytes).sum();
+    }
+
+    /// Returns the rows, and leaves none.
+    pub fn take(&mut self) -> Self {
+        mem::replace(self, Self::new(&self.layout))
+    }
+
+    #[inline]
+    pub(crate) fn push(&mut self, leaf: usize, repetition: i16, cell: Cell<'_>) {
+        let column = &mut self.columns[leaf];
+        column.push_levels(Levels { repetition, ..column.leaf.max });
+        column.push_cell(cell);
+        self.bytes += VALUE_OVERHEAD_BYTES + if let Cell::Bytes(bytes) = cell { bytes.len() } else { 0 };
+    }
+
+    pub(crate) fn push_nulls(&mut self, leaves: impl IntoIterator<Item = usize>, levels: Levels) {
+        for leaf in leaves {
+            self.columns[leaf].push_levels(levels);
+            self.bytes += size_of::<Levels>();
+        }
+    }
+
+    /// Completes a row. The top-level fields that got no value are null.
+    pub(crate) fn finish_row(&mut self) {
+        self.rows += 1;
+        for column in self.columns.iter_mut().filter(|column| column.rows < self.rows) {
+            column.push_levels(Levels::default());
+            self.bytes += size_of::<Levels>();
+        }
+    }
+
+    /// Removes the values of the incomplete row.
+    pub(crate) fn discard_row(&mut self) {
+        self.columns.iter_mut().for_each(|column| column.truncate(self.rows));
+    }
+
+    /// Appends the rows of `other`, which has the same layout, except those that `is_deleted` marks.
+    pub fn append_except(&mut self, other: &Self, is_deleted: &[bool]) {
+        assert_eq!(is_deleted.len(), other.rows);
+        for (leaf, column) in other.columns.iter().enumerate() {
+            let mut rows = 0;
+            for (levels, cell) in column.cells() {
+                rows += usize::from(levels.repetition == 0);
+                match cell {
+                    _ if is_deleted[rows - 1] => {}
+                    Some(cell) => self.push(leaf, levels.repetition, cell),
+                    None => self.push_nulls([leaf], levels),
+                }
+            }
+        }
+        self.rows += is_deleted.iter().filter(|is_deleted| !**is_deleted).count();
+    }
+
+    pub(crate) fn words(&self, leaf: usize) -> impl Iterator<Item = Option<i64>> {
+        self.columns[leaf].cells().map(|(_, cell)| if let Cell::Word(word) = cell? { Some(word) } else { None })
+    }
+
+    pub(crate) fn byte_values(&self, leaf: usize) -> impl Iterator<Item = &[u8]> {
+        self.columns[leaf].cells().map(|(_, cell)| if let Some(Cell::Bytes(bytes)) = cell { bytes } else { &[] })
+    }
+}

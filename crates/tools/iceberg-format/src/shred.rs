@@ -1,0 +1,159 @@
+//! Distributes the values of a decoded record over a table's leaf columns.
+
+use std::{collections::BTreeSet, slice};
+
+use klamm_schema::{Datum, Mismatch};
+
+use crate::{
+    columns::{Cell, Columns, with_number_cell},
+    layout::{FieldLayout, Layout, Levels},
+    mapping::Binding,
+    schema::Primitive,
+    source::{SourceField, SourceType},
+};
+
+/// A null struct takes a level in each of its columns, so a small record could otherwise fill the memory.
+const ROW_BYTES_MAX: usize = 128 << 20;
+
+/// How the fields of a struct, or the top-level fields, are stored. A field without a column is `None`.
+pub(crate) struct Plan(Vec<Option<(String, Step)>>);
+
+struct Step {
+    field: FieldLayout,
+    /// The leaf with a timestamp's nanoseconds.
+    nanos: Option<usize>,
+    kind: StepKind,
+}
+
+enum StepKind {
+    Leaf(Primitive),
+    /// `absent` has the struct's leaves that this schema does not fill.
+    Struct { fields: Plan, absent: Vec<usize> },
+    Entries { has_keys: bool, item: Box<Step> },
+}
+
+impl Plan {
+    pub(crate) fn new(sources: &[Option<SourceField>], bindings: &[Option<Binding>], layout: &Layout) -> Self {
+        let step = |(source, binding): (&Option<SourceField>, &Option<Binding>)| {
+            let source = source.as_ref()?;
+            Some((source.name.clone(), Step::new(&source.kind, binding.as_ref()?, layout)))
+        };
+        Self(sources.iter().zip(bindings).map(step).collect())
+    }
+
+    /// Appends the values of the top-level fields to the current row.
+    pub(crate) fn append(&self, datums: &[Datum<'_>], columns: &mut Columns) -> Result<(), Mismatch> {
+        Shredder { datums: datums.iter(), bytes_max: columns.bytes() + ROW_BYTES_MAX, columns }.fields(self, 0)
+    }
+}
+
+impl Step {
+    fn new(source: &SourceType, binding: &Binding, layout: &Layout) -> Self {
+        let field = layout.fields[&binding.id].clone();
+        let kind = match source {
+            SourceType::Primitive { .. } => StepKind::Leaf(layout.leaves[field.leaves.start].primitive),
+            SourceType::Struct(sources) => {
+                let fields = Plan::new(sources, &binding.children, layout);
+                let filled: BTreeSet<_> = fields.0.iter().flatten().flat_map(|(_, step)| step.leaves()).collect();
+                StepKind::Struct { fields, absent: field.leaves.clone().filter(|leaf| !filled.contains(leaf)).collect() }
+            }
+            SourceType::List(item) | SourceType::Map(item) => {
+                let item = Self::new(item, binding.children[0].as_ref().expect("items have a column"), layout);
+                StepKind::Entries { has_keys: matches!(source, SourceType::Map(_)), item: Box::new(item) }
+            }
+        };
+        Self { field, nanos: binding.nanos.map(|id| layout.fields[&id].leaves.start), kind }
+    }
+
+    fn leaves(&self) -> impl Iterator<Item = usize> {
+        self.field.leaves.clone().chain(self.nanos)
+    }
+}
+
+struct Shredder<'a> {
+    datums: slice::Iter<'a, Datum<'a>>,
+    columns: &'a mut Columns,
+    bytes_max: usize,
+}
+
+impl<'a> Shredder<'a> {
+    fn next_datum(&mut self) -> &'a Datum<'a> {
+        self.datums.next().expect("the values follow the schema")
+    }
+
+    fn fields(&mut self, plan: &Plan, repetition: i16) -> Result<(), Mismatch> {
+        for field in &plan.0 {
+            match field {
+                Some((name, step)) => self.value(step, repetition).map_err(|error| error.in_field(name))?,
+                None => _ = self.next_datum(),
+            }
+        }
+        Ok(())
+    }
+
+    fn value(&mut self, step: &Step, repetition: i16) -> Result<(), Mismatch> {
+        let present = Levels { repetition, ..step.field.max };
+        match (&step.kind, self.next_datum()) {
+            (_, Datum::Null) => self.columns.push_nulls(step.leaves(), Levels { definition: present.definition - 1, repetition }),
+            (_, Datum::Entries(0)) => self.columns.push_nulls(step.leaves(), present),
+            (StepKind::Leaf(primitive), datum) => self.leaf(step, *primitive, datum, repetition)?,
+            (StepKind::Struct { fields, absent }, _) => {
+                self.columns.push_nulls(absent.iter().copied(), present);
+                self.fields(fields, repetition)?;
+            }
+            (StepKind::Entries { has_keys, item }, Datum::Entries(count)) => {
+                let mut keys = Vec::new();
+                for index in 0..*count {
+                    if self.columns.bytes() > self.bytes_max {
+                        return Err(Mismatch::new(format!("the row takes more than {ROW_BYTES_MAX} bytes")));
+                    }
+                    let repetition = if index == 0 { repetition } else { step.field.max.repetition + 1 };
+                    if *has_keys && let Datum::Bytes(key) = self.next_datum() {
+                        self.columns.push(step.field.leaves.start, repetition, Cell::Bytes(key));
+                        keys.push(key);
+                    }
+                    self.value(item, repetition).map_err(|error| error.in_item(index))?;
+                }
+                // Some readers fail the whole query at such a map.
+                keys.sort_unstable();
+                if keys.windows(2).any(|pair| pair[0] == pair[1]) {
+                    return Err(Mismatch::new("the map has a key twice"));
+                }
+            }
+            (StepKind::Entries { .. }, _) => unreachable!("the values follow the schema"),
+        }
+        Ok(())
+    }
+
+    fn leaf(&mut self, step: &Step, primitive: Primitive, datum: &Datum<'_>, repetition: i16) -> Result<(), Mismatch> {
+        let leaf = step.field.leaves.start;
+        let float = |number: f64| Cell::Word(number.to_bits().cast_signed());
+        let cell = match (datum, primitive) {
+            (Datum::Bytes(bytes), _) => Cell::Bytes(bytes),
+            (&Datum::Float(number), _) => float(number),
+            (&Datum::Integer(number), Primitive::Double) if number as f64 as i128 == i128::from(number) => float(number as f64),
+            (Datum::Integer(number), Primitive::Double) => {
+                return Err(Mismatch::new(format!("a double can't hold {number} exactly")));
+            }
+            (&Datum::Integer(number), _) => Cell::Word(number),
+            (&Datum::Decimal(number), Primitive::Decimal { precision, .. }) => {
+                if number.unsigned_abs() >= 10u128.pow(precision) {
+                    return Err(Mismatch::new(format!("the number has more than {precision} digits")));
+                }
+                with_number_cell(primitive, number, |cell| self.columns.push(leaf, repetition, cell));
+                return Ok(());
+            }
+            (&Datum::Timestamp { micros, nanos }, _) => {
+                match step.nanos {
+                    Some(leaf) => self.columns.push(leaf, repetition, Cell::Word(nanos.into())),
+                    None if nanos == 0 => {}
+                    None => return Err(Mismatch::new("the timestamp has nanoseconds, and its column holds microseconds")),
+                }
+                Cell::Word(micros)
+            }
+            _ => unreachable!("the values follow the schema"),
+        };
+        self.columns.push(leaf, repetition, cell);
+        Ok(())
+    }
+}

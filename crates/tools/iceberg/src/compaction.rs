@@ -1,0 +1,88 @@
+//! Rewrites groups of data files without their deleted rows, and merges delete files. The table's only writer does this, so no
+//! concurrent deletion can be lost.
+
+use klamm_env::busy;
+use klamm_iceberg_format::{Columns, FileWriter, manifest::Content};
+
+use crate::{
+    deletes::RowId,
+    error::{Error, Result},
+    file_name::FileId,
+    key_index::KeyIndex,
+    memory::{Limits, Memory},
+    plan::plan,
+    snapshot::Change,
+    table::{LiveFile, Table},
+};
+
+impl Table {
+    /// Runs and commits the next compaction. Returns false if none is due.
+    #[klamm_env::boxed]
+    pub(crate) async fn compact(
+        &mut self,
+        mut index: Option<&mut KeyIndex>,
+        memory: &Memory,
+        purge_interval_ms: i64,
+        offsets: &[i64],
+    ) -> Result<bool> {
+        let groups = busy(|| plan(&self.files, memory.limits, self.now_ms(), purge_interval_ms));
+        if groups.is_empty() {
+            return Ok(false);
+        }
+        let (turn, mut change) = (memory.turn().await, Change::default());
+        for group in groups {
+            match self.files[&group[0]].file.content {
+                Content::Data => change.added.extend(self.rewrite_data(&group, index.as_deref_mut(), memory.limits).await?),
+                Content::Deletes => change.added.extend(self.merge_deletes(&group).await?),
+            }
+            change.removed.extend(group);
+        }
+        if let Some(index) = index {
+            busy(|| index.flush_rows())?;
+        }
+        drop(turn);
+        for live in self.files_with(Content::Deletes) {
+            if live.targets.keys().all(|id| change.removed.contains(id) || !self.files.contains_key(id)) {
+                change.removed.insert(live.name.id);
+            }
+        }
+        self.add_snapshot(change, offsets).await?;
+        self.commit().await.map(|()| true)
+    }
+
+    async fn rewrite_data(&self, group: &[FileId], mut index: Option<&mut KeyIndex>, limits: Limits) -> Result<Option<LiveFile>> {
+        let layout = self.metadata.mapping().map_err(Error::damaged(&self.folder.location))?.layout();
+        let (name, mut writer, mut buffer) = (self.new_name(), FileWriter::new(&layout), Columns::new(&layout));
+        let mut write = |columns: Columns| -> Result<()> {
+            if let Some(index) = &mut index {
+                index.set_rows(RowId { file: name.id, position: writer.rows() as u32 }, &columns, &[])?;
+            }
+            Ok(writer.write(columns)?)
+        };
+        let flags = self.deletion_flags(group).await?;
+        for id in group {
+            let mut copy = |first: usize, columns: &Columns| {
+                if buffer.bytes() + columns.bytes() > limits.buffer_bytes {
+                    write(buffer.take())?;
+                }
+                buffer.append_except(columns, &flags[id][first..first + columns.rows()]);
+                Ok(())
+            };
+            self.folder.read_rows(&self.files[id].file, &layout, &mut copy).await?;
+        }
+        busy(|| write(buffer))?;
+        if writer.rows() == 0 {
+            return Ok(None);
+        }
+        self.put_file(name, Content::Data, self.files[&group[0]].file.partition, writer.finish()?).await.map(Some)
+    }
+
+    async fn merge_deletes(&self, group: &[FileId]) -> Result<Vec<LiveFile>> {
+        let (mut rows, mut time_ms) = (Vec::new(), i64::MAX);
+        for id in group {
+            self.read_deletes(&self.files[id], &mut |row| rows.push(row)).await?;
+            time_ms = time_ms.min(self.files[id].name.time_ms);
+        }
+        self.put_deletes(rows, &[], time_ms).await
+    }
+}

@@ -1,0 +1,80 @@
+//! The reasons why an export stops or fails. Their messages appear in its status.
+
+use std::io;
+
+use klamm_iceberg_api::ExportState;
+use klamm_iceberg_format::{FormatError, Incompatible};
+use klamm_schema::SchemaId;
+use klamm_store::{BlobError, ConnectError, PutError};
+
+use crate::outside::PublishError;
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+const REBUILD: &str = "set klamm.iceberg.mode=off, delete the table's folder, and set the mode again";
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("{0}")]
+    NoWarehouse(String),
+    #[error("iceberg.store can't be opened: {0}")]
+    Connect(#[from] ConnectError),
+    #[error("the folder {0} can't be used: {1}")]
+    Folder(String, io::Error),
+    #[error("the table's store failed: {0}")]
+    Store(#[from] BlobError),
+    #[error("the commit to the table's store failed: {0}")]
+    Commit(#[from] PutError),
+    #[error("another broker has taken the table over")]
+    Fenced,
+    #[error("{0} is missing; restore it, or {REBUILD}")]
+    Missing(String),
+    #[error("{0} is damaged: {1}; restore it, or {REBUILD}")]
+    Damaged(String, FormatError),
+    #[error("a file can't be encoded: {0}")]
+    Encode(#[from] FormatError),
+    #[error("the table was written by a newer Klamm; upgrade this broker")]
+    Newer,
+    #[error("the table's files name its earlier location, {0}; set iceberg.store to reach it there, or {REBUILD}")]
+    Moved(String),
+    #[error("the temporary file of the key index failed: {0}")]
+    KeyIndex(#[from] Box<redb::Error>),
+    #[error("the topic can't be read: {0}")]
+    Fetch(#[from] klamm_client::Error),
+    #[error("partition {0} of the topic is not available")]
+    Unavailable(i32),
+    #[error("the topic was deleted")]
+    TopicDeleted,
+    #[error("the table has partition {partition} up to offset {offset}, beyond its end; {REBUILD}")]
+    Truncated { partition: i32, offset: i64 },
+    #[error("the schema registry failed: {0}")]
+    Registry(#[from] klamm_registry_client::Error),
+    #[error(
+        "schema {id}, at offset {offset} of partition {partition}, is incompatible with the table: {reason}; \
+         set klamm.iceberg.incompatible.schema to add-column or reject"
+    )]
+    Incompatible { id: SchemaId, partition: i32, offset: i64, reason: Box<Incompatible> },
+    #[error(transparent)]
+    Publish(#[from] PublishError),
+}
+
+impl Error {
+    pub(crate) fn damaged(path: &str) -> impl Fn(FormatError) -> Self {
+        move |error| Self::Damaged(path.to_owned(), error)
+    }
+
+    /// Returns true if the error only stops the reading of the topic, so that the records before it can be committed.
+    pub(crate) fn is_of_source(&self) -> bool {
+        matches!(
+            self,
+            Self::Fetch(_) | Self::Unavailable(_) | Self::Truncated { .. } | Self::Registry(_) | Self::Incompatible { .. }
+        )
+    }
+
+    pub(crate) fn state(&self) -> ExportState {
+        match self {
+            Self::NoWarehouse(_) | Self::Newer | Self::Moved(_) | Self::Truncated { .. } | Self::Incompatible { .. } => ExportState::Paused,
+            _ => ExportState::Failing,
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Divides the memory of a broker's exports. An export holds rows only while it has a turn, so the memory does not grow with their number.
+
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+const TURN_BYTES_MIN: usize = 128 << 20;
+const TURNS_MAX: usize = 4;
+
+pub(crate) struct Memory {
+    turns: Semaphore,
+    pub(crate) limits: Limits,
+}
+
+/// The limits of one turn.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    /// The total size of the open files, and so the size of a full one.
+    pub(crate) file_bytes: usize,
+    /// The size of each of these: rows that are not encoded yet, changes of the key index, and positions of deleted rows.
+    pub(crate) buffer_bytes: usize,
+}
+
+impl Memory {
+    pub(crate) fn new(bytes: usize) -> Self {
+        let turns = (bytes / TURN_BYTES_MIN).clamp(1, TURNS_MAX);
+        let limits = Limits { file_bytes: (bytes / turns / 3).min(128 << 20), buffer_bytes: (bytes / turns / 16).min(16 << 20) };
+        Self { turns: Semaphore::new(turns), limits }
+    }
+
+    pub(crate) async fn turn(&self) -> SemaphorePermit<'_> {
+        self.turns.acquire().await.expect("the semaphore is never closed")
+    }
+}
