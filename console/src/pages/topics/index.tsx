@@ -1,4 +1,4 @@
-// Topics: `#/topics` and `#/topics/NAME[/records|partitions|groups|configuration]`.
+// Topics: `#/topics` and `#/topics/NAME[/records|partitions|groups|iceberg|configuration]`.
 import type { VNode } from "preact";
 import { TopicList } from "./list";
 import { TopicPage } from "./topic";

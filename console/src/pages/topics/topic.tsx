@@ -18,12 +18,13 @@ import { REFRESH_MS, STORAGE_CLASS, type Stored, type Topic, isGenerated, record
 import { Configuration, readable } from "./configuration";
 import { ForkTopic } from "./create";
 import { TopicGroups } from "./groups";
+import { Iceberg } from "./iceberg";
 import { MoveProgress, MoveTopic } from "./move";
 import { AddPartitions, Partitions } from "./partitions";
 import { EmptyTopic } from "./truncate";
 
 const MOVING_REFRESH_MS = 1000;
-const TABS = [["records", "Records"], ["partitions", "Partitions"], ["groups", "Groups"], ["configuration", "Configuration"]] as const;
+const TABS = [["records", "Records"], ["partitions", "Partitions"], ["groups", "Groups"], ["iceberg", "Iceberg"], ["configuration", "Configuration"]] as const;
 
 function Summary({ topic: { name, partitions, configs }, stored }: { topic: Topic; stored: Stored[] }): VNode {
   if (isGenerated(name)) return <Notice>The broker generates this internal topic from the groups' state. It is not stored.</Notice>;
@@ -85,6 +86,7 @@ function Tab({ tab, topic, stored, onChange }: { tab: string; topic: Topic; stor
   if (tab === "records") return <Records topic={topic.name} partitions={topic.partitions.length} />;
   if (tab === "partitions") return <Partitions topic={topic} stored={stored} onChange={onChange} />;
   if (tab === "groups") return <TopicGroups topic={topic.name} />;
+  if (tab === "iceberg") return <Iceberg topic={topic.name} />;
   if (tab === "configuration") return <Configuration topic={topic.name} onChange={onChange} />;
   return <Card><Empty title="A topic has no such tab." /></Card>;
 }
