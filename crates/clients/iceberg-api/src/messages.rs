@@ -15,6 +15,8 @@ pub const CLIENT_ID: &str = "klamm-iceberg";
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
+    /// Returns the sorted names of the exported topics that the caller may describe.
+    List,
     /// Returns the [`TableStatus`] of each exported topic that the caller may describe, sorted by name. Exports that run on other brokers
     /// are [`ExportState::Unassigned`] in the response.
     Status {
