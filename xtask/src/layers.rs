@@ -21,6 +21,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-schema",
             "klamm-node",
             "klamm-backup",
+            "klamm-iceberg-api",
             "klamm-mirror-api",
             "klamm-access-api",
             "klamm-sql",
@@ -49,6 +50,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-recovery",
             "klamm-member",
             "klamm-mirror",
+            "klamm-iceberg",
+            "klamm-iceberg-api",
             "klamm-broker",
             "klamm-client",
             "klamm-shard",
@@ -112,6 +115,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
         "klamm-http",
         &[
             "klamm-access-api",
+            "klamm-iceberg-api",
             "klamm-mirror-api",
             "klamm-backup-api",
             "klamm-registry-client",
@@ -144,6 +148,25 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-model",
         ],
     ),
+    // Exports topics to Iceberg tables: a client of the brokers, and of the tables' object store.
+    (
+        "klamm-iceberg",
+        &[
+            "klamm-iceberg-api",
+            "klamm-iceberg-format",
+            "klamm-registry-client",
+            "klamm-schema",
+            "klamm-client",
+            "klamm-http-client",
+            "klamm-store-object",
+            "klamm-store",
+            "klamm-env",
+        ],
+    ),
+    // Iceberg's file formats, and the conversion of records to rows.
+    ("klamm-iceberg-format", &["klamm-schema"]),
+    // The messages of the private API for Iceberg tables, and its client.
+    ("klamm-iceberg-api", &["klamm-client"]),
     // The messages of the private API for mirrors, and its client.
     ("klamm-mirror-api", &["klamm-client"]),
     // SQL over topics and tables: a client of any broker.

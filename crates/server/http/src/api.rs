@@ -11,6 +11,7 @@ mod cost;
 mod decoded;
 mod groups;
 mod history;
+mod iceberg;
 mod mirrors;
 mod overview;
 mod page;
@@ -121,6 +122,8 @@ pub(crate) fn router() -> Router<AppState> {
         .routes(routes!(groups::show_offsets))
         .routes(routes!(groups::delete_offsets))
         .routes(routes!(configs::show_group_configs, configs::alter_group_configs))
+        .routes(routes!(iceberg::list_iceberg_tables))
+        .routes(routes!(iceberg::show_iceberg_table))
         .routes(routes!(mirrors::list_mirrors))
         .routes(routes!(mirrors::show_mirror, mirrors::start_mirror, mirrors::stop_mirror))
         .routes(routes!(mirrors::show_verification, mirrors::verify_mirror))

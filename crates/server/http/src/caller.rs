@@ -1,7 +1,7 @@
 //! Authenticates requests, and gives handlers the caller and a Kafka client that acts on the caller's behalf.
 //!
 //! Invariant: every route passes through [`admit`], so a new route requires a login unless it is listed in [`PUBLIC_PATHS`]. The schema registry,
-//! which is the fallback for unmatched paths, calls [`log_in`] itself.
+//! which is the fallback for unmatched paths, calls [`log_in`] itself. The Iceberg catalog's token route checks a password itself.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -20,6 +20,8 @@ use crate::{AppState, cross_site::is_cross_origin, peer::Peer, problem::Problem}
 pub(crate) const CLIENT_ID: &str = "http";
 /// The request timeout of the in-process Kafka client.
 const KAFKA_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Distinguishes the Iceberg catalog's tokens, which are sessions, from those of an identity provider.
+pub(crate) const CATALOG_TOKEN_PREFIX: &str = "klamm-session.";
 pub(crate) const OIDC_LOGIN_PATH: &str = "/api/v1/session/oidc";
 pub(crate) const OIDC_CALLBACK_PATH: &str = "/api/v1/session/oidc/callback";
 /// Routes that need no login, because they reveal no data and change nothing. Health probes can't log in, and some can't choose their
@@ -76,6 +78,14 @@ pub(crate) async fn identify(app: &AppState, head: &Parts) -> Result<Identity, L
         return Ok(identity);
     }
     let authorization = head.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    if head.uri.path().starts_with("/iceberg/")
+        && let Some((scheme, token)) = authorization.and_then(|value| value.split_once(' '))
+        && scheme.eq_ignore_ascii_case("Bearer")
+        && let Some(session) = token.trim().strip_prefix(CATALOG_TOKEN_PREFIX)
+        && let Some(identity) = broker.resume_session(session, address)
+    {
+        return Ok(identity);
+    }
     peer(head).log_in(broker, authorization, address, app.env.clock.monotonic()).await
 }
 

@@ -9,6 +9,7 @@
 //! | `/metrics` | metrics for Prometheus |
 //! | `/api/v1` | administration, which `/api/v1/openapi.json` describes |
 //! | `/api/v1/sql`, `/sql/` | with the feature `sql`: statements, and the engine for browsers |
+//! | `/iceberg/v1` | the read-only Iceberg REST catalog |
 //! | `/subjects`, `/schemas`, `/config`, … | the schema registry, with Confluent's REST API |
 //!
 //! If any listener authenticates clients, the metrics and the cluster-wide routes require permission to describe the cluster. Topics,
@@ -20,6 +21,7 @@ mod console;
 pub mod cost;
 mod cross_site;
 mod health;
+mod iceberg;
 mod machine;
 mod metric_families;
 mod metrics;
@@ -82,6 +84,9 @@ const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The router, built lazily for the first connection. With its OpenAPI description, building it takes as long as the rest of startup.
 type LazyRouter = LazyLock<Router, Box<dyn FnOnce() -> Router + Send>>;
 
+/// Returns the last known status of the Iceberg exports that this broker runs.
+pub type IcebergMetrics = Arc<dyn Fn() -> Vec<klamm_iceberg_api::TableStatus> + Send + Sync>;
+
 /// The HTTP server. Dropping it stops the server.
 pub struct Http {
     task: JoinHandle<()>,
@@ -101,6 +106,8 @@ pub struct AppState {
     pub server: Arc<Server>,
     /// The source of metrics about the stores, the disk and memory.
     pub host_metrics: Arc<dyn HostMetrics>,
+    /// The source of metrics about Iceberg tables.
+    pub iceberg_metrics: IcebergMetrics,
     /// Access to the clock, the disk and the network.
     pub env: Env,
     /// The `Host` values that are served without a login.
@@ -165,6 +172,7 @@ fn routes(app: AppState) -> Router {
         .merge(api::router())
         .merge(console::oidc::router())
         .route_layer(from_fn_with_state(app.clone(), caller::admit))
+        .merge(iceberg::router(&app))
         .fallback_service(registry::fallback.with_state(Arc::new(app.clone())))
         .with_state(app);
     // A layer on the inner router would run after routing, which is too late to strip the prefix.

@@ -20,7 +20,7 @@ use klamm_model::ShardId;
 use crate::{
     AppState,
     caller::Caller,
-    cost, machine,
+    cost, iceberg, machine,
     metric_families::{counters, gauges, histograms, one, saturating_i64},
     mirror_metrics, share_metrics,
 };
@@ -76,6 +76,9 @@ impl Collector for Caller {
         let mut visible = broker.mirror_metrics();
         visible.retain(|mirrored| can_describe(&mirrored.topic));
         mirror_metrics::encode(&mut out, visible)?;
+        let mut visible = (app.iceberg_metrics)();
+        visible.retain(|table| can_describe(&table.topic));
+        iceberg::metrics::encode(&mut out, &visible)?;
         let mut visible = broker.group_metrics();
         visible.retain(|group| self.may(Operation::Describe, Resource::Group(&group.name)));
         for group in &mut visible {

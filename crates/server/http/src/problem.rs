@@ -11,6 +11,7 @@ use axum::{
 use klamm_access_api::{Error as AccessError, Failure as AccessFailure};
 use klamm_broker::LoginError;
 use klamm_client::{Error, ErrorCode, FilterError};
+use klamm_iceberg_api::{Error as IcebergError, Failure as IcebergFailure};
 use klamm_mirror_api::{Error as MirrorError, FailureKind};
 use klamm_registry_client::Error as RegistryError;
 use serde::Serialize;
@@ -168,6 +169,19 @@ impl From<MirrorError> for Problem {
             FailureKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, failure.message)
+    }
+}
+
+impl From<IcebergError> for Problem {
+    fn from(error: IcebergError) -> Self {
+        let status = match error {
+            IcebergError::Client(error) => return error.into(),
+            IcebergError::Refused(IcebergFailure::Denied(_)) => StatusCode::FORBIDDEN,
+            IcebergError::Refused(IcebergFailure::Unavailable(_)) => StatusCode::SERVICE_UNAVAILABLE,
+            IcebergError::Refused(IcebergFailure::NotFound(_) | IcebergFailure::Unsupported(_))
+            | IcebergError::NotServed => StatusCode::NOT_FOUND,
+        };
+        Self::new(status, error.to_string())
     }
 }
 

@@ -14,6 +14,8 @@ pub mod embedded;
 mod faults;
 mod filter_schemas;
 mod http_client;
+#[cfg(feature = "iceberg")]
+mod iceberg;
 mod jwks;
 mod listen_hint;
 mod logins;

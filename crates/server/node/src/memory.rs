@@ -30,6 +30,9 @@ pub(crate) struct MemoryBudget {
     pub(crate) copies_max: usize,
     /// The memory for record keys during a compaction.
     pub(crate) compaction_bytes: usize,
+    /// The memory that all Iceberg exports share.
+    #[cfg(feature = "iceberg")]
+    pub(crate) iceberg_bytes: usize,
 }
 
 impl MemoryBudget {
@@ -53,6 +56,8 @@ impl MemoryBudget {
         let segments_max = (sixteenths(2) as u64 / config.klamm_journal_file_bytes.max(1))
             .clamp(1, CONCURRENT_SEGMENTS_MAX) as usize;
         Self {
+            #[cfg(feature = "iceberg")]
+            iceberg_bytes: sixteenths(4),
             records: RecordsMemory {
                 pool: MemoryPool::new(sixteenths(3)),
                 merges: Arc::new(Semaphore::new(segments_max)),

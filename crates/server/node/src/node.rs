@@ -73,6 +73,9 @@ pub struct Klamm {
     watch: Watchdog,
     /// Background tasks, which are aborted on drop unless they have finished.
     tasks: JoinSet<()>,
+    /// The folder of the Iceberg tables, if it is removed when the cluster stops.
+    #[cfg(feature = "iceberg")]
+    pub(crate) temporary_tables: Option<Arc<crate::iceberg::TemporaryFolder>>,
     failure: watch::Receiver<Option<String>>,
     /// The stores. They hold the data directory's lock, so this field is dropped last.
     stores: Arc<Stores>,

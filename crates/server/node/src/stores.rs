@@ -97,6 +97,9 @@ pub(crate) struct Stores {
     replicas: Option<Arc<Replicas>>,
 }
 
+/// The URL of the store that several brokers of `klamm dev` share. It only selects the storage class: the store is in memory.
+pub(crate) const DEV_SHARED_STORE: &str = "s3://in-memory";
+
 /// Opens the remote store that a URL names, such as `s3://bucket/prefix`. It makes no request yet.
 pub type Connect<'a> = dyn Fn(&str) -> Result<Arc<dyn Backend>, ConnectError> + Send + Sync + 'a;
 

@@ -173,7 +173,7 @@ fn parse_query<T: Default>(query: Result<Query<T>, QueryRejection>) -> T {
 }
 
 /// Derives the console's URL from the `Host` header. The provider accepts only registered callbacks, so forging `Host` gains nothing.
-fn console_url(app: &AppState, headers: &HeaderMap, is_https: bool) -> String {
+pub(crate) fn console_url(app: &AppState, headers: &HeaderMap, is_https: bool) -> String {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     format!("{}://{host}{}/", if is_https { "https" } else { "http" }, app.console.prefix.as_str())
 }

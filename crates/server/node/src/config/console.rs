@@ -41,7 +41,7 @@ impl Config {
         (mode != ConsoleMode::Off).then(|| format!("{scheme}://{host}{}/", prefix.as_str()))
     }
 
-    pub(super) fn bad_value_error(&self, key: &'static str, value: &str, expected: &str) -> ConfigError {
+    pub(crate) fn bad_value_error(&self, key: &'static str, value: &str, expected: &str) -> ConfigError {
         let source = self.sources.of(key).clone();
         ConfigError::BadValue { key, value: value.to_owned(), expected: expected.to_owned(), source }
     }

@@ -217,6 +217,22 @@ keys! {
     sql_timeout_ms: u64, "sql.timeout.ms" = "300000", Kind::Millis { min: 1, max: MILLIS_MAX };
     /// The output directory of clients/web/build: SQL in the browser, served over HTTP at /sql/.
     sql_web: String, "sql.web" = "", Kind::Text;
+    /// The folder or object store for Iceberg tables. Empty: iceberg, in the object store or the data directory.
+    iceberg_store: String, "iceberg.store" = "", Kind::Stores;
+    /// The URL of an outside Iceberg REST catalog, which gets each commit too. Empty: none.
+    iceberg_catalog_url: String, "iceberg.catalog.url" = "", Kind::Text;
+    /// The warehouse to request from the outside catalog.
+    iceberg_catalog_warehouse: String, "iceberg.catalog.warehouse" = "", Kind::Text;
+    /// The namespace of the tables in the outside catalog.
+    iceberg_catalog_namespace: String, "iceberg.catalog.namespace" = "topics", Kind::Text;
+    /// A bearer token for the outside catalog.
+    iceberg_catalog_token: String, "iceberg.catalog.token" = "", Kind::Secret;
+    /// OAuth client credentials for the outside catalog, as ID:SECRET.
+    iceberg_catalog_credential: String, "iceberg.catalog.credential" = "", Kind::Secret;
+    /// The OAuth scope to request with iceberg.catalog.credential.
+    iceberg_catalog_scope: String, "iceberg.catalog.scope" = "", Kind::Text;
+    /// The OAuth token endpoint for iceberg.catalog.credential. Empty: the outside catalog's own.
+    iceberg_catalog_token_url: String, "iceberg.catalog.token.url" = "", Kind::Text;
     /// Whether HTTP, gRPC and PostgreSQL's protocol use TLS, with the broker's certificate.
     http_ssl: bool, "http.ssl" = "false", Kind::Bool;
     /// The data directory.

@@ -28,6 +28,9 @@ pub(super) struct Cluster {
     /// The topics to create at the start and at each reset.
     topics: Vec<NewTopic>,
     is_in_memory: bool,
+    /// Keeps the Iceberg tables while all brokers are stopped.
+    #[cfg(feature = "iceberg")]
+    temporary_tables: Option<Arc<crate::iceberg::TemporaryFolder>>,
     /// The URLs of the HTTP services. `state` adds the brokers' addresses.
     pub(super) urls: DevState,
 }
@@ -47,6 +50,8 @@ impl Cluster {
             shared: SharedDevState { env, faults, store: None, events },
             topics: options.topics.clone(),
             is_in_memory: layout::is_in_memory(config),
+            #[cfg(feature = "iceberg")]
+            temporary_tables: None,
             urls: DevState::default(),
         };
         if let Err(error) = cluster.start_all().await {
@@ -81,6 +86,10 @@ impl Cluster {
         for broker in &mut self.brokers {
             broker.start(&self.shared).await?;
         }
+        #[cfg(feature = "iceberg")]
+        {
+            self.temporary_tables = self.brokers[0].klamm().and_then(|first| first.temporary_tables.clone());
+        }
         self.wait_until_settled().await?;
         for topic in &self.topics {
             self.create_topic(topic).await?;
@@ -90,6 +99,8 @@ impl Cluster {
 
     async fn abort_all(&mut self) {
         join_all(self.brokers.iter_mut().map(DevBroker::abort)).await;
+        #[cfg(feature = "iceberg")]
+        drop(self.temporary_tables.take());
     }
 
     #[klamm_env::boxed]

@@ -1,11 +1,9 @@
 //! Derives the configuration of each broker of `klamm dev`. This module does no I/O.
 
 use super::DevError;
-use crate::Config;
+use crate::{Config, stores::DEV_SHARED_STORE};
 
 const BROKERS_MAX: usize = 9;
-/// The URL of the store that several brokers share. It only selects the storage class: the store is in memory.
-const SHARED_STORE: &str = "s3://in-memory";
 
 /// Whether all data is stored in memory, and so is lost when the broker stops.
 pub(super) fn is_in_memory(config: &Config) -> bool {
@@ -40,7 +38,7 @@ pub(super) fn brokers(config: &Config, count: usize) -> Result<Vec<Config>, DevE
     }
     let broker = |index: u16| {
         let mut broker_config = Config {
-            store: SHARED_STORE.to_owned(),
+            store: DEV_SHARED_STORE.to_owned(),
             node_id: Some(i64::from(index) + 1),
             listen: format!("{host}:{}", if port == 0 { 0 } else { port + index }),
             klamm_shards_min: config.klamm_shards_min.or(Some(count as i64)),

@@ -198,6 +198,17 @@ impl Klamm {
             klamm_member::StartError::Store(error) => StoreError::Refused(error.to_string()).into(),
         })?;
         broker.set_shard_dirs(stores.shard_dirs());
+        #[cfg(feature = "iceberg")]
+        let (iceberg_metrics, temporary_tables) = crate::iceberg::start(
+            config,
+            &env,
+            &stores,
+            (&broker, &parts),
+            external_registry.clone(),
+            &mut tasks,
+        )?;
+        #[cfg(not(feature = "iceberg"))]
+        let iceberg_metrics: klamm_http::IcebergMetrics = Arc::new(Vec::new);
 
         broker.create_initial_users(&config.initial_users()?).await;
 
@@ -268,6 +279,7 @@ impl Klamm {
             storage_classes: stores.plan.classes(),
             server: Arc::clone(&server),
             host_metrics: below,
+            iceberg_metrics,
             external_registry,
             allowed_hosts: config.allowed_hosts(&config.http),
             trusted_proxies,
@@ -318,6 +330,8 @@ impl Klamm {
             dynamic_config,
             watch,
             tasks,
+            #[cfg(feature = "iceberg")]
+            temporary_tables,
             failure,
             stores,
         })

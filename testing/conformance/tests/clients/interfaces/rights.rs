@@ -131,7 +131,8 @@ fn each_http_route_has_a_row() {
     let broker = Fixture::secured(&[]);
     // The console's login needs no right; testing/conformance/console tests it.
     for route in routes(&broker).into_iter().filter(|route| !route.ends_with("/api/v1/session")) {
-        assert!(route == "POST /api/v1/sql" || HTTP.iter().any(|row| row.0 == route), "{route} has no row");
+        let needs_feature = route == "POST /api/v1/sql" || route.starts_with("GET /api/v1/iceberg/");
+        assert!(needs_feature || HTTP.iter().any(|row| row.0 == route), "{route} has no row");
     }
 }
 

@@ -1,0 +1,212 @@
+//! Connects the Iceberg exports to a broker: it passes them the exported topics, and authorizes the calls of their private API.
+//!
+//! Invariant: only the task of [`start`] owns the service, so aborting that task stops the exports and releases the broker.
+
+mod location;
+
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use klamm_broker::{
+    Broker, IN_PROCESS_ADDRESS, LocalShards, Operation, Principal, Resource,
+    iceberg::{Service, is_exported},
+};
+use klamm_client::{Client, Options};
+use klamm_cluster::{
+    Cluster, Topic,
+    topic_config::{ICEBERG_MODE, value_or_default},
+};
+use klamm_env::Env;
+use klamm_http::IcebergMetrics;
+use klamm_iceberg::{ExportedTopic, Exports, Host, Mode, OnIncompatible, Partitioning};
+use klamm_iceberg_api::{Failure, Request};
+use klamm_model::{Offset, PartitionId};
+use klamm_registry_client::RegistryClient;
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+pub(crate) use self::location::TemporaryFolder;
+use crate::{Config, config::ConfigError, stores::Stores};
+
+/// How often the leadership of exported topics is checked. A shard starts and stops serving without a metadata change.
+const LEADERSHIP_INTERVAL: Duration = Duration::from_millis(500);
+/// Metadata changes within this time share one scan of the topics.
+const COALESCING_DELAY: Duration = Duration::from_millis(100);
+
+struct IcebergService {
+    broker: Arc<Broker>,
+    shards: LocalShards,
+    exports: Arc<Exports>,
+    /// The metadata image that was scanned last, and its exported topics.
+    scanned: Mutex<(Weak<Cluster>, Vec<Arc<Topic>>)>,
+}
+
+/// Starts the exports, and registers them with the broker. Returns the source of their metrics, and their folder if it is temporary.
+pub(crate) fn start(
+    config: &Config,
+    env: &Env,
+    stores: &Stores,
+    (broker, shards): (&Arc<Broker>, &LocalShards),
+    external_registry: Option<RegistryClient>,
+    tasks: &mut JoinSet<()>,
+) -> Result<(IcebergMetrics, Option<Arc<TemporaryFolder>>), ConfigError> {
+    let cluster_id = shards.image.load().id().unwrap_or_default();
+    let temporary = TemporaryFolder::if_needed(config, &stores.plan, cluster_id);
+    let options = Options {
+        bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
+        client_id: "iceberg".to_owned(),
+        ..Options::default()
+    };
+    let client =
+        Client::new(broker.in_process_env(Principal::program(), Ipv4Addr::LOCALHOST.into()), options);
+    let exports = Exports::new(Host {
+        broker: broker.id(),
+        cluster_id,
+        registry: external_registry.unwrap_or_else(|| RegistryClient::of_cluster(client.clone())),
+        client,
+        warehouse: match location::configured_warehouse(config, env)? {
+            Some(warehouse) => Ok(warehouse),
+            None => location::default_warehouse(&stores.plan, env, temporary.as_deref()),
+        },
+        scratch_folder: stores.plan.folder().unwrap_or_else(std::env::temp_dir),
+        memory_bytes: stores.memory.iceberg_bytes,
+        outside_catalog: location::outside_catalog(config, env)?,
+    });
+    let weak_exports = Arc::downgrade(&exports);
+    let metrics: IcebergMetrics =
+        Arc::new(move || weak_exports.upgrade().map(|exports| exports.cached_status()).unwrap_or_default());
+    let service = Arc::new(IcebergService {
+        broker: Arc::clone(broker),
+        shards: shards.clone(),
+        exports,
+        scanned: Mutex::default(),
+    });
+    service.update();
+    let weak_service: Weak<IcebergService> = Arc::downgrade(&service);
+    broker.register_iceberg_service(weak_service);
+    tasks.spawn(service.follow_metadata());
+    Ok((metrics, temporary))
+}
+
+impl IcebergService {
+    async fn follow_metadata(self: Arc<Self>) {
+        let mut changes = self.shards.image.changes();
+        loop {
+            let change = match self.update() {
+                true => timeout(LEADERSHIP_INTERVAL, changes.changed()).await.ok(),
+                false => Some(changes.changed().await),
+            };
+            match change {
+                Some(Ok(())) => sleep(COALESCING_DELAY).await,
+                Some(Err(_)) => return,
+                None => {}
+            }
+        }
+    }
+
+    /// Passes the exported topics to the exports. Returns true if there are any.
+    fn update(&self) -> bool {
+        // The lock is held to the end, so that an older list can't replace a newer one.
+        let mut scanned = self.scanned.lock();
+        let image = self.shards.image.load();
+        let current = Arc::downgrade(&image);
+        if !scanned.0.ptr_eq(&current) {
+            *scanned =
+                (current, image.topics().filter(|topic| is_exported(&topic.configs)).cloned().collect());
+        }
+        self.exports.update(scanned.1.iter().filter_map(|topic| self.exported_topic(topic)).collect());
+        !scanned.1.is_empty()
+    }
+
+    fn exported_topic(&self, topic: &Arc<Topic>) -> Option<ExportedTopic> {
+        let value = |name: &str| value_or_default(&topic.configs, name);
+        Some(ExportedTopic {
+            name: topic.name.to_string(),
+            id: topic.id.0,
+            partitions: topic.partitions.len(),
+            is_local: self.broker.runs_export_of(topic),
+            mode: Mode::parse(value(ICEBERG_MODE))?,
+            partitioning: Partitioning::parse(value("klamm.iceberg.partitioning"))?,
+            on_incompatible: OnIncompatible::parse(value("klamm.iceberg.incompatible.schema"))?,
+            commit_interval: Duration::from_millis(value("klamm.iceberg.commit.interval.ms").parse().ok()?),
+            snapshot_retention_ms: value("klamm.iceberg.snapshot.retention.ms").parse().ok()?,
+            purge_interval_ms: value("klamm.iceberg.purge.interval.ms").parse().ok()?,
+            has_record_subjects: ["klamm.key.subject.strategy", "klamm.value.subject.strategy"]
+                .map(|name| value(name) != "topic"),
+        })
+    }
+
+    fn describable_topics(&self, principal: &Principal, address: SocketAddr) -> Vec<String> {
+        let mut topics = self.exports.topics();
+        topics.retain(|topic| {
+            self.broker.may(principal, address.ip(), Operation::Describe, Resource::Topic(topic))
+        });
+        topics.sort_unstable();
+        topics
+    }
+
+    /// Handles a call. A named topic is authorized before it is looked up, so a refusal does not reveal whether it exists.
+    async fn handle(
+        &self,
+        principal: &Principal,
+        address: SocketAddr,
+        request: &[u8],
+    ) -> Result<Vec<u8>, Failure> {
+        let request: Request = serde_json::from_slice(request).map_err(|_| {
+            Failure::Unsupported("this broker does not know the request about Iceberg tables".to_owned())
+        })?;
+        let require = |operation: Operation, verb: &str, topic: &str| match self.broker.authorize(
+            principal,
+            address,
+            operation,
+            Resource::Topic(topic),
+        ) {
+            true => Ok(()),
+            false => Err(Failure::Denied(format!("not authorized to {verb} the topic {topic:.255}"))),
+        };
+        // The task may not have seen a topic that the caller has just created.
+        self.update();
+        match request {
+            Request::List => Ok(encode(Ok(self.describable_topics(principal, address)))),
+            Request::Status { topic: None } => {
+                let topics = self.describable_topics(principal, address);
+                Ok(encode(Ok(self.exports.status(&topics).await)))
+            }
+            Request::Status { topic: Some(topic) } => {
+                require(Operation::Describe, "describe", &topic)?;
+                Ok(encode(Ok(self.exports.status(&[topic]).await)))
+            }
+            Request::Load { namespace, topic } => {
+                require(Operation::Read, "read", &topic)?;
+                Ok(encode(self.exports.load(namespace, &topic).await))
+            }
+        }
+    }
+}
+
+fn encode<T: Serialize>(response: Result<T, Failure>) -> Vec<u8> {
+    serde_json::to_vec(&response).expect("responses are JSON")
+}
+
+#[async_trait]
+impl Service for IcebergService {
+    async fn respond(&self, principal: &Principal, address: SocketAddr, request: &[u8]) -> Vec<u8> {
+        self.handle(principal, address, request).await.unwrap_or_else(|failure| encode::<()>(Err(failure)))
+    }
+
+    fn unavailable_reason(&self) -> Option<String> {
+        self.exports.unavailable_reason()
+    }
+
+    fn exported_offset(&self, partition: PartitionId, wanted: Offset) -> Offset {
+        self.exports.exported_offset(partition.topic.0, partition.index, wanted)
+    }
+}
