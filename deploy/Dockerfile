@@ -6,7 +6,7 @@ COPY . .
 ARG FEATURES=
 # For klamm --version, since the context has no .git: --build-arg KLAMM_COMMIT=$(git rev-parse HEAD). RUN has it in its environment.
 ARG KLAMM_COMMIT
-RUN cargo build --profile dist --locked --features "$FEATURES" && cp target/dist/klamm /usr/local/bin/
+RUN cargo build --profile dist --locked --features "iceberg $FEATURES" && cp target/dist/klamm /usr/local/bin/
 
 FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/* \

@@ -10,7 +10,7 @@ from pathlib import Path
 from lexer import Tokens, find, group_end, is_name, split, text, tokenize
 
 # What `./test` selects in at least one build. Items behind other features are for the project's own tests.
-FEATURES = {"grpc", "libzstd", "onnx", "slatedb", "sql", "tikv", "tls", "traces"}
+FEATURES = {"grpc", "iceberg", "libzstd", "onnx", "slatedb", "sql", "tikv", "tls", "traces"}
 KEYWORDS = ("use", "mod", "struct", "enum", "trait", "impl", "fn", "type", "static")
 
 

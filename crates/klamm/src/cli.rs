@@ -19,6 +19,7 @@ mod doctor;
 mod escape;
 mod format;
 mod group;
+mod iceberg;
 mod invalid_value;
 mod lines;
 mod listing;
@@ -139,6 +140,9 @@ pub(crate) enum Command {
     Restore(backup::RestoreArgs),
     /// Copy another Kafka cluster into this one at the same offsets, and switch over
     Mirror(mirror::MirrorArgs),
+    /// Show the Iceberg tables of topics
+    #[command(subcommand)]
+    Iceberg(iceberg::IcebergCommand),
     /// Show the throughput of topics and the lag of consumer groups
     Top(top::TopArgs),
     /// Check this machine for running a broker: ports, disk, limits, certificates, stores
@@ -285,6 +289,7 @@ async fn run_command(command: Command, remote: &ConnectionArgs) -> Result<(), Cl
         Command::Backup(command) => Box::pin(backup::run(command, remote)).await,
         Command::Restore(args) => Box::pin(backup::restore(args, remote)).await,
         Command::Mirror(args) => Box::pin(mirror::run(args, remote)).await,
+        Command::Iceberg(command) => Box::pin(iceberg::run(command, remote)).await,
         Command::Top(args) => top::run(&args, remote).await,
         Command::Doctor(args) => doctor::run(&args, remote).await,
         Command::Completion(args) => pages::print_completion_script(&args, Cli::command()),

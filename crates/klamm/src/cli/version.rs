@@ -4,8 +4,9 @@ use std::sync::LazyLock;
 
 use klamm_model::FormatLevel;
 
-const FEATURES: [(&str, bool); 7] = [
+const FEATURES: [(&str, bool); 8] = [
     ("grpc", cfg!(feature = "grpc")),
+    ("iceberg", cfg!(feature = "iceberg")),
     ("onnx", cfg!(feature = "onnx")),
     ("planted", cfg!(feature = "planted")),
     ("slatedb", cfg!(feature = "slatedb")),

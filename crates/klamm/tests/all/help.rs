@@ -182,6 +182,7 @@ const FIXTURES: &[Fixture] = &[
     ("mirror promote", "--force", Servers::Source, MIRROR),
     ("mirror promote", "", Servers::Source, MIRROR),
     ("mirror", "", Servers::Source, MIRROR),
+    ("iceberg", "", Servers::Dev("-c http=$HTTP"), "klamm topic create orders -c klamm.iceberg.mode=append"),
     ("top", "", ORDERS, ""),
     ("doctor", "", Servers::Nothing, CLOCK),
     (
@@ -587,6 +588,11 @@ fn examples_work() {
     let is_optional = module_path!().starts_with("optional");
     let mut all = if is_optional { examples(&["sql"]) } else { examples(&[]) };
     assert!(all.len() > if is_optional { 5 } else { 100 }, "only {} examples were found", all.len());
+    if cfg!(not(feature = "iceberg")) {
+        skip_examples(&mut all, "the build lacks the feature iceberg", |one: &Example| {
+            one.page.starts_with("iceberg")
+        });
+    }
     for program in ["jq", "man"] {
         if Command::new(program).arg("--version").output().is_err() {
             let needs = |one: &Example| {
