@@ -7,7 +7,7 @@
 #   full     the crates and tests of the optional features
 
 optional_crates="klamm-postgres klamm-sql klamm-sql-core klamm-store-slatedb klamm-store-tikv"
-all_features=klamm/onnx,klamm/slatedb,klamm/tikv,klamm/traces
+all_features=klamm/iceberg,klamm/onnx,klamm/slatedb,klamm/tikv,klamm/traces
 shared_variables+=(optional_crates all_features)
 
 # Sets the environment of a build. Call it in a subshell: tests that run Cargo must not inherit it.
@@ -28,7 +28,7 @@ use_clippy_as_compiler() {
 default_selection() {
   # shellcheck disable=SC2086 # one argument for each crate
   printf ' --exclude %s' $optional_crates
-  echo " --workspace --features klamm-sim/planted ${CI:+--locked}"
+  echo " --workspace --features klamm-sim/planted,klamm/iceberg ${CI:+--locked}"
 }
 
 # Prints the arguments that select klamm with all features, and the optional crates.

@@ -11,7 +11,7 @@ use klamm_records::{
     BatchError, ControlType, DecompressCap, Limits, RecordIter, batches_lenient, decompress, validate,
 };
 
-use crate::{Filter, Record, filtering::WithoutRegistry};
+use crate::{Filter, Header, Record, filtering::WithoutRegistry};
 
 /// The decoded records of a partition, and the offset at which to continue.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -21,6 +21,10 @@ pub(crate) struct DecodedRecords {
     pub(crate) next: i64,
     /// The offset of the first record whose schema the filter needs. Such records are included in `records`.
     pub(crate) first_unchecked: Option<i64>,
+    /// The approximate memory of `records`, with the batches that they share.
+    pub(crate) memory_bytes: usize,
+    /// True if the first record was not decoded, because its headers alone exceed the memory limit and `bytes_max`.
+    pub(crate) is_oversized: bool,
 }
 
 /// The maximum uncompressed size of a batch. It equals the largest batch that a broker accepts.
@@ -35,14 +39,27 @@ pub(crate) fn records(
     filter: Option<&Filter>,
     bytes_max: usize,
 ) -> Result<DecodedRecords, BatchError> {
+    records_within(bytes, position, aborted, filter, bytes_max, usize::MAX)
+}
+
+/// Like [`records`], and also stops once the result takes about `memory_bytes_max`. Small records and headers take many times their
+/// encoded size, so it may stop inside a batch.
+pub(crate) fn records_within(
+    bytes: &Bytes,
+    position: i64,
+    aborted: Option<&[AbortedTransaction]>,
+    filter: Option<&Filter>,
+    bytes_max: usize,
+    memory_bytes_max: usize,
+) -> Result<DecodedRecords, BatchError> {
     let mut uncompressed_bytes = 0;
-    let mut decoded = DecodedRecords { records: Vec::new(), next: position, first_unchecked: None };
+    let mut decoded = DecodedRecords { next: position, ..DecodedRecords::default() };
     let mut aborted: Vec<_> =
         aborted.unwrap_or_default().iter().map(|one| (one.first_offset, one.producer_id)).collect();
     aborted.sort_unstable_by(|a, b| b.cmp(a));
     let mut aborted_producers = BTreeSet::new();
     for raw in batches_lenient(bytes) {
-        if uncompressed_bytes >= bytes_max {
+        if uncompressed_bytes >= bytes_max || decoded.memory_bytes >= memory_bytes_max {
             break;
         }
         let batch = validate(raw?, &Limits::broker())?;
@@ -74,6 +91,7 @@ pub(crate) fn records(
             )?)
         };
         uncompressed_bytes += payload.as_ref().map_or(0, Bytes::len);
+        decoded.memory_bytes += payload.as_ref().map_or(0, Bytes::len);
         for record in payload.iter().flat_map(|payload| RecordIter::new(payload, header.record_count)) {
             let record = record?;
             if record.offset(&header) < position {
@@ -83,6 +101,18 @@ pub(crate) fn records(
                 Ok(true) => {}
                 Ok(false) => continue,
                 Err(_) => _ = decoded.first_unchecked.get_or_insert(record.offset(&header)),
+            }
+            let overhead = size_of::<Record>() + record.headers.len() * size_of::<Header>();
+            let is_first = decoded.records.is_empty();
+            decoded.memory_bytes += overhead;
+            if decoded.memory_bytes - uncompressed_bytes > memory_bytes_max
+                && (!is_first || overhead > bytes_max)
+            {
+                return Ok(DecodedRecords {
+                    next: record.offset(&header),
+                    is_oversized: is_first,
+                    ..decoded
+                });
             }
             let payload = payload.as_ref().expect("there is a record of it");
             let share = |bytes: &[u8]| payload.slice_ref(bytes);
@@ -121,6 +151,19 @@ mod tests {
             .iter()
             .for_each(|value| builder.push(5, None, Some(value.as_bytes()), &[("h".as_bytes(), None)]));
         builder.build().unwrap()
+    }
+
+    #[test]
+    fn memory_limit_stops_inside_a_batch_but_not_before_its_first_record() {
+        let bytes = batch(10, None, &["a", "b", "c"]);
+        let read = |position, memory_bytes_max| {
+            let decoded = records_within(&bytes, position, None, None, 1 << 20, memory_bytes_max).unwrap();
+            (decoded.records.len(), decoded.next)
+        };
+        assert_eq!(
+            [read(10, 0), read(10, 1), read(11, 1), read(11, 1000)],
+            [(0, 10), (1, 11), (1, 12), (2, 13)]
+        );
     }
 
     fn marker(base: i64, producer: i64, commit: bool) -> Vec<u8> {

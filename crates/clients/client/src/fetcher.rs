@@ -96,6 +96,8 @@ pub struct Fetcher {
     filter: Option<Filter>,
     /// The approximate limit on the uncompressed bytes that one poll returns for a partition.
     bytes_max: usize,
+    /// The approximate limit on the memory of all records that one poll returns.
+    memory_bytes_max: Option<usize>,
     /// The size limit of one Fetch response.
     fetch_bytes_max: i32,
     /// The time for which a broker waits for new records.
@@ -124,6 +126,7 @@ impl Fetcher {
             retry_at: Duration::ZERO,
             filter: None,
             bytes_max,
+            memory_bytes_max: None,
             fetch_bytes_max: FETCH_BYTES_MAX,
             wait_ms: DEFAULT_FETCH_WAIT_MS,
             needs_refresh: false,
@@ -134,6 +137,13 @@ impl Fetcher {
     /// Limits later polls to about `bytes_max` uncompressed bytes for each partition. A batch is always returned complete.
     pub fn limit(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
+    }
+
+    /// Limits the memory of all records of a poll to about `bytes_max` plus one batch, and decodes them off the I/O threads. For
+    /// fetchers inside a broker; not a stable interface.
+    #[doc(hidden)]
+    pub fn limit_memory(&mut self, bytes_max: usize) {
+        self.memory_bytes_max = Some(bytes_max);
     }
 
     /// Returns only the records that match `filter`. A Klamm broker applies the filter itself, and sends no other records. Other
@@ -230,7 +240,9 @@ impl Fetcher {
         let CompletedFetch { leader, requested, raw_response } =
             done.map_err(|error| Error::Other(format!("a fetch task failed: {error}")))?;
         self.busy_leaders.remove(&leader);
-        match raw_response.and_then(|raw_response| self.process_response(&requested, &raw_response)) {
+        let may_block = self.memory_bytes_max.is_some();
+        let process = || self.process_response(&requested, &raw_response?);
+        match if may_block { klamm_env::busy(process) } else { process() } {
             Ok(fetched) => {
                 (self.failures, self.unknown_topic_checks) = (0, 0);
                 Ok(fetched)
@@ -340,6 +352,7 @@ impl Fetcher {
         let response = raw_response.answer.get()?;
         Error::check(response.error_code, None, || "fetching".to_owned())?;
         let (mut all, mut failed) = (Vec::new(), None);
+        let mut free_bytes = self.memory_bytes_max.unwrap_or(usize::MAX);
         for topic in &response.responses {
             let Some(name) = metadata.name(&topic.topic, topic.topic_id) else { continue };
             for data in &topic.partitions {
@@ -348,7 +361,7 @@ impl Fetcher {
                 let is_current =
                     |position: &&i64| requested.get(&tp) == Some(position) && !self.paused.contains(&tp);
                 let Some(&position) = self.positions.get(&tp).filter(is_current) else { continue };
-                match self.decode_partition(&tp, position, data, raw_response) {
+                match self.decode_partition(&tp, position, data, raw_response, &mut free_bytes) {
                     Ok(fetched) => all.push(fetched),
                     Err(error) => failed = Some(error),
                 }
@@ -376,6 +389,7 @@ impl Fetcher {
         position: i64,
         data: &PartitionData<'_>,
         raw_response: &FetchAnswer,
+        free_bytes: &mut usize,
     ) -> Result<Fetched> {
         if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
             return Err(Error::OutOfRange { of: tp.clone(), offset: position });
@@ -390,13 +404,21 @@ impl Fetcher {
         let committed = self.isolation == Isolation::ReadCommitted;
         let aborted = data.aborted_transactions.as_deref().filter(|_| committed);
         let filter = self.filter.as_ref();
-        let decode = || decode::records(&bytes, position, aborted, filter, self.bytes_max);
+        let decode =
+            || decode::records_within(&bytes, position, aborted, filter, self.bytes_max, *free_bytes);
         // Filtering a large response must not block the runtime: this client also serves HTTP and gRPC on a broker's I/O threads.
         let is_expensive = filter.is_some_and(|filter| bytes.len() > filter.inline_bytes_max());
         let decoded = if is_expensive { klamm_env::busy(decode) } else { decode() };
         let decoded = decoded.map_err(|error| {
             Error::Other(format!("a batch of {tp} after offset {position} is damaged: {error}"))
         })?;
+        if decoded.is_oversized {
+            return Err(Error::Other(format!(
+                "the record at offset {} of {tp} has too many headers",
+                decoded.next
+            )));
+        }
+        *free_bytes = free_bytes.saturating_sub(decoded.memory_bytes);
         if let Some(offset) = decoded.first_unchecked.filter(|_| !raw_response.is_filtered) {
             return Err(Error::Other(format!(
                 "the condition needs the schema of the record at offset {offset} of {tp}, and this broker does not apply filters; \

@@ -31,6 +31,8 @@ use crate::{
 pub const API: (i16, i16) = (0x4b54, 0);
 /// ApiVersions lists the API only for clients with this id.
 pub const CLIENT_ID: &str = "klamm-iceberg";
+/// The client id with which the broker reads the exported topics. Quotas do not apply to it.
+pub const EXPORT_CLIENT_ID: &str = "iceberg";
 
 const NOT_BUILT: &str =
     "this build of Klamm has no Iceberg export; install a package, or build with `--features iceberg`";

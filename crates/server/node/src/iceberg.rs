@@ -13,7 +13,7 @@ use std::{
 use async_trait::async_trait;
 use klamm_broker::{
     Broker, IN_PROCESS_ADDRESS, LocalShards, Operation, Principal, Resource,
-    iceberg::{Service, is_exported},
+    iceberg::{EXPORT_CLIENT_ID, Service, is_exported},
 };
 use klamm_client::{Client, Options};
 use klamm_cluster::{
@@ -62,7 +62,7 @@ pub(crate) fn start(
     let temporary = TemporaryFolder::if_needed(config, &stores.plan, cluster_id);
     let options = Options {
         bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
-        client_id: "iceberg".to_owned(),
+        client_id: EXPORT_CLIENT_ID.to_owned(),
         ..Options::default()
     };
     let client =
@@ -133,6 +133,7 @@ impl IcebergService {
             id: topic.id.0,
             partitions: topic.partitions.len(),
             is_local: self.broker.runs_export_of(topic),
+            is_mirrored: self.shards.image.load().mirror_of(topic).is_some(),
             mode: Mode::parse(value(ICEBERG_MODE))?,
             partitioning: Partitioning::parse(value("klamm.iceberg.partitioning"))?,
             on_incompatible: OnIncompatible::parse(value("klamm.iceberg.incompatible.schema"))?,
@@ -149,7 +150,6 @@ impl IcebergService {
         topics.retain(|topic| {
             self.broker.may(principal, address.ip(), Operation::Describe, Resource::Topic(topic))
         });
-        topics.sort_unstable();
         topics
     }
 

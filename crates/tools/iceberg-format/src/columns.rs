@@ -44,7 +44,10 @@ impl Column {
     }
 
     fn has_bytes(&self) -> bool {
-        matches!(self.leaf.primitive, Primitive::String | Primitive::Binary | Primitive::Decimal { precision: 19.., .. })
+        matches!(
+            self.leaf.primitive,
+            Primitive::String | Primitive::Binary | Primitive::Decimal { precision: 19.., .. }
+        )
     }
 
     pub(crate) fn push_levels(&mut self, levels: Levels) {
@@ -115,7 +118,9 @@ impl Columns {
     }
 
     pub(crate) fn recount_bytes(&mut self) {
-        let bytes = |column: &Column| column.definitions.len() * size_of::<Levels>() + size_of_val(&*column.words) + column.data.len();
+        let bytes = |column: &Column| {
+            column.definitions.len() * size_of::<Levels>() + size_of_val(&*column.words) + column.data.len()
+        };
         self.bytes = self.columns.iter().map(bytes).sum();
     }
 
@@ -171,10 +176,14 @@ impl Columns {
     }
 
     pub(crate) fn words(&self, leaf: usize) -> impl Iterator<Item = Option<i64>> {
-        self.columns[leaf].cells().map(|(_, cell)| if let Cell::Word(word) = cell? { Some(word) } else { None })
+        self.columns[leaf]
+            .cells()
+            .map(|(_, cell)| if let Cell::Word(word) = cell? { Some(word) } else { None })
     }
 
     pub(crate) fn byte_values(&self, leaf: usize) -> impl Iterator<Item = &[u8]> {
-        self.columns[leaf].cells().map(|(_, cell)| if let Some(Cell::Bytes(bytes)) = cell { bytes } else { &[] })
+        self.columns[leaf]
+            .cells()
+            .map(|(_, cell)| if let Some(Cell::Bytes(bytes)) = cell { bytes } else { &[] })
     }
 }

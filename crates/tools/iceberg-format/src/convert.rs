@@ -120,7 +120,11 @@ impl Converter {
     }
 
     /// Converts a record. `columns` change only if the outcome is a row.
-    pub fn convert(&mut self, record: &KafkaRecord<'_>, columns: &mut Columns) -> Result<Outcome, Interruption> {
+    pub fn convert(
+        &mut self,
+        record: &KafkaRecord<'_>,
+        columns: &mut Columns,
+    ) -> Result<Outcome, Interruption> {
         let result = self.write_row(record, columns);
         match result {
             Ok(Outcome::Row) => columns.finish_row(),
@@ -137,7 +141,8 @@ impl Converter {
             (Mode::Upsert, None, _) => return Err(Failure::Rejected("an upsert needs a key".to_owned())),
             (Mode::Upsert, _, None) => return Ok(Outcome::Delete),
             _ if record.timestamp_ms != -1 && record.valid_timestamp_ms().is_none() => {
-                let reason = format!("the timestamp {} ms is outside the years 1 to 9999", record.timestamp_ms);
+                let reason =
+                    format!("the timestamp {} ms is outside the years 1 to 9999", record.timestamp_ms);
                 return Err(Failure::Rejected(reason));
             }
             _ => record.start_row(columns),
@@ -168,7 +173,12 @@ impl Converter {
         Failure::Interrupted(Interruption::LayoutChanged)
     }
 
-    fn write_raw(&mut self, mut value: &[u8], mismatch: &Mismatch, columns: &mut Columns) -> Result<Outcome, Failure> {
+    fn write_raw(
+        &mut self,
+        mut value: &[u8],
+        mismatch: &Mismatch,
+        columns: &mut Columns,
+    ) -> Result<Outcome, Failure> {
         let Some(id) = self.mapping.origins.raw_value else {
             if self.has_subject(Side::Value)? {
                 return Err(Failure::Rejected(format!("the value can't be decoded: {mismatch}")));
@@ -177,7 +187,9 @@ impl Converter {
             return Err(self.change_layout());
         };
         if self.mode == Mode::Upsert {
-            let Some(row) = row_without_schema(value).map_err(Failure::Rejected)? else { return Ok(Outcome::Delete) };
+            let Some(row) = row_without_schema(value).map_err(Failure::Rejected)? else {
+                return Ok(Outcome::Delete);
+            };
             value = row;
         }
         columns.push(self.layout.fields[&id].leaves.start, 0, Cell::Bytes(value));
@@ -210,12 +222,18 @@ impl Converter {
         }
     }
 
-    fn decoder(&mut self, side: Side, id: SchemaId, body: &[u8]) -> Result<Result<Arc<Decoder>, String>, Interruption> {
+    fn decoder(
+        &mut self,
+        side: Side,
+        id: SchemaId,
+        body: &[u8],
+    ) -> Result<Result<Arc<Decoder>, String>, Interruption> {
         let schema = match self.schemas.get(&id).ok_or(Interruption::NeedsSchema(side, id))? {
             Ok(schema) => schema,
             Err(reason) => return Ok(Err(reason.clone())),
         };
-        let key = (side, id, if schema.kind() == SchemaType::Protobuf { schema.record_name(body) } else { None });
+        let key =
+            (side, id, if schema.kind() == SchemaType::Protobuf { schema.record_name(body) } else { None });
         if let Some(decoder) = self.decoders.get(&key) {
             return Ok(Ok(Arc::clone(decoder)));
         }
@@ -227,7 +245,12 @@ impl Converter {
         Ok(decoder.map(|decoder| Arc::clone(self.decoders.entry(key).or_insert(Arc::new(decoder)))))
     }
 
-    fn write_fields(&mut self, decoder: &Decoder, datums: &[Datum<'_>], columns: &mut Columns) -> Result<Outcome, Failure> {
+    fn write_fields(
+        &mut self,
+        decoder: &Decoder,
+        datums: &[Datum<'_>],
+        columns: &mut Columns,
+    ) -> Result<Outcome, Failure> {
         let Some(fields) = decoder.row(datums).map_err(Failure::Rejected)? else {
             return Ok(if self.mode == Mode::Upsert { Outcome::Delete } else { Outcome::Row });
         };
@@ -239,7 +262,9 @@ impl Converter {
         match plan {
             Ok(plan) => match plan.append(fields, columns) {
                 Ok(()) => Ok(Outcome::Row),
-                Err(mismatch) => Err(Failure::Rejected(format!("the {} does not fit the table: {mismatch}", side.name()))),
+                Err(mismatch) => {
+                    Err(Failure::Rejected(format!("the {} does not fit the table: {mismatch}", side.name())))
+                }
             },
             Err(reason) if self.policy == OnIncompatible::Reject => {
                 Err(Failure::Rejected(format!("schema {id} is incompatible with the table: {reason}")))
@@ -253,11 +278,18 @@ impl Converter {
         // A GUID says nothing about a schema's age, so the last new name wins.
         let id = if let SchemaId::Id(id) = id { *id } else { i32::MAX };
         let before = self.mapping.fields.clone();
-        let bindings = self.mapping.bind(Writer { side: *side, id, message: message.as_deref() }, &decoder.fields, self.policy);
+        let bindings = self.mapping.bind(
+            Writer { side: *side, id, message: message.as_deref() },
+            &decoder.fields,
+            self.policy,
+        );
         if self.mapping.fields != before {
             return Err(self.change_layout());
         }
-        self.plans.insert(decoder.key.clone(), bindings.map(|bindings| Plan::new(&decoder.fields, &bindings, &self.layout)));
+        self.plans.insert(
+            decoder.key.clone(),
+            bindings.map(|bindings| Plan::new(&decoder.fields, &bindings, &self.layout)),
+        );
         Ok(())
     }
 }

@@ -35,14 +35,18 @@ enum RowPosition {
 
 impl Decoder {
     pub(crate) fn new(key: DecoderKey, schema: Arc<Schema>, unwraps_envelopes: bool) -> Result<Self, String> {
-        let (mut shape, identities) = schema.shape_with_identities(key.2.as_deref()).map_err(|error| error.0)?;
+        let (mut shape, identities) =
+            schema.shape_with_identities(key.2.as_deref()).map_err(|error| error.0)?;
         let (fields, position) = match (key.0, SourceType::of(&mut shape, &mut identities.into_iter(), 0)) {
             (Side::Value, SourceType::Struct(fields)) => {
                 envelope(&fields).filter(|_| unwraps_envelopes).unwrap_or((fields, RowPosition::Record))
             }
             (side, kind) => {
                 let name = if side == Side::Key { "kafka_key_fields" } else { "value" }.to_owned();
-                (vec![Some(SourceField { name, identity: FieldIdentity::default(), kind })], RowPosition::Whole)
+                (
+                    vec![Some(SourceField { name, identity: FieldIdentity::default(), kind })],
+                    RowPosition::Whole,
+                )
             }
         };
         Ok(Self { key, fields, schema, shape, position })
@@ -63,7 +67,8 @@ impl Decoder {
             (RowPosition::Whole, _) => Some(datums),
             _ if datums[0] == Datum::Null => None,
             (&RowPosition::Envelope { after, operation }, Shape::Record(fields)) => {
-                let [after, operation] = [after, operation].map(|position| skip_fields(&datums[1..], &fields[..position]));
+                let [after, operation] =
+                    [after, operation].map(|position| skip_fields(&datums[1..], &fields[..position]));
                 let operation = if let Datum::Bytes(operation) = &operation[0] { &**operation } else { b"" };
                 changed_row(operation, (after[0] != Datum::Null).then_some(&after[1..]))?
             }
@@ -73,7 +78,8 @@ impl Decoder {
 }
 
 fn envelope(fields: &[Option<SourceField>]) -> Option<(Vec<Option<SourceField>>, RowPosition)> {
-    let position = |name| fields.iter().position(|field| field.as_ref().is_some_and(|field| field.name == name));
+    let position =
+        |name| fields.iter().position(|field| field.as_ref().is_some_and(|field| field.name == name));
     let [Some(after), Some(operation), Some(_), Some(_)] = ENVELOPE_FIELDS.map(position) else { return None };
     let SourceType::Struct(row) = &fields[after].as_ref()?.kind else { return None };
     Some((row.clone(), RowPosition::Envelope { after, operation }))
@@ -88,7 +94,9 @@ fn skip<'a>(datums: &'a [Datum<'a>], shape: &Shape) -> &'a [Datum<'a>] {
     match (&datums[0], shape) {
         (Datum::Record, Shape::Record(fields)) => skip_fields(rest, fields),
         (Datum::Entries(count), Shape::List(item)) => (0..*count).fold(rest, |rest, _| skip(rest, item)),
-        (Datum::Entries(count), Shape::Map(value)) => (0..*count).fold(rest, |rest, _| skip(&rest[1..], value)),
+        (Datum::Entries(count), Shape::Map(value)) => {
+            (0..*count).fold(rest, |rest, _| skip(&rest[1..], value))
+        }
         _ => rest,
     }
 }
@@ -98,19 +106,25 @@ fn changed_row<T>(operation: &[u8], after: Option<T>) -> Result<Option<T>, Strin
     match (operation, after) {
         (b"d", _) => Ok(None),
         (_, Some(row)) => Ok(Some(row)),
-        (_, None) => Err(format!("the change event '{:.20}' has no row in `after`", String::from_utf8_lossy(operation))),
+        (_, None) => Err(format!(
+            "the change event '{:.20}' has no row in `after`",
+            String::from_utf8_lossy(operation)
+        )),
     }
 }
 
 /// Returns the value of an upsert without a schema: the row of an envelope in JSON, or None for its deletion, or else the value itself.
 pub(crate) fn row_without_schema(value: &[u8]) -> Result<Option<&[u8]>, String> {
-    let Some(Ok(members)) = value.starts_with(b"{").then(|| serde_json::from_slice::<Members<'_>>(value)) else {
+    let Some(Ok(members)) = value.starts_with(b"{").then(|| serde_json::from_slice::<Members<'_>>(value))
+    else {
         return Ok(Some(value));
     };
     // Kafka Connect can send the schema with each value.
-    let payload = members.get("schema").and(members.get("payload")).and_then(|json| serde_json::from_str(json).ok());
+    let payload =
+        members.get("schema").and(members.get("payload")).and_then(|json| serde_json::from_str(json).ok());
     let members = payload.unwrap_or(members);
-    let [Some(after), Some(operation), Some(_), Some(_)] = ENVELOPE_FIELDS.map(|name| members.get(name)) else {
+    let [Some(after), Some(operation), Some(_), Some(_)] = ENVELOPE_FIELDS.map(|name| members.get(name))
+    else {
         return Ok(Some(value));
     };
     changed_row(operation.trim_matches('"').as_bytes(), (after != "null").then_some(after.as_bytes()))

@@ -23,6 +23,8 @@ use crate::{
 
 /// The size of the metadata's length and the magic bytes at the end of a file.
 const TRAILER_BYTES: usize = 8;
+/// The rows of a slice times its columns.
+const SLICE_VALUES: usize = 128 << 10;
 const INVALID_FOOTER: FormatError = FormatError::Invalid("footer");
 
 /// The metadata of a Parquet file.
@@ -43,11 +45,15 @@ impl Footer {
     pub fn decode(tail: &[u8], rows: u64) -> Result<Self, FormatError> {
         let start = tail.len().checked_sub(Self::size(tail)?).ok_or(INVALID_FOOTER)?;
         let metadata = ParquetMetaDataReader::decode_metadata(&tail[start..tail.len() - TRAILER_BYTES])?;
-        if metadata.row_groups().iter().map(|group| i128::from(group.num_rows().unsigned_abs())).sum::<i128>() != i128::from(rows) {
+        if metadata.row_groups().iter().map(|group| i128::from(group.num_rows().unsigned_abs())).sum::<i128>()
+            != i128::from(rows)
+        {
             return Err(FormatError::Invalid("number of rows"));
         }
         let columns = metadata.file_metadata().schema_descr().columns().iter();
-        let ids = columns.map(|column| column.self_type().get_basic_info()).map(|info| info.has_id().then(|| info.id()));
+        let ids = columns
+            .map(|column| column.self_type().get_basic_info())
+            .map(|info| info.has_id().then(|| info.id()));
         let positions = ids.zip(0..).map(|(id, position)| Some((id?, position))).collect::<Option<_>>();
         Ok(Self { positions: positions.ok_or(INVALID_FOOTER)?, metadata })
     }
@@ -68,47 +74,75 @@ impl Footer {
         ranges.reduce(|a, b| a.start.min(b.start)..a.end.max(b.end)).unwrap_or_default()
     }
 
-    /// Decodes a row group from the `bytes` at its [`Self::range`].
-    pub fn read(&self, group: usize, layout: &Arc<Layout>, bytes: Bytes) -> Result<Columns, FormatError> {
+    /// Decodes a row group from the `bytes` at its [`Self::range`]. It yields slices, because the layout may be far wider than the file.
+    pub fn read(
+        &self,
+        group: usize,
+        layout: &Arc<Layout>,
+        bytes: Bytes,
+    ) -> Result<impl Iterator<Item = Result<Columns, FormatError>>, FormatError> {
         let part = Arc::new(FilePart { start: self.range(group, layout).start, bytes });
-        let mut columns = Columns::new(layout);
-        columns.rows = self.metadata.row_group(group).num_rows() as usize;
-        let mut is_stored = vec![false; layout.width()];
-        for (column, is_stored) in columns.columns.iter_mut().zip(&mut is_stored) {
-            let Some(chunk) = self.chunk(group, column.leaf.id) else { continue };
-            let pages = SerializedPageReader::new(Arc::clone(&part), chunk, columns.rows, None)?;
-            read_column(get_column_reader(chunk.column_descr_ptr(), Box::new(pages)), columns.rows, column)?;
-            *is_stored = true;
-        }
-        for leaf in (0..layout.width()).filter(|leaf| !is_stored[*leaf]) {
-            fill_with_nulls(&mut columns, leaf, &is_stored);
-        }
-        columns.recount_bytes();
-        Ok(columns)
+        let rows = self.metadata.row_group(group).num_rows() as usize;
+        let open = |chunk: &ColumnChunkMetaData| {
+            let pages = SerializedPageReader::new(Arc::clone(&part), chunk, rows, None);
+            pages.map(|pages| get_column_reader(chunk.column_descr_ptr(), Box::new(pages)))
+        };
+        let readers = layout.leaves.iter().map(|leaf| self.chunk(group, leaf.id).map(open).transpose());
+        let (mut readers, slice_rows) =
+            (readers.collect::<Result<Vec<_>, _>>()?, SLICE_VALUES / layout.width());
+        Ok((0..rows)
+            .step_by(slice_rows)
+            .map(move |first| read_slice(&mut readers, layout, slice_rows.min(rows - first))))
     }
+}
+
+fn read_slice(
+    readers: &mut [Option<ColumnReader>],
+    layout: &Arc<Layout>,
+    rows: usize,
+) -> Result<Columns, FormatError> {
+    let (mut columns, is_stored) =
+        (Columns::new(layout), readers.iter().map(Option::is_some).collect::<Vec<_>>());
+    for (column, reader) in columns.columns.iter_mut().zip(readers) {
+        if let Some(reader) = reader {
+            read_column(reader, rows, column)?;
+        }
+    }
+    for leaf in (0..layout.width()).filter(|leaf| !is_stored[*leaf]) {
+        fill_with_nulls(&mut columns, leaf, &is_stored);
+    }
+    columns.rows = rows;
+    columns.recount_bytes();
+    Ok(columns)
 }
 
 /// Fills a column that is newer than the file. It has a null for each instance of the innermost enclosing field that the file has.
 fn fill_with_nulls(columns: &mut Columns, leaf: usize, is_stored: &[bool]) {
     let enclosing = columns.layout.fields.values().filter(|field| field.leaves.contains(&leaf));
-    let stored = enclosing.filter_map(|field| Some((field.max, field.leaves.clone().find(|leaf| is_stored[*leaf])?)));
+    let stored =
+        enclosing.filter_map(|field| Some((field.max, field.leaves.clone().find(|leaf| is_stored[*leaf])?)));
     let (max, sibling) = stored.max_by_key(|(max, _)| max.definition).unwrap_or_default();
     let instances = columns.columns[sibling].cells().map(|(levels, _)| levels);
     for levels in instances.filter(|levels| levels.repetition <= max.repetition).collect::<Vec<_>>() {
-        columns.columns[leaf].push_levels(Levels { definition: levels.definition.min(max.definition), ..levels });
+        columns.columns[leaf]
+            .push_levels(Levels { definition: levels.definition.min(max.definition), ..levels });
     }
 }
 
-fn read_column(reader: ColumnReader, rows: usize, column: &mut Column) -> Result<(), FormatError> {
+fn read_column(reader: &mut ColumnReader, rows: usize, column: &mut Column) -> Result<(), FormatError> {
     fn read<T: DataType>(
-        mut reader: ColumnReaderImpl<T>,
+        reader: &mut ColumnReaderImpl<T>,
         rows: usize,
         column: &mut Column,
         push: fn(&mut Column, T::T),
     ) -> Result<(), FormatError> {
         let mut values = Vec::new();
-        let (read_rows, _, levels) =
-            reader.read_records(rows, Some(&mut column.definitions), Some(&mut column.repetitions), &mut values)?;
+        let (read_rows, _, levels) = reader.read_records(
+            rows,
+            Some(&mut column.definitions),
+            Some(&mut column.repetitions),
+            &mut values,
+        )?;
         // Parquet does not store levels that are always zero.
         column.definitions.resize(levels, 0);
         column.repetitions.resize(levels, 0);
@@ -130,9 +164,9 @@ fn read_column(reader: ColumnReader, rows: usize, column: &mut Column) -> Result
         ColumnReader::ByteArrayColumnReader(reader) => {
             read(reader, rows, column, |column, value| column.push_cell(Cell::Bytes(value.data())))
         }
-        ColumnReader::FixedLenByteArrayColumnReader(reader) => {
-            read(reader, rows, column, |column, value| push_number(column, signed_number(value.data().iter())))
-        }
+        ColumnReader::FixedLenByteArrayColumnReader(reader) => read(reader, rows, column, |column, value| {
+            push_number(column, signed_number(value.data().iter()))
+        }),
         ColumnReader::Int96ColumnReader(_) => Err(FormatError::Invalid("column type")),
     }
 }

@@ -62,8 +62,14 @@ impl FileWriter {
             .set_statistics_enabled(EnabledStatistics::Chunk)
             .set_statistics_truncate_length(bound_bytes_max)
             .set_offset_index_disabled(true);
-        let writer = SerializedFileWriter::new(Vec::new(), Arc::clone(&layout.parquet), Arc::new(properties.build()));
-        Self { layout: Arc::clone(layout), writer: writer.expect("memory takes the header"), pieces: Vec::new(), rows: 0 }
+        let writer =
+            SerializedFileWriter::new(Vec::new(), Arc::clone(&layout.parquet), Arc::new(properties.build()));
+        Self {
+            layout: Arc::clone(layout),
+            writer: writer.expect("memory takes the header"),
+            pieces: Vec::new(),
+            rows: 0,
+        }
     }
 
     /// Returns the number of rows so far.
@@ -103,7 +109,9 @@ impl FileWriter {
         let metadata = self.writer.finish()?;
         self.take_piece()?;
         let leaves = self.layout.leaves.iter().enumerate().filter(|(_, leaf)| leaf.max.repetition == 0);
-        let stats = leaves.take(STATS_COLUMNS_MAX).filter_map(|(index, leaf)| column_stats(metadata.row_groups(), index, leaf));
+        let stats = leaves
+            .take(STATS_COLUMNS_MAX)
+            .filter_map(|(index, leaf)| column_stats(metadata.row_groups(), index, leaf));
         Ok(EncodedFile { stats: stats.collect(), pieces: self.pieces, rows: self.rows })
     }
 }
@@ -118,7 +126,8 @@ fn write_column(mut column: Column, writer: &mut ColumnWriter<'_>) -> Result<usi
         writer.write_batch(&values, Some(&column.definitions), Some(&column.repetitions))
     }
     let (data, mut start) = (Bytes::from(mem::take(&mut column.data)), 0);
-    let mut next_bytes = |end: i64| ByteArray::from(data.slice(mem::replace(&mut start, end as usize)..end as usize));
+    let mut next_bytes =
+        |end: i64| ByteArray::from(data.slice(mem::replace(&mut start, end as usize)..end as usize));
     let float = |word: i64| f64::from_bits(word.cast_unsigned());
     match writer {
         ColumnWriter::BoolColumnWriter(writer) => write(writer, &column, |word| word != 0),
@@ -127,7 +136,9 @@ fn write_column(mut column: Column, writer: &mut ColumnWriter<'_>) -> Result<usi
         ColumnWriter::FloatColumnWriter(writer) => write(writer, &column, |word| float(word) as f32),
         ColumnWriter::DoubleColumnWriter(writer) => write(writer, &column, float),
         ColumnWriter::ByteArrayColumnWriter(writer) => write(writer, &column, next_bytes),
-        ColumnWriter::FixedLenByteArrayColumnWriter(writer) => write(writer, &column, |end| next_bytes(end).into()),
+        ColumnWriter::FixedLenByteArrayColumnWriter(writer) => {
+            write(writer, &column, |end| next_bytes(end).into())
+        }
         ColumnWriter::Int96ColumnWriter(_) => unreachable!("no layout has this type"),
     }
 }
@@ -142,9 +153,11 @@ fn column_stats(groups: &[RowGroupMetaData], index: usize, leaf: &Leaf) -> Optio
 fn bounds(all: &[&Statistics], primitive: Primitive) -> Option<[Vec<u8>; 2]> {
     let compare: fn(&&[u8], &&[u8]) -> _ = match primitive {
         Primitive::String | Primitive::Binary => |a, b| a.cmp(b),
-        Primitive::Int | Primitive::Long | Primitive::Date | Primitive::Timestamp | Primitive::Timestamptz => {
-            |a, b| signed_number(a.iter().rev()).cmp(&signed_number(b.iter().rev()))
-        }
+        Primitive::Int
+        | Primitive::Long
+        | Primitive::Date
+        | Primitive::Timestamp
+        | Primitive::Timestamptz => |a, b| signed_number(a.iter().rev()).cmp(&signed_number(b.iter().rev())),
         _ => return None,
     };
     let lower = all.iter().filter_map(|stats| stats.min_bytes_opt()).min_by(compare)?;

@@ -84,7 +84,8 @@ fn flatten_record(members: Members<'_>, fields: &[Field], out: &mut Vec<Datum<'_
     for (name, value) in members.0 {
         // Members usually have the schema's order.
         let position = (next..fields.len()).chain(0..next).find(|position| fields[*position].name == name);
-        let position = position.ok_or_else(|| Mismatch::new("the schema does not declare it").in_field(&name))?;
+        let position =
+            position.ok_or_else(|| Mismatch::new("the schema does not declare it").in_field(&name))?;
         if values[position].replace(value).is_some() {
             return Err(Mismatch::new("the object has it twice").in_field(&name));
         }
@@ -102,20 +103,31 @@ fn scalar(json: &str, shape: &Shape) -> Result<Datum<'static>, &'static str> {
     let integer = || i64::try_from(unscaled(json, 0)?).ok();
     match shape {
         Shape::Json => Ok(json.to_owned().into()),
-        Shape::Boolean => json.parse::<bool>().map(|value| Datum::Integer(value.into())).map_err(|_| "a boolean"),
-        Shape::Int32 => integer().filter(|number| i32::try_from(*number).is_ok()).map(Datum::Integer).ok_or("an integer of 32 bits"),
+        Shape::Boolean => {
+            json.parse::<bool>().map(|value| Datum::Integer(value.into())).map_err(|_| "a boolean")
+        }
+        Shape::Int32 => integer()
+            .filter(|number| i32::try_from(*number).is_ok())
+            .map(Datum::Integer)
+            .ok_or("an integer of 32 bits"),
         Shape::Int64 | Shape::UInt32 => integer().map(Datum::Integer).ok_or("an integer of 64 bits"),
         Shape::UInt64 => unscaled(json, 0).map(Datum::Decimal).ok_or("an integer"),
-        Shape::Decimal { scale, .. } => unscaled(json, *scale).map(Datum::Decimal).ok_or("a decimal of the schema's scale"),
+        Shape::Decimal { scale, .. } => {
+            unscaled(json, *scale).map(Datum::Decimal).ok_or("a decimal of the schema's scale")
+        }
         Shape::Float32 => float(json, true).map(Datum::Float).ok_or("a number that a float can hold"),
         Shape::Float64 => float(json, false).map(Datum::Float).ok_or("a number that a double can hold"),
         Shape::Text | Shape::Time(_) => text().map(|text| text.into_owned().into()).ok_or("a string"),
-        Shape::Bytes => text().and_then(|text| Some(Datum::Bytes(BASE64_STANDARD.decode(&*text).ok()?.into()))).ok_or("Base64"),
+        Shape::Bytes => text()
+            .and_then(|text| Some(Datum::Bytes(BASE64_STANDARD.decode(&*text).ok()?.into())))
+            .ok_or("Base64"),
         Shape::Date => {
             let date = text().and_then(|text| text.parse::<NaiveDate>().ok());
             date.map(|date| Datum::Integer(date.to_epoch_days().into())).ok_or("a date such as 2026-01-31")
         }
-        Shape::Timestamp(_) => text().and_then(|text| timestamp(&text)).ok_or("a timestamp such as 2026-01-31T23:59:59Z"),
+        Shape::Timestamp(_) => {
+            text().and_then(|text| timestamp(&text)).ok_or("a timestamp such as 2026-01-31T23:59:59Z")
+        }
         _ => Err("null"),
     }
 }
@@ -131,10 +143,13 @@ fn timestamp(text: &str) -> Option<Datum<'static>> {
 
 /// Splits a JSON number into its digits, without leading and trailing zeros, and the power of ten of the last one.
 fn significant_digits(json: &str) -> Option<(String, i64)> {
-    let (mantissa, exponent) = json.trim_start_matches('-').split_once(['e', 'E']).unwrap_or((json.trim_start_matches('-'), "0"));
+    let (mantissa, exponent) =
+        json.trim_start_matches('-').split_once(['e', 'E']).unwrap_or((json.trim_start_matches('-'), "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let digits = Some([whole, fraction].concat()).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
-    let power = i64::from(exponent.parse::<i32>().ok()?) + whole.len() as i64 - digits.trim_end_matches('0').len() as i64;
+    let digits =
+        Some([whole, fraction].concat()).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
+    let power = i64::from(exponent.parse::<i32>().ok()?) + whole.len() as i64
+        - digits.trim_end_matches('0').len() as i64;
     Some(match digits.trim_matches('0') {
         "" => ("0".to_owned(), 0),
         digits => (digits.to_owned(), power),
@@ -159,8 +174,10 @@ fn float(json: &str, is_single: bool) -> Option<f64> {
     let number: f64 = if is_single { json.parse::<f32>().ok()?.into() } else { json.parse().ok()? };
     let written = significant_digits(json).filter(|(digits, _)| digits.len() < 1000)?;
     let digits_max = if is_single { 9 } else { DOUBLE_DIGITS_MAX };
-    let is_short_fraction = json.contains('.') && written.0.len() <= digits_max && number.is_normal();
-    let prints_alike = || significant_digits(&format!("{number:.*e}", written.0.len() - 1)).as_ref() == Some(&written);
+    let is_short_fraction =
+        (written.1 < 0 || json.contains(['e', 'E'])) && written.0.len() <= digits_max && number.is_normal();
+    let prints_alike =
+        || significant_digits(&format!("{number:.*e}", written.0.len() - 1)).as_ref() == Some(&written);
     (is_short_fraction || prints_alike()).then_some(number)
 }
 
@@ -180,7 +197,9 @@ fn numbers_are_exact_or_rejected() {
     for json in ["0.1", "0.10000000000000001", "9007199254740992", "-0.0", "5e-324", "1e23"] {
         assert_eq!(float(json, false), json.parse().ok());
     }
-    for json in ["9007199254740993", "1e400", "1.5e-400", "0.12345678901234567890123", "true"] {
+    for json in
+        ["9007199254740993", "9007199254740993.0", "1e400", "1.5e-400", "0.12345678901234567890123", "true"]
+    {
         assert_eq!(float(json, false), None, "{json}");
     }
 }

@@ -42,7 +42,8 @@ pub(crate) struct FieldLayout {
 impl Layout {
     pub(crate) fn new(fields: &[Field]) -> Arc<Self> {
         let mut builder = Builder::default();
-        let root = ParquetType::group_type_builder("table").with_fields(builder.fields(fields, Levels::default()));
+        let root =
+            ParquetType::group_type_builder("table").with_fields(builder.fields(fields, Levels::default()));
         let parquet = Arc::new(root.build().expect("a group is always valid"));
         Arc::new(Self { leaves: builder.leaves, fields: builder.fields, parquet })
     }
@@ -68,12 +69,16 @@ impl Builder {
     fn field(&mut self, field: &Field, parent: Levels) -> parquet::errors::Result<ParquetType> {
         let max = Levels { definition: parent.definition + i16::from(!field.is_required), ..parent };
         let repetition = if field.is_required { Repetition::REQUIRED } else { Repetition::OPTIONAL };
-        let group = ParquetType::group_type_builder(&field.name).with_repetition(repetition).with_id(Some(field.id));
+        let group =
+            ParquetType::group_type_builder(&field.name).with_repetition(repetition).with_id(Some(field.id));
         let first_leaf = self.leaves.len();
         let built = match &field.kind {
             &Type::Primitive(primitive) => {
                 self.leaves.push(Leaf { id: field.id, primitive, max });
-                primitive_type(&field.name, primitive).with_repetition(repetition).with_id(Some(field.id)).build()
+                primitive_type(&field.name, primitive)
+                    .with_repetition(repetition)
+                    .with_id(Some(field.id))
+                    .build()
             }
             Type::Struct(fields) => group.with_fields(self.fields(fields, max)).build(),
             collection => {
@@ -93,7 +98,8 @@ impl Builder {
 }
 
 fn primitive_type(name: &str, primitive: Primitive) -> PrimitiveTypeBuilder<'_> {
-    let new = |physical, logical| ParquetType::primitive_type_builder(name, physical).with_logical_type(logical);
+    let new =
+        |physical, logical| ParquetType::primitive_type_builder(name, physical).with_logical_type(logical);
     match primitive {
         Primitive::Boolean => new(Physical::BOOLEAN, None),
         Primitive::Int => new(Physical::INT32, None),

@@ -98,9 +98,17 @@ pub struct Manifest {
 
 impl Manifest {
     /// Encodes a manifest of a new snapshot. There must be entries, all with the same content and spec.
-    pub fn encode(path: String, table: &TableMetadata, snapshot: &Snapshot, entries: &[Entry]) -> Result<(Self, Vec<u8>), FormatError> {
+    pub fn encode(
+        path: String,
+        table: &TableMetadata,
+        snapshot: &Snapshot,
+        entries: &[Entry],
+    ) -> Result<(Self, Vec<u8>), FormatError> {
         let TableFile { content, partition, .. } = entries[0].file;
-        let spec = table.partition_specs.get(partition.spec_id as usize).ok_or(FormatError::Invalid("partition spec"))?;
+        let spec = table
+            .partition_specs
+            .get(partition.spec_id as usize)
+            .ok_or(FormatError::Invalid("partition spec"))?;
         let properties = [
             ("schema", table.schema().to_string()),
             ("schema-id", table.schema_id().to_string()),
@@ -108,7 +116,11 @@ impl Manifest {
             ("partition-spec-id", spec.spec_id.to_string()),
             ("content", if content == Content::Data { "data" } else { "deletes" }.to_owned()),
         ];
-        let bytes = avro::encode(&avro::entry_schema(spec), &properties, &mut entries.iter().map(|entry| entry.to_avro(spec)))?;
+        let bytes = avro::encode(
+            &avro::entry_schema(spec),
+            &properties,
+            &mut entries.iter().map(|entry| entry.to_avro(spec)),
+        )?;
         let with_status = |status| entries.iter().filter(move |entry| entry.status == status);
         let files = |status| Value::Int(with_status(status).count() as i32);
         let rows = |status| Value::Long(with_status(status).map(|entry| entry.file.rows as i64).sum());
@@ -127,7 +139,10 @@ impl Manifest {
             ("added_rows_count", rows(Status::Added)),
             ("existing_rows_count", rows(Status::Existing)),
             ("deleted_rows_count", rows(Status::Deleted)),
-            ("partitions", Some(Value::Array(spec.fields.iter().map(|_| partition_summary(entries)).collect())).into()),
+            (
+                "partitions",
+                Some(Value::Array(spec.fields.iter().map(|_| partition_summary(entries)).collect())).into(),
+            ),
         ]);
         Ok((Self::from_avro(&encoded).expect("it has all fields"), bytes))
     }
@@ -138,7 +153,11 @@ impl Manifest {
         entries.retain(|entry| entry.status != Status::Deleted);
         entries.iter_mut().for_each(|entry| entry.file.partition.spec_id = self.spec_id);
         // An Avro file that is cut after a block is still valid.
-        if entries.len() == self.live_files { Ok(entries) } else { Err(FormatError::Invalid("number of entries")) }
+        if entries.len() == self.live_files {
+            Ok(entries)
+        } else {
+            Err(FormatError::Invalid("number of entries"))
+        }
     }
 
     /// Encodes a snapshot's manifest list.
@@ -148,15 +167,24 @@ impl Manifest {
             ("parent-snapshot-id", json!(snapshot.parent_snapshot_id).to_string()),
             ("sequence-number", snapshot.sequence_number.to_string()),
         ];
-        avro::encode(&avro::list_schema(), &properties, &mut manifests.iter().map(|manifest| manifest.encoded.clone()))
+        avro::encode(
+            &avro::list_schema(),
+            &properties,
+            &mut manifests.iter().map(|manifest| manifest.encoded.clone()),
+        )
     }
 
     /// Decodes a snapshot's manifest list, and checks it against the summary.
     pub fn decode_list(snapshot: &Snapshot, bytes: &[u8]) -> Result<Vec<Self>, FormatError> {
         let manifests = avro::decode(bytes, Self::from_avro)?;
-        let totals = ["total-data-files", "total-delete-files"].map(|name| snapshot.summary.get(name)?.parse::<usize>().ok());
+        let totals = ["total-data-files", "total-delete-files"]
+            .map(|name| snapshot.summary.get(name)?.parse::<usize>().ok());
         let listed: usize = manifests.iter().map(|manifest| manifest.live_files).sum();
-        if Some(listed) == totals.into_iter().sum() { Ok(manifests) } else { Err(FormatError::Invalid("number of files")) }
+        if Some(listed) == totals.into_iter().sum() {
+            Ok(manifests)
+        } else {
+            Err(FormatError::Invalid("number of files"))
+        }
     }
 
     fn from_avro(encoded: &Value) -> Option<Self> {
@@ -164,7 +192,8 @@ impl Manifest {
             path: text(encoded, "manifest_path")?,
             content: content_of(encoded)?,
             spec_id: number(encoded, "partition_spec_id")? as i32,
-            live_files: (number(encoded, "added_files_count")? + number(encoded, "existing_files_count")?) as usize,
+            live_files: (number(encoded, "added_files_count")? + number(encoded, "existing_files_count")?)
+                as usize,
             encoded: encoded.clone(),
         })
     }
@@ -189,15 +218,20 @@ impl Entry {
     fn to_avro(&self, spec: &PartitionSpec) -> Value {
         let file = &self.file;
         let by_column = |value: &dyn Fn(&ColumnStats) -> Option<Value>| {
-            let pair = |stats: &ColumnStats| Some(record(vec![("key", stats.id.into()), ("value", value(stats)?)]));
+            let pair =
+                |stats: &ColumnStats| Some(record(vec![("key", stats.id.into()), ("value", value(stats)?)]));
             Some(Value::Array(file.stats.iter().filter_map(pair).collect())).into()
         };
-        let bounds = |side: usize| by_column(&|stats| Some(Value::Bytes(stats.bounds.as_ref()?[side].clone())));
+        let bounds =
+            |side: usize| by_column(&|stats| Some(Value::Bytes(stats.bounds.as_ref()?[side].clone())));
         let data_file = record(vec![
             ("content", Value::Int(file.content as i32)),
             ("file_path", file.path.clone().into()),
             ("file_format", "PARQUET".into()),
-            ("partition", record(spec.fields.iter().map(|field| (&*field.name, file.partition.value.into())).collect())),
+            (
+                "partition",
+                record(spec.fields.iter().map(|field| (&*field.name, file.partition.value.into())).collect()),
+            ),
             ("record_count", Value::Long(file.rows as i64)),
             ("file_size_in_bytes", Value::Long(file.bytes as i64)),
             ("value_counts", by_column(&|_| Some(Value::Long(file.rows as i64)))),
@@ -228,7 +262,8 @@ impl Entry {
         let partition @ Value::Record(fields) = field(file, "partition")? else { return None };
         let value = fields.first().and_then(|(name, _)| Some(number(partition, name)? as i32));
         Some(Self {
-            status: *[Status::Existing, Status::Added, Status::Deleted].get(number(entry, "status")? as usize)?,
+            status: *[Status::Existing, Status::Added, Status::Deleted]
+                .get(number(entry, "status")? as usize)?,
             snapshot_id: number(entry, "snapshot_id")?,
             sequence: number(entry, "sequence_number")?,
             file: TableFile {

@@ -15,9 +15,20 @@ use crate::{
 };
 
 const FIELDS_MAX: i32 = 2000;
-/// Readers use these names for columns of their own.
-const RESERVED_NAMES: [&str; 7] =
-    ["_file", "_pos", "_deleted", "_spec_id", "_partition", "_row_id", "_last_updated_sequence_number"];
+/// The names of readers' metadata columns, and of the partition fields.
+const RESERVED_NAMES: [&str; 11] = [
+    "_file",
+    "_pos",
+    "_deleted",
+    "_spec_id",
+    "_partition",
+    "_row_id",
+    "_last_updated_sequence_number",
+    "kafka_timestamp_hour",
+    "kafka_timestamp_day",
+    "kafka_timestamp_month",
+    "kafka_timestamp_year",
+];
 
 /// The values of `klamm.iceberg.incompatible.schema`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -152,7 +163,8 @@ impl Mapping {
         policy: OnIncompatible,
     ) -> Result<Vec<Option<Binding>>, Incompatible> {
         let mut fields = self.fields.clone();
-        let mut binder = Binder { writer, policy, last_id: self.last_id, origins: self.origins.by_id.clone() };
+        let mut binder =
+            Binder { writer, policy, last_id: self.last_id, origins: self.origins.by_id.clone() };
         let bindings = binder.bind_fields(sources, &mut fields, "")?;
         (self.fields, self.last_id, self.origins.by_id) = (fields, binder.last_id, binder.origins);
         Ok(bindings)
@@ -162,14 +174,17 @@ impl Mapping {
 /// Returns a name for a new column. Most readers ignore the case of letters, and take dots for paths.
 fn free_name(siblings: &[Field], name: &str) -> String {
     let base = if name.is_empty() { "_".to_owned() } else { name.replace('.', "_") };
-    let taken: Vec<_> = siblings.iter().map(|field| &*field.name).chain(RESERVED_NAMES).map(str::to_lowercase).collect();
+    let taken: Vec<_> =
+        siblings.iter().map(|field| &*field.name).chain(RESERVED_NAMES).map(str::to_lowercase).collect();
     let mut names = [base.clone()].into_iter().chain((2..).map(|number| format!("{base}_{number}")));
     names.find(|name| !taken.contains(&name.to_lowercase())).expect("the numbers don't end")
 }
 
 fn fits(source: &SourceType, column: &Type) -> bool {
     match (source, column) {
-        (SourceType::Primitive { primitive, .. }, Type::Primitive(column)) => column.widened_for(*primitive).is_some(),
+        (SourceType::Primitive { primitive, .. }, Type::Primitive(column)) => {
+            column.widened_for(*primitive).is_some()
+        }
         (SourceType::Struct(_), Type::Struct(_)) => true,
         (SourceType::List(item), Type::List(element)) => fits(item, &element.kind),
         (SourceType::Map(value), Type::Map(entry)) => fits(value, &entry[1].kind),
@@ -195,7 +210,9 @@ impl Binder<'_> {
         Ok(match source {
             SourceType::Primitive { primitive, .. } => Type::Primitive(*primitive),
             SourceType::Struct(_) => Type::Struct(Vec::new()),
-            SourceType::List(item) => Type::List(Box::new(Field::optional(self.next_id()?, "element", self.new_type(item)?))),
+            SourceType::List(item) => {
+                Type::List(Box::new(Field::optional(self.next_id()?, "element", self.new_type(item)?)))
+            }
             SourceType::Map(value) => Type::Map(Box::new([
                 Field::required(self.next_id()?, "key", Primitive::String),
                 Field::optional(self.next_id()?, "value", self.new_type(value)?),
@@ -229,7 +246,9 @@ impl Binder<'_> {
         for (position, field) in fields.iter().enumerate() {
             let Some(origin) = self.origins.get(&field.id) else { continue };
             let distances = sources.iter().enumerate();
-            let closest = distances.filter_map(|(index, source)| Some((self.distance(origin, source.as_ref()?)?, index))).min();
+            let closest = distances
+                .filter_map(|(index, source)| Some((self.distance(origin, source.as_ref()?)?, index)))
+                .min();
             if let Some((distance, index)) = closest {
                 candidates[index].push((distance, position));
             }
@@ -248,12 +267,17 @@ impl Binder<'_> {
         parent: &str,
     ) -> Result<Binding, Incompatible> {
         let path = format!("{parent}{:.200}", source.name);
-        let fitting = candidates.iter().filter(|(_, position)| fits(&source.kind, &fields[*position].kind)).min();
+        let fitting =
+            candidates.iter().filter(|(_, position)| fits(&source.kind, &fields[*position].kind)).min();
         let position = fitting.map_or(fields.len(), |(_, position)| *position);
         if fitting.is_none() {
             let (id, kind) = (self.next_id()?, self.new_type(&source.kind)?);
             if let Some((_, old)) = candidates.first().filter(|_| self.policy != OnIncompatible::AddColumn) {
-                return Err(Incompatible::Type { path, old: fields[*old].kind.to_string(), new: kind.to_string() });
+                return Err(Incompatible::Type {
+                    path,
+                    old: fields[*old].kind.to_string(),
+                    new: kind.to_string(),
+                });
             }
             fields.push(Field::optional(id, &free_name(fields, &source.name), kind));
         }
@@ -262,7 +286,12 @@ impl Binder<'_> {
     }
 
     /// Records that `source` fills the column at `position`, which may rename it. Returns the id of the column for its nanoseconds.
-    fn update_origin(&mut self, source: &SourceField, fields: &mut Vec<Field>, position: usize) -> Result<Option<i32>, Incompatible> {
+    fn update_origin(
+        &mut self,
+        source: &SourceField,
+        fields: &mut Vec<Field>,
+        position: usize,
+    ) -> Result<Option<i32>, Incompatible> {
         let (id, writer) = (fields[position].id, self.writer);
         let mut origin = self.origins.remove(&id).unwrap_or_else(|| Origin {
             is_key: writer.side == Side::Key,
@@ -293,15 +322,24 @@ impl Binder<'_> {
         Ok(self.origins.entry(id).or_insert(origin).nanos)
     }
 
-    fn bind_type(&mut self, source: &SourceType, field: &mut Field, path: &str) -> Result<Binding, Incompatible> {
+    fn bind_type(
+        &mut self,
+        source: &SourceType,
+        field: &mut Field,
+        path: &str,
+    ) -> Result<Binding, Incompatible> {
         let children = match (source, &mut field.kind) {
             (SourceType::Primitive { primitive, .. }, Type::Primitive(column)) => {
                 *column = column.widened_for(*primitive).expect("the field fits its column");
                 Vec::new()
             }
-            (SourceType::Struct(sources), Type::Struct(fields)) => self.bind_fields(sources, fields, &format!("{path}."))?,
+            (SourceType::Struct(sources), Type::Struct(fields)) => {
+                self.bind_fields(sources, fields, &format!("{path}."))?
+            }
             (SourceType::List(item), Type::List(element)) => vec![Some(self.bind_type(item, element, path)?)],
-            (SourceType::Map(value), Type::Map(entry)) => vec![Some(self.bind_type(value, &mut entry[1], path)?)],
+            (SourceType::Map(value), Type::Map(entry)) => {
+                vec![Some(self.bind_type(value, &mut entry[1], path)?)]
+            }
             _ => unreachable!("the field fits its column"),
         };
         Ok(Binding { id: field.id, nanos: None, children })

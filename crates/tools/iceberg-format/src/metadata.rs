@@ -125,7 +125,11 @@ impl TableMetadata {
     }
 
     fn last_partition_id(&self) -> i32 {
-        self.partition_specs.iter().flat_map(|spec| &spec.fields).map(|field| field.field_id).fold(999, i32::max)
+        self.partition_specs
+            .iter()
+            .flat_map(|spec| &spec.fields)
+            .map(|field| field.field_id)
+            .fold(999, i32::max)
     }
 
     /// Makes the spec of this partitioning the default one.
@@ -141,7 +145,8 @@ impl TableMetadata {
                 name: format!("kafka_timestamp_{transform}"),
                 transform: transform.to_owned(),
             });
-            self.partition_specs.push(PartitionSpec { spec_id: self.default_spec_id, fields: Vec::from_iter(field) });
+            self.partition_specs
+                .push(PartitionSpec { spec_id: self.default_spec_id, fields: Vec::from_iter(field) });
         }
     }
 

@@ -16,7 +16,9 @@ pub enum Partitioning {
 impl Partitioning {
     /// Parses the configuration's value.
     pub fn parse(value: &str) -> Option<Self> {
-        [Self::None, Self::Hour, Self::Day, Self::Month, Self::Year].into_iter().find(|unit| unit.name() == value)
+        [Self::None, Self::Hour, Self::Day, Self::Month, Self::Year]
+            .into_iter()
+            .find(|unit| unit.name() == value)
     }
 
     pub(crate) fn name(self) -> &'static str {

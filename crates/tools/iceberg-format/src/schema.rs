@@ -42,7 +42,9 @@ impl Primitive {
     pub(crate) fn widened_for(self, other: Self) -> Option<Self> {
         match (self, other) {
             (Self::Int, Self::Long) | (Self::Float, Self::Double) => Some(other),
-            (Self::Long, Self::Int) | (Self::Double, Self::Float) | (Self::Binary, Self::String) => Some(self),
+            (Self::Long, Self::Int) | (Self::Double, Self::Float) | (Self::Binary, Self::String) => {
+                Some(self)
+            }
             (Self::Float | Self::Double, Self::Int | Self::Long) => Some(Self::Double),
             (Self::Decimal { precision, scale }, Self::Decimal { precision: digits, scale: other_scale }) => {
                 (scale == other_scale).then_some(Self::Decimal { precision: precision.max(digits), scale })
@@ -138,26 +140,29 @@ impl Type {
     }
 
     fn from_json(json: &Value) -> Option<Self> {
-        let child = |name: &str, is_required| Field::from_json(&json[format!("{name}-id")], name, is_required, &json[name]);
+        let child = |name: &str, is_required| {
+            Field::from_json(&json[format!("{name}-id")], name, is_required, &json[name])
+        };
         Some(match json["type"].as_str() {
             None => Self::Primitive(Primitive::parse(json.as_str()?)?),
             Some("list") => Self::List(Box::new(child("element", &json["element-required"])?)),
-            Some("map") => {
-                Self::Map(Box::new([child("key", &Value::Bool(true))?, child("value", &json["value-required"])?]))
-            }
+            Some("map") => Self::Map(Box::new([
+                child("key", &Value::Bool(true))?,
+                child("value", &json["value-required"])?,
+            ])),
             Some(_) => Self::Struct(struct_from_json(json)?),
         })
     }
 }
 
 pub(crate) fn struct_to_json(fields: &[Field]) -> Value {
-    let to_json = |field: &Field| {
-        json!({"id": field.id, "name": field.name, "required": field.is_required, "type": field.kind.to_json()})
-    };
+    let to_json = |field: &Field| json!({"id": field.id, "name": field.name, "required": field.is_required, "type": field.kind.to_json()});
     json!({"type": "struct", "fields": fields.iter().map(to_json).collect::<Value>()})
 }
 
 pub(crate) fn struct_from_json(json: &Value) -> Option<Vec<Field>> {
-    let parse = |json: &Value| Field::from_json(&json["id"], json["name"].as_str()?, &json["required"], &json["type"]);
+    let parse = |json: &Value| {
+        Field::from_json(&json["id"], json["name"].as_str()?, &json["required"], &json["type"])
+    };
     json["fields"].as_array()?.iter().map(parse).collect()
 }

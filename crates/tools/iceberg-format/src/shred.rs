@@ -28,12 +28,22 @@ struct Step {
 enum StepKind {
     Leaf(Primitive),
     /// `absent` has the struct's leaves that this schema does not fill.
-    Struct { fields: Plan, absent: Vec<usize> },
-    Entries { has_keys: bool, item: Box<Step> },
+    Struct {
+        fields: Plan,
+        absent: Vec<usize>,
+    },
+    Entries {
+        has_keys: bool,
+        item: Box<Step>,
+    },
 }
 
 impl Plan {
-    pub(crate) fn new(sources: &[Option<SourceField>], bindings: &[Option<Binding>], layout: &Layout) -> Self {
+    pub(crate) fn new(
+        sources: &[Option<SourceField>],
+        bindings: &[Option<Binding>],
+        layout: &Layout,
+    ) -> Self {
         let step = |(source, binding): (&Option<SourceField>, &Option<Binding>)| {
             let source = source.as_ref()?;
             Some((source.name.clone(), Step::new(&source.kind, binding.as_ref()?, layout)))
@@ -43,7 +53,8 @@ impl Plan {
 
     /// Appends the values of the top-level fields to the current row.
     pub(crate) fn append(&self, datums: &[Datum<'_>], columns: &mut Columns) -> Result<(), Mismatch> {
-        Shredder { datums: datums.iter(), bytes_max: columns.bytes() + ROW_BYTES_MAX, columns }.fields(self, 0)
+        Shredder { datums: datums.iter(), bytes_max: columns.bytes() + ROW_BYTES_MAX, columns }
+            .fields(self, 0)
     }
 }
 
@@ -54,11 +65,16 @@ impl Step {
             SourceType::Primitive { .. } => StepKind::Leaf(layout.leaves[field.leaves.start].primitive),
             SourceType::Struct(sources) => {
                 let fields = Plan::new(sources, &binding.children, layout);
-                let filled: BTreeSet<_> = fields.0.iter().flatten().flat_map(|(_, step)| step.leaves()).collect();
-                StepKind::Struct { fields, absent: field.leaves.clone().filter(|leaf| !filled.contains(leaf)).collect() }
+                let filled: BTreeSet<_> =
+                    fields.0.iter().flatten().flat_map(|(_, step)| step.leaves()).collect();
+                StepKind::Struct {
+                    fields,
+                    absent: field.leaves.clone().filter(|leaf| !filled.contains(leaf)).collect(),
+                }
             }
             SourceType::List(item) | SourceType::Map(item) => {
-                let item = Self::new(item, binding.children[0].as_ref().expect("items have a column"), layout);
+                let item =
+                    Self::new(item, binding.children[0].as_ref().expect("items have a column"), layout);
                 StepKind::Entries { has_keys: matches!(source, SourceType::Map(_)), item: Box::new(item) }
             }
         };
@@ -94,7 +110,9 @@ impl<'a> Shredder<'a> {
     fn value(&mut self, step: &Step, repetition: i16) -> Result<(), Mismatch> {
         let present = Levels { repetition, ..step.field.max };
         match (&step.kind, self.next_datum()) {
-            (_, Datum::Null) => self.columns.push_nulls(step.leaves(), Levels { definition: present.definition - 1, repetition }),
+            (_, Datum::Null) => self
+                .columns
+                .push_nulls(step.leaves(), Levels { definition: present.definition - 1, repetition }),
             (_, Datum::Entries(0)) => self.columns.push_nulls(step.leaves(), present),
             (StepKind::Leaf(primitive), datum) => self.leaf(step, *primitive, datum, repetition)?,
             (StepKind::Struct { fields, absent }, _) => {
@@ -125,13 +143,21 @@ impl<'a> Shredder<'a> {
         Ok(())
     }
 
-    fn leaf(&mut self, step: &Step, primitive: Primitive, datum: &Datum<'_>, repetition: i16) -> Result<(), Mismatch> {
+    fn leaf(
+        &mut self,
+        step: &Step,
+        primitive: Primitive,
+        datum: &Datum<'_>,
+        repetition: i16,
+    ) -> Result<(), Mismatch> {
         let leaf = step.field.leaves.start;
         let float = |number: f64| Cell::Word(number.to_bits().cast_signed());
         let cell = match (datum, primitive) {
             (Datum::Bytes(bytes), _) => Cell::Bytes(bytes),
             (&Datum::Float(number), _) => float(number),
-            (&Datum::Integer(number), Primitive::Double) if number as f64 as i128 == i128::from(number) => float(number as f64),
+            (&Datum::Integer(number), Primitive::Double) if number as f64 as i128 == i128::from(number) => {
+                float(number as f64)
+            }
             (Datum::Integer(number), Primitive::Double) => {
                 return Err(Mismatch::new(format!("a double can't hold {number} exactly")));
             }
@@ -147,7 +173,11 @@ impl<'a> Shredder<'a> {
                 match step.nanos {
                     Some(leaf) => self.columns.push(leaf, repetition, Cell::Word(nanos.into())),
                     None if nanos == 0 => {}
-                    None => return Err(Mismatch::new("the timestamp has nanoseconds, and its column holds microseconds")),
+                    None => {
+                        return Err(Mismatch::new(
+                            "the timestamp has nanoseconds, and its column holds microseconds",
+                        ));
+                    }
                 }
                 Cell::Word(micros)
             }

@@ -8,7 +8,10 @@ const DEPTH_MAX: usize = 16;
 
 #[derive(Clone)]
 pub(crate) enum SourceType {
-    Primitive { primitive: Primitive, has_nanos: bool },
+    Primitive {
+        primitive: Primitive,
+        has_nanos: bool,
+    },
     /// A field whose only value is null is `None`, and gets no column.
     Struct(Vec<Option<SourceField>>),
     List(Box<Self>),
@@ -24,8 +27,13 @@ pub(crate) struct SourceField {
 
 impl SourceType {
     /// Translates a shape. The parts that Iceberg can't represent become strings, and [`Shape::Json`] in `shape`.
-    pub(crate) fn of(shape: &mut Shape, identities: &mut dyn Iterator<Item = FieldIdentity>, depth: usize) -> Self {
-        let has_nanos = matches!(shape, Shape::Timestamp(TimeUnit::Nanos) | Shape::LocalTimestamp(TimeUnit::Nanos));
+    pub(crate) fn of(
+        shape: &mut Shape,
+        identities: &mut dyn Iterator<Item = FieldIdentity>,
+        depth: usize,
+    ) -> Self {
+        let has_nanos =
+            matches!(shape, Shape::Timestamp(TimeUnit::Nanos) | Shape::LocalTimestamp(TimeUnit::Nanos));
         let simple = |primitive| Self::Primitive { primitive, has_nanos };
         let translated = match shape {
             Shape::Boolean => return simple(Primitive::Boolean),
@@ -49,7 +57,11 @@ impl SourceType {
                 let translate = |field: &mut klamm_schema::Field| {
                     let identity = identities.next().unwrap_or_default();
                     let kind = Self::of(&mut field.shape, identities, depth + 1);
-                    (field.shape != Shape::Null).then(|| SourceField { name: field.name.clone(), identity, kind })
+                    (field.shape != Shape::Null).then(|| SourceField {
+                        name: field.name.clone(),
+                        identity,
+                        kind,
+                    })
                 };
                 let fields: Vec<_> = fields.iter_mut().map(translate).collect();
                 // Parquet can't store a struct without columns.

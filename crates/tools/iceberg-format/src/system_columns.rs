@@ -85,13 +85,20 @@ impl KafkaRecord<'_> {
 }
 
 pub(crate) fn kafka_fields() -> Vec<Field> {
-    let header = vec![Field::optional(7, "key", Primitive::String), Field::optional(LAST_FIELD_ID, "value", Primitive::Binary)];
+    let header = vec![
+        Field::optional(7, "key", Primitive::String),
+        Field::optional(LAST_FIELD_ID, "value", Primitive::Binary),
+    ];
     vec![
         Field::required(1, "kafka_partition", Primitive::Int),
         Field::required(2, "kafka_offset", Primitive::Long),
         Field::optional(TIMESTAMP_FIELD_ID, "kafka_timestamp", Primitive::Timestamptz),
         Field::optional(4, "kafka_key", Primitive::Binary),
-        Field::optional(5, "kafka_headers", Type::List(Box::new(Field::optional(6, "element", Type::Struct(header))))),
+        Field::optional(
+            5,
+            "kafka_headers",
+            Type::List(Box::new(Field::optional(6, "element", Type::Struct(header)))),
+        ),
     ]
 }
 

@@ -16,7 +16,8 @@ fn encode(columns: Columns) -> Bytes {
 
 /// Exports pairs of a schema and a record in JSON. Returns each record's columns from the schema, or the reason why it has no row.
 fn export(kind: SchemaType, policy: OnIncompatible, records: &[(&str, &str)]) -> Vec<String> {
-    let mut table = TableMetadata::new(String::new(), String::new(), &Mapping::for_topic(), Partitioning::Day);
+    let mut table =
+        TableMetadata::new(String::new(), String::new(), &Mapping::for_topic(), Partitioning::Day);
     let mut files = Vec::new();
     for (id, (text, json)) in (1..).zip(records) {
         let schema = Arc::new(Schema::parse(kind, text, Vec::new()).unwrap());
@@ -25,7 +26,8 @@ fn export(kind: SchemaType, policy: OnIncompatible, records: &[(&str, &str)]) ->
         converter.add_schema(SchemaId::Id(id), Ok(schema));
         files.push(loop {
             let mut columns = Columns::new(converter.layout());
-            match converter.convert(&KafkaRecord { value: Some(&value), ..Default::default() }, &mut columns) {
+            match converter.convert(&KafkaRecord { value: Some(&value), ..Default::default() }, &mut columns)
+            {
                 Ok(Outcome::Rejected(reason)) => break Err(reason),
                 Ok(_) => break Ok(encode(columns)),
                 Err(Interruption::NeedsSubject(side)) => converter.set_has_subject(side, true),
@@ -39,11 +41,20 @@ fn export(kind: SchemaType, policy: OnIncompatible, records: &[(&str, &str)]) ->
     let layout = table.mapping().unwrap().layout();
     let rewrite = |file: Bytes| {
         let (footer, mut copy) = (Footer::decode(&file, 1).unwrap(), Columns::new(&layout));
-        let columns = footer.read(0, &layout, file.slice(footer.range(0, &layout).start as usize..)).unwrap();
+        let columns = footer
+            .read(0, &layout, file.slice(footer.range(0, &layout).start as usize..))
+            .unwrap()
+            .next()
+            .unwrap()
+            .unwrap();
         copy.append_except(&columns, &[true]);
         copy.append_except(&columns, &[false]);
         let row = SerializedFileReader::new(encode(copy)).unwrap().into_iter().next().unwrap().unwrap();
-        row.get_column_iter().skip(5).map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+        row.get_column_iter()
+            .skip(5)
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect::<Vec<_>>()
+            .join(" ")
     };
     files.into_iter().map(|file| file.map_or_else(|reason| reason, rewrite)).collect()
 }
@@ -56,10 +67,20 @@ fn avro(fields: &str) -> String {
 fn old_files_get_new_nested_columns() {
     let old = "syntax = \"proto3\"; message M { repeated I items = 1; } message I { repeated int32 a = 1; }";
     let new = "syntax = \"proto3\"; message M { repeated I parts = 1; } message I { repeated int64 a = 1; map<string, bool> b = 2; }";
-    let records = [(old, r#"{"items": [{"a": [1, 2]}, {}]}"#), (old, "{}"), (new, r#"{"parts": [{"b": {"x": true}}]}"#), (old, r#"{"items": [{}]}"#)];
+    let records = [
+        (old, r#"{"items": [{"a": [1, 2]}, {}]}"#),
+        (old, "{}"),
+        (new, r#"{"parts": [{"b": {"x": true}}]}"#),
+        (old, r#"{"items": [{}]}"#),
+    ];
     assert_eq!(
         export(SchemaType::Protobuf, OnIncompatible::Pause, &records),
-        ["parts=[{a: [1, 2], b: null}, {a: [], b: null}]", "parts=[]", r#"parts=[{a: [], b: {"x" -> true}}]"#, "parts=[{a: [], b: null}]"]
+        [
+            "parts=[{a: [1, 2], b: null}, {a: [], b: null}]",
+            "parts=[]",
+            r#"parts=[{a: [], b: {"x" -> true}}]"#,
+            "parts=[{a: [], b: null}]"
+        ]
     );
 }
 
@@ -75,7 +96,13 @@ fn decimals_keep_their_values_in_each_wider_encoding() {
 #[test]
 fn incompatible_types_follow_the_policy() {
     let (old, new) = (avro(r#"{"name": "a", "type": "int"}"#), avro(r#"{"name": "a", "type": "string"}"#));
-    let run = |policy| export(SchemaType::Avro, policy, &[(&old, r#"{"a": 1}"#), (&new, r#"{"a": "x"}"#), (&old, r#"{"a": 2}"#)]);
+    let run = |policy| {
+        export(
+            SchemaType::Avro,
+            policy,
+            &[(&old, r#"{"a": 1}"#), (&new, r#"{"a": "x"}"#), (&old, r#"{"a": 2}"#)],
+        )
+    };
     assert_eq!(run(OnIncompatible::Pause), ["a=1", "the field a is string, and its column is int", "a=2"]);
     assert_eq!(run(OnIncompatible::AddColumn), ["a=1 a_2=null", "a=null a_2=\"x\"", "a=2 a_2=null"]);
     assert!(run(OnIncompatible::Reject)[1].starts_with("schema 2 is incompatible"));
@@ -88,6 +115,9 @@ fn colliding_names_get_their_own_columns() {
     let records = [(schema, r#"{"A": 2, "a": 1, "kafka_offset": 3, "x.y": [4]}"#), (schema, r#"{"b": 1}"#)];
     assert_eq!(
         export(SchemaType::Json, OnIncompatible::Pause, &records),
-        ["a=1 A_2=2 kafka_offset_2=3 _pos_2=null x_y=\"[4]\"", "the value can't be decoded: field b: the schema does not declare it"]
+        [
+            "a=1 A_2=2 kafka_offset_2=3 _pos_2=null x_y=\"[4]\"",
+            "the value can't be decoded: field b: the schema does not declare it"
+        ]
     );
 }

@@ -10,9 +10,8 @@ use klamm_iceberg_format::{
 };
 
 use crate::{
-    deletes::RowId,
     error::Result,
-    file_name::FileName,
+    file_name::{FileName, RowId},
     memory::Limits,
     table::{CONCURRENT_REQUESTS, LiveFile, Table},
 };
@@ -38,11 +37,23 @@ pub(crate) struct Batch<'a> {
 
 impl<'a> Batch<'a> {
     pub(crate) fn new(table: &'a Table, layout: Arc<Layout>, limits: Limits) -> Self {
-        Self { table, layout, limits, open: BTreeMap::new(), buffered_bytes: 0, encoded_bytes: 0, files: Vec::new() }
+        Self {
+            table,
+            layout,
+            limits,
+            open: BTreeMap::new(),
+            buffered_bytes: 0,
+            encoded_bytes: 0,
+            files: Vec::new(),
+        }
     }
 
     /// Lets `write` append a row to a partition. Returns its result, and the position that such a row has.
-    pub(crate) fn append<T>(&mut self, partition: Option<i32>, write: impl FnOnce(&mut Columns) -> T) -> (T, RowId) {
+    pub(crate) fn append<T>(
+        &mut self,
+        partition: Option<i32>,
+        write: impl FnOnce(&mut Columns) -> T,
+    ) -> (T, RowId) {
         let file = self.open.entry(partition).or_insert_with(|| {
             let writer = FileWriter::new(&self.layout);
             self.encoded_bytes += writer.bytes();
@@ -61,7 +72,8 @@ impl<'a> Batch<'a> {
 
     /// Returns the partitions of the largest files by `size`, which have half of the total.
     fn larger_half(&self, total: usize, size: fn(&OpenFile) -> usize) -> Vec<Option<i32>> {
-        let mut sizes: Vec<_> = self.open.iter().map(|(partition, file)| (Reverse(size(file)), *partition)).collect();
+        let mut sizes: Vec<_> =
+            self.open.iter().map(|(partition, file)| (Reverse(size(file)), *partition)).collect();
         sizes.sort_unstable();
         let mut selected = 0;
         let is_needed = |(Reverse(bytes), _): &(Reverse<usize>, _)| {
@@ -109,7 +121,8 @@ impl<'a> Batch<'a> {
         for partitions in partitions.chunks(CONCURRENT_REQUESTS) {
             let mut puts = Vec::new();
             for &value in partitions {
-                let OpenFile { name, mut writer, buffer } = self.open.remove(&value).expect("the file is open");
+                let OpenFile { name, mut writer, buffer } =
+                    self.open.remove(&value).expect("the file is open");
                 if writer.rows() + buffer.rows() > 0 {
                     let encoded = busy(|| writer.write(buffer).and_then(|()| writer.finish()))?;
                     let partition = Partition { spec_id: self.table.metadata.default_spec_id, value };

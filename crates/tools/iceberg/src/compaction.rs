@@ -5,9 +5,8 @@ use klamm_env::busy;
 use klamm_iceberg_format::{Columns, FileWriter, manifest::Content};
 
 use crate::{
-    deletes::RowId,
     error::{Error, Result},
-    file_name::FileId,
+    file_name::{FileId, RowId},
     key_index::KeyIndex,
     memory::{Limits, Memory},
     plan::plan,
@@ -32,7 +31,9 @@ impl Table {
         let (turn, mut change) = (memory.turn().await, Change::default());
         for group in groups {
             match self.files[&group[0]].file.content {
-                Content::Data => change.added.extend(self.rewrite_data(&group, index.as_deref_mut(), memory.limits).await?),
+                Content::Data => {
+                    change.added.extend(self.rewrite_data(&group, index.as_deref_mut(), memory.limits).await?)
+                }
                 Content::Deletes => change.added.extend(self.merge_deletes(&group).await?),
             }
             change.removed.extend(group);
@@ -50,9 +51,15 @@ impl Table {
         self.commit().await.map(|()| true)
     }
 
-    async fn rewrite_data(&self, group: &[FileId], mut index: Option<&mut KeyIndex>, limits: Limits) -> Result<Option<LiveFile>> {
+    async fn rewrite_data(
+        &self,
+        group: &[FileId],
+        mut index: Option<&mut KeyIndex>,
+        limits: Limits,
+    ) -> Result<Option<LiveFile>> {
         let layout = self.metadata.mapping().map_err(Error::damaged(&self.folder.location))?.layout();
-        let (name, mut writer, mut buffer) = (self.new_name(), FileWriter::new(&layout), Columns::new(&layout));
+        let (name, mut writer, mut buffer) =
+            (self.new_name(), FileWriter::new(&layout), Columns::new(&layout));
         let mut write = |columns: Columns| -> Result<()> {
             if let Some(index) = &mut index {
                 index.set_rows(RowId { file: name.id, position: writer.rows() as u32 }, &columns, &[])?;
@@ -60,29 +67,27 @@ impl Table {
             Ok(writer.write(columns)?)
         };
         let flags = self.deletion_flags(group).await?;
-        for id in group {
-            let mut copy = |first: usize, columns: &Columns| {
-                if buffer.bytes() + columns.bytes() > limits.buffer_bytes {
-                    write(buffer.take())?;
-                }
-                buffer.append_except(columns, &flags[id][first..first + columns.rows()]);
-                Ok(())
-            };
-            self.folder.read_rows(&self.files[id].file, &layout, &mut copy).await?;
-        }
+        let mut copy = |first: RowId, columns: &Columns| {
+            if buffer.bytes() + columns.bytes() > limits.buffer_bytes {
+                write(buffer.take())?;
+            }
+            buffer.append_except(columns, &flags[&first.file][first.position as usize..][..columns.rows()]);
+            Ok(())
+        };
+        self.scan(group, &layout, &mut copy).await?;
         busy(|| write(buffer))?;
         if writer.rows() == 0 {
             return Ok(None);
         }
-        self.put_file(name, Content::Data, self.files[&group[0]].file.partition, writer.finish()?).await.map(Some)
+        self.put_file(name, Content::Data, self.files[&group[0]].file.partition, writer.finish()?)
+            .await
+            .map(Some)
     }
 
     async fn merge_deletes(&self, group: &[FileId]) -> Result<Vec<LiveFile>> {
-        let (mut rows, mut time_ms) = (Vec::new(), i64::MAX);
-        for id in group {
-            self.read_deletes(&self.files[id], &mut |row| rows.push(row)).await?;
-            time_ms = time_ms.min(self.files[id].name.time_ms);
-        }
+        let (mut rows, time_ms) =
+            (Vec::new(), group.iter().map(|id| self.files[id].name.time_ms).fold(i64::MAX, i64::min));
+        self.read_deletes(group, &mut |_, row| rows.push(row)).await?;
         self.put_deletes(rows, &[], time_ms).await
     }
 }

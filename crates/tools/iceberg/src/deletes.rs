@@ -12,18 +12,11 @@ use klamm_iceberg_format::{
 
 use crate::{
     error::{Error, Result},
-    file_name::{FileId, FileName},
+    file_name::{FileId, FileName, RowId},
     table::{CONCURRENT_REQUESTS, LiveFile, Table},
 };
 
 const ROWS_PER_GROUP: usize = 16 << 10;
-
-/// The position of a row in a table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct RowId {
-    pub(crate) file: FileId,
-    pub(crate) position: u32,
-}
 
 /// The sorted rows to delete from each data file, by its path.
 type RowsByPath<'a> = BTreeMap<&'a str, &'a [RowId]>;
@@ -46,77 +39,103 @@ fn encode(rows: &RowsByPath<'_>) -> Result<EncodedFile, FormatError> {
 impl Table {
     /// Writes the delete files for rows of current files and of `new_files`. `time_ms` is the time of the earliest deletion.
     #[klamm_env::boxed]
-    pub(crate) async fn put_deletes(&self, mut rows: Vec<RowId>, new_files: &[LiveFile], time_ms: i64) -> Result<Vec<LiveFile>> {
+    pub(crate) async fn put_deletes(
+        &self,
+        mut rows: Vec<RowId>,
+        new_files: &[LiveFile],
+        time_ms: i64,
+    ) -> Result<Vec<LiveFile>> {
         busy(|| rows.sort_unstable());
         let mut partitions = BTreeMap::<Partition, RowsByPath<'_>>::new();
         for rows in rows.chunk_by(|a, b| a.file == b.file) {
-            let live = self.files.get(&rows[0].file).or_else(|| new_files.iter().find(|live| live.name.id == rows[0].file));
+            let live = self
+                .files
+                .get(&rows[0].file)
+                .or_else(|| new_files.iter().find(|live| live.name.id == rows[0].file));
             let file = &live.expect("only rows of live files are deleted").file;
             partitions.entry(file.partition).or_default().insert(&file.path, rows);
         }
         let mut files = Vec::new();
         for partitions in Vec::from_iter(partitions).chunks(CONCURRENT_REQUESTS) {
-            let puts = partitions.iter().map(|(partition, rows)| self.put_delete_file(*partition, rows, time_ms));
+            let puts =
+                partitions.iter().map(|(partition, rows)| self.put_delete_file(*partition, rows, time_ms));
             files.extend(try_join_all(puts).await?);
         }
         Ok(files)
     }
 
-    async fn put_delete_file(&self, partition: Partition, rows: &RowsByPath<'_>, time_ms: i64) -> Result<LiveFile> {
-        let live = self.put_file(FileName { time_ms, ..self.new_name() }, Content::Deletes, partition, busy(|| encode(rows))?).await?;
-        Ok(LiveFile { targets: rows.values().map(|rows| (rows[0].file, rows.len() as u64)).collect(), ..live })
+    async fn put_delete_file(
+        &self,
+        partition: Partition,
+        rows: &RowsByPath<'_>,
+        time_ms: i64,
+    ) -> Result<LiveFile> {
+        let live = self
+            .put_file(
+                FileName { time_ms, ..self.new_name() },
+                Content::Deletes,
+                partition,
+                busy(|| encode(rows))?,
+            )
+            .await?;
+        Ok(LiveFile {
+            targets: rows.values().map(|rows| (rows[0].file, rows.len() as u64)).collect(),
+            ..live
+        })
     }
 
-    /// Passes each row that a delete file deletes from a current data file to `consume`.
-    pub(crate) async fn read_deletes(&self, live: &LiveFile, consume: &mut (dyn FnMut(RowId) + Send)) -> Result<()> {
-        let damaged = |part| Error::Damaged(live.file.path.clone(), FormatError::Invalid(part));
-        let mut read_group = |_, columns: &Columns| {
+    /// Passes each row that these delete files delete from a current data file to `consume`, after the id of its delete file.
+    pub(crate) async fn read_deletes(
+        &self,
+        ids: &[FileId],
+        consume: &mut (dyn FnMut(FileId, RowId) + Send),
+    ) -> Result<()> {
+        let mut read_slice = |first: RowId, columns: &Columns| {
+            let damaged =
+                |part| Error::Damaged(self.files[&first.file].file.path.clone(), FormatError::Invalid(part));
             let (mut last_path, mut target) = (None, None);
             for (path, position) in deletes(columns) {
                 if last_path.replace(path) != Some(path) {
-                    let name = FileName::parse(&String::from_utf8_lossy(path)).ok_or_else(|| damaged("path"))?;
+                    let name =
+                        FileName::parse(&String::from_utf8_lossy(path)).ok_or_else(|| damaged("path"))?;
                     target = self.files.get(&name.id);
                 }
                 match target {
-                    Some(target) if u64::from(position) >= target.file.rows => return Err(damaged("position")),
-                    Some(target) => consume(RowId { file: target.name.id, position }),
+                    Some(target) if u64::from(position) >= target.file.rows => {
+                        return Err(damaged("position"));
+                    }
+                    Some(target) => consume(first.file, RowId { file: target.name.id, position }),
                     None => {}
                 }
             }
             Ok(())
         };
-        self.folder.read_rows(&live.file, &delete_layout(), &mut read_group).await
+        self.scan(ids, &delete_layout(), &mut read_slice).await
     }
 
     /// Reads the targets of all delete files, after a takeover.
     #[klamm_env::boxed]
     pub(crate) async fn load_delete_targets(&mut self) -> Result<()> {
         let ids: Vec<_> = self.files_with(Content::Deletes).map(|live| live.name.id).collect();
-        for ids in ids.chunks(CONCURRENT_REQUESTS) {
-            let all = try_join_all(ids.iter().map(|id| self.read_targets(*id))).await?;
-            for (id, targets) in ids.iter().zip(all) {
-                self.files.entry(*id).and_modify(|live| live.targets = targets);
-            }
+        let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
+        self.read_deletes(&ids, &mut |id, row| *all.entry(id).or_default().entry(row.file).or_default() += 1)
+            .await?;
+        for (id, targets) in all {
+            self.files.entry(id).and_modify(|live| live.targets = targets);
         }
         Ok(())
-    }
-
-    async fn read_targets(&self, id: FileId) -> Result<BTreeMap<FileId, u64>> {
-        let mut targets = BTreeMap::new();
-        self.read_deletes(&self.files[&id], &mut |row| *targets.entry(row.file).or_default() += 1).await?;
-        Ok(targets)
     }
 
     /// Returns whether each row of these data files is deleted.
     #[klamm_env::boxed]
     pub(crate) async fn deletion_flags(&self, ids: &[FileId]) -> Result<BTreeMap<FileId, Vec<bool>>> {
-        let mut flags: BTreeMap<_, _> = ids.iter().map(|id| (*id, vec![false; self.files[id].file.rows as usize])).collect();
-        for live in self.files.values() {
-            if live.targets.keys().any(|id| flags.contains_key(id)) {
-                let mut mark = |row: RowId| _ = flags.entry(row.file).and_modify(|flags| flags[row.position as usize] = true);
-                self.read_deletes(live, &mut mark).await?;
-            }
-        }
+        let mut flags: BTreeMap<_, _> =
+            ids.iter().map(|id| (*id, vec![false; self.files[id].file.rows as usize])).collect();
+        let applies = |live: &&LiveFile| live.targets.keys().any(|id| flags.contains_key(id));
+        let delete_files: Vec<_> = self.files.values().filter(applies).map(|live| live.name.id).collect();
+        let mut mark =
+            |_, row: RowId| _ = flags.entry(row.file).and_modify(|flags| flags[row.position as usize] = true);
+        self.read_deletes(&delete_files, &mut mark).await?;
         Ok(flags)
     }
 

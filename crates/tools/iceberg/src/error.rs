@@ -1,6 +1,6 @@
 //! The reasons why an export stops or fails. Their messages appear in its status.
 
-use std::io;
+use std::{io, path::PathBuf};
 
 use klamm_iceberg_api::ExportState;
 use klamm_iceberg_format::{FormatError, Incompatible};
@@ -21,6 +21,8 @@ pub(crate) enum Error {
     Connect(#[from] ConnectError),
     #[error("the folder {0} can't be used: {1}")]
     Folder(String, io::Error),
+    #[error("the disk of {0} is nearly full, and has no space for the table's files")]
+    NoSpace(PathBuf),
     #[error("the table's store failed: {0}")]
     Store(#[from] BlobError),
     #[error("the commit to the table's store failed: {0}")]
@@ -35,7 +37,9 @@ pub(crate) enum Error {
     Encode(#[from] FormatError),
     #[error("the table was written by a newer Klamm; upgrade this broker")]
     Newer,
-    #[error("the table's files name its earlier location, {0}; set iceberg.store to reach it there, or {REBUILD}")]
+    #[error(
+        "the table's files name its earlier location, {0}; set iceberg.store to reach it there, or {REBUILD}"
+    )]
     Moved(String),
     #[error("the temporary file of the key index failed: {0}")]
     KeyIndex(#[from] Box<redb::Error>),
@@ -43,6 +47,8 @@ pub(crate) enum Error {
     Fetch(#[from] klamm_client::Error),
     #[error("partition {0} of the topic is not available")]
     Unavailable(i32),
+    #[error("the export is waiting for the mirror to copy a schema")]
+    AwaitsSchema,
     #[error("the topic was deleted")]
     TopicDeleted,
     #[error("the table has partition {partition} up to offset {offset}, beyond its end; {REBUILD}")]
@@ -67,13 +73,21 @@ impl Error {
     pub(crate) fn is_of_source(&self) -> bool {
         matches!(
             self,
-            Self::Fetch(_) | Self::Unavailable(_) | Self::Truncated { .. } | Self::Registry(_) | Self::Incompatible { .. }
+            Self::Fetch(_)
+                | Self::Unavailable(_)
+                | Self::Truncated { .. }
+                | Self::Registry(_)
+                | Self::Incompatible { .. }
         )
     }
 
     pub(crate) fn state(&self) -> ExportState {
         match self {
-            Self::NoWarehouse(_) | Self::Newer | Self::Moved(_) | Self::Truncated { .. } | Self::Incompatible { .. } => ExportState::Paused,
+            Self::NoWarehouse(_)
+            | Self::Newer
+            | Self::Moved(_)
+            | Self::Truncated { .. }
+            | Self::Incompatible { .. } => ExportState::Paused,
             _ => ExportState::Failing,
         }
     }

@@ -15,6 +15,7 @@ use crate::{
     error::{Error, Result},
     host::{ExportedTopic, Host},
     key_index::KeyIndex,
+    schema_wait::SchemaWait,
     snapshot::Change,
     table::{LiveFile, Table, property},
     warehouse::{TableFolder, Warehouse},
@@ -36,7 +37,8 @@ pub(crate) struct Progress {
 
 impl Progress {
     pub(crate) fn of(metadata: &TableMetadata) -> Result<Self> {
-        property(metadata, PROGRESS_PROPERTY)?.ok_or_else(|| Error::Missing(format!("the property {PROGRESS_PROPERTY}")))
+        property(metadata, PROGRESS_PROPERTY)?
+            .ok_or_else(|| Error::Missing(format!("the property {PROGRESS_PROPERTY}")))
     }
 
     pub(crate) fn store(&self, metadata: &mut TableMetadata) {
@@ -62,17 +64,32 @@ impl Host {
         self.warehouse.as_ref().map_err(|reason| Error::NoWarehouse(reason.clone()))
     }
 
-    pub(crate) async fn table_folder(&self, topic: &ExportedTopic, namespace: Namespace) -> Result<TableFolder> {
+    pub(crate) async fn table_folder(
+        &self,
+        topic: &ExportedTopic,
+        namespace: Namespace,
+    ) -> Result<TableFolder> {
         // A restored topic can have the id of its original, with other records at the same offsets.
         let id = XxHash3_128::oneshot(&[self.cluster_id, topic.id].concat()) as u64;
         let suffix = if namespace == Namespace::Errors { "/errors" } else { "" };
-        self.warehouse()?.table_folder(&format!("{:.100}-{}-{id:016x}{suffix}", topic.name, topic.mode.name())).await
+        self.warehouse()?
+            .table_folder(&format!("{:.100}-{}-{id:016x}{suffix}", topic.name, topic.mode.name()))
+            .await
     }
 }
 
 /// Returns the metadata of a table that does not exist yet.
-pub(crate) fn new_metadata(folder: &TableFolder, mapping: &Mapping, partitioning: Partitioning) -> TableMetadata {
-    TableMetadata::new(Guid(folder.env.entropy.bytes16()).to_string(), folder.location.clone(), mapping, partitioning)
+pub(crate) fn new_metadata(
+    folder: &TableFolder,
+    mapping: &Mapping,
+    partitioning: Partitioning,
+) -> TableMetadata {
+    TableMetadata::new(
+        Guid(folder.env.entropy.bytes16()).to_string(),
+        folder.location.clone(),
+        mapping,
+        partitioning,
+    )
 }
 
 pub(crate) struct Export {
@@ -81,6 +98,7 @@ pub(crate) struct Export {
     pub(crate) progress: Progress,
     /// The index of a table of upserts, once a record has needed it.
     pub(crate) index: Option<KeyIndex>,
+    pub(crate) schema_wait: SchemaWait,
 }
 
 impl Export {
@@ -91,7 +109,12 @@ impl Export {
         let (version, metadata) = match folder.metadata().await? {
             Some(current) => current,
             None => {
-                let offsets = host.client.offsets(&topic.all_partitions(), At::Earliest, true).await?.into_values().collect();
+                let offsets = host
+                    .client
+                    .offsets(&topic.all_partitions(), At::Earliest, true)
+                    .await?
+                    .into_values()
+                    .collect();
                 let mut metadata = new_metadata(&folder, &Mapping::for_topic(), topic.partitioning);
                 Progress { offsets, ..Progress::default() }.store(&mut metadata);
                 (0, metadata)
@@ -107,7 +130,13 @@ impl Export {
         let (version, metadata) = folder.metadata().await?.unwrap_or_else(new);
         let errors = Table::take_over(folder, version, metadata, Some(table.epoch)).await?;
         table.load_delete_targets().await?;
-        let mut export = Self { progress: Progress::of(&table.metadata)?, table, errors, index: None };
+        let mut export = Self {
+            progress: Progress::of(&table.metadata)?,
+            table,
+            errors,
+            index: None,
+            schema_wait: SchemaWait::default(),
+        };
         export.commit_error_files().await?;
         Ok(export)
     }

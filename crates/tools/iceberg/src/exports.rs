@@ -38,7 +38,11 @@ struct Entry {
 impl Exports {
     /// Creates the service, without any topic.
     pub fn new(host: Host) -> Arc<Self> {
-        Arc::new(Self { memory: Arc::new(Memory::new(host.memory_bytes)), host: Arc::new(host), topics: Mutex::default() })
+        Arc::new(Self {
+            memory: Arc::new(Memory::new(host.memory_bytes)),
+            host: Arc::new(host),
+            topics: Mutex::default(),
+        })
     }
 
     /// Sets the cluster's exported topics, and starts and stops the local exports to match.
@@ -46,9 +50,11 @@ impl Exports {
         let mut topics = self.topics.lock();
         let mut previous = mem::take(&mut *topics);
         for topic in exported {
-            let is_same_export = |old: &ExportedTopic| (old.mode, old.is_local) == (topic.mode, topic.is_local);
+            let is_same_export =
+                |old: &ExportedTopic| (old.mode, old.is_local) == (topic.mode, topic.is_local);
             let entry = previous.remove(&topic.id).filter(|entry| is_same_export(&entry.shared.topic.lock()));
-            let shared = &topics.entry(topic.id).or_insert(entry.unwrap_or_else(|| self.start(&topic))).shared;
+            let shared =
+                &topics.entry(topic.id).or_insert(entry.unwrap_or_else(|| self.start(&topic))).shared;
             if mem::replace(&mut *shared.topic.lock(), topic.clone()) != topic {
                 shared.changed.notify_one();
             }
@@ -63,7 +69,12 @@ impl Exports {
             broker: topic.is_local.then_some(self.host.broker),
             ..TableStatus::default()
         };
-        let shared = Arc::new(Shared { topic: topic.clone().into(), changed: Notify::new(), status: status.into(), offsets: Mutex::default() });
+        let shared = Arc::new(Shared {
+            topic: topic.clone().into(),
+            changed: Notify::new(),
+            status: status.into(),
+            offsets: Mutex::default(),
+        });
         let mut task = JoinSet::new();
         if topic.is_local {
             task.spawn(supervise(Arc::clone(&self.host), Arc::clone(&self.memory), Arc::clone(&shared)));
@@ -95,7 +106,11 @@ impl Exports {
     }
 
     fn by_name(&self) -> BTreeMap<String, Arc<Shared>> {
-        self.topics.lock().values().map(|Entry { shared, .. }| (shared.topic().name, Arc::clone(shared))).collect()
+        self.topics
+            .lock()
+            .values()
+            .map(|Entry { shared, .. }| (shared.topic().name, Arc::clone(shared)))
+            .collect()
     }
 
     /// Returns the sorted names of the exported topics.
@@ -119,15 +134,25 @@ impl Exports {
 
     /// Returns the status of the local exports, with the lag as it was last measured.
     pub fn cached_status(&self) -> Vec<TableStatus> {
-        self.by_name().values().map(|shared| shared.status.lock().clone()).filter(|status| status.broker.is_some()).collect()
+        self.by_name()
+            .values()
+            .map(|shared| shared.status.lock().clone())
+            .filter(|status| status.broker.is_some())
+            .collect()
     }
 
     /// Reads a table's current metadata from the store.
     #[klamm_env::boxed]
     pub async fn load(&self, namespace: Namespace, topic: &str) -> Result<LoadedTable, Failure> {
         let not_found = |reason| Failure::NotFound(format!("topic {} {reason}", topic.escape_debug()));
-        let shared = self.by_name().remove(topic).ok_or_else(|| not_found("has no Iceberg table; set klamm.iceberg.mode"))?;
-        let table = self.read_table(namespace, &shared.topic()).await.map_err(|error| Failure::Unavailable(error.to_string()))?;
+        let shared = self
+            .by_name()
+            .remove(topic)
+            .ok_or_else(|| not_found("has no Iceberg table; set klamm.iceberg.mode"))?;
+        let table = self
+            .read_table(namespace, &shared.topic())
+            .await
+            .map_err(|error| Failure::Unavailable(error.to_string()))?;
         table.ok_or_else(|| not_found("has no Iceberg table yet; see `klamm iceberg status`"))
     }
 
@@ -135,8 +160,13 @@ impl Exports {
         let folder = self.host.table_folder(topic, namespace).await?;
         let Some((version, bytes)) = folder.current().await? else { return Ok(None) };
         let metadata_location = folder.path(&metadata_name(version));
-        let metadata = serde_json::from_slice(&bytes).map_err(|error| Error::Damaged(metadata_location.clone(), error.into()))?;
-        Ok(Some(LoadedTable { metadata_location, metadata, config: self.host.warehouse()?.reader_config.clone() }))
+        let metadata = serde_json::from_slice(&bytes)
+            .map_err(|error| Error::Damaged(metadata_location.clone(), error.into()))?;
+        Ok(Some(LoadedTable {
+            metadata_location,
+            metadata,
+            config: self.host.warehouse()?.reader_config.clone(),
+        }))
     }
 }
 
@@ -151,7 +181,9 @@ async fn supervise(host: Arc<Host>, memory: Arc<Memory>, shared: Arc<Shared>) {
 }
 
 async fn refresh_offsets(host: &Host, shared: &Shared) -> Result<()> {
-    if let Some((_, metadata)) = host.table_folder(&shared.topic(), Namespace::Topics).await?.metadata().await? {
+    if let Some((_, metadata)) =
+        host.table_folder(&shared.topic(), Namespace::Topics).await?.metadata().await?
+    {
         *shared.offsets.lock() = Progress::of(&metadata)?.offsets;
     }
     Ok(())

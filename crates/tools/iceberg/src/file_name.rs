@@ -5,6 +5,13 @@ use std::fmt;
 /// A random number that identifies a file.
 pub(crate) type FileId = u64;
 
+/// The position of a row in a table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RowId {
+    pub(crate) file: FileId,
+    pub(crate) position: u32,
+}
+
 /// A file's name without its extension. A sweep decides by it whether the file can still be committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FileName {

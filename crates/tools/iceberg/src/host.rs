@@ -39,6 +39,8 @@ pub struct ExportedTopic {
     pub partitions: usize,
     /// True if this broker runs the export.
     pub is_local: bool,
+    /// True while a mirror copies the topic.
+    pub is_mirrored: bool,
     /// `klamm.iceberg.mode`
     pub mode: Mode,
     /// `klamm.iceberg.partitioning`

@@ -14,9 +14,8 @@ use redb::{Database, ReadableTable as _, TableDefinition, WriteTransaction, back
 use twox_hash::XxHash3_128;
 
 use crate::{
-    deletes::RowId,
     error::{Error, Result},
-    file_name::FileId,
+    file_name::{FileId, RowId},
     memory::Memory,
     table::Table,
 };
@@ -58,9 +57,14 @@ fn failed(error: impl Into<redb::Error>) -> Error {
 
 impl KeyIndex {
     pub(crate) fn new(folder: &Path, seed: u64, buffer_bytes: usize) -> Result<Self> {
-        let file = scratch_file(folder).map_err(|error| Error::Folder(folder.display().to_string(), error))?;
-        let database = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(FileBackend::new(file)).map_err(failed)?;
-        let (transaction, pending_max) = (database.begin_write().map_err(failed)?, buffer_bytes / size_of::<KeyChange>());
+        let file =
+            scratch_file(folder).map_err(|error| Error::Folder(folder.display().to_string(), error))?;
+        let database = Database::builder()
+            .set_cache_size(CACHE_BYTES)
+            .create_with_backend(FileBackend::new(file))
+            .map_err(failed)?;
+        let (transaction, pending_max) =
+            (database.begin_write().map_err(failed)?, buffer_bytes / size_of::<KeyChange>());
         Ok(Self { transaction, _database: database, seed, pending: Vec::new(), pending_max })
     }
 
@@ -72,16 +76,17 @@ impl KeyIndex {
         let mut remaining: Vec<_> = table.files_with(Content::Data).collect();
         while !remaining.is_empty() {
             let (_turn, mut ids, mut rows) = (memory.turn().await, Vec::new(), 0);
-            while rows < buffer_bytes as u64 / 4 && let Some(live) = remaining.pop() {
+            while rows < buffer_bytes as u64 / 4
+                && let Some(live) = remaining.pop()
+            {
                 rows += live.file.rows;
                 ids.push(live.name.id);
             }
-            for (file, is_deleted) in table.deletion_flags(&ids).await? {
-                let mut insert = |first: usize, columns: &Columns| {
-                    index.set_rows(RowId { file, position: first as u32 }, columns, &is_deleted[first..])
-                };
-                table.folder.read_rows(&table.files[&file].file, &layout, &mut insert).await?;
-            }
+            let flags = table.deletion_flags(&ids).await?;
+            let mut insert = |first: RowId, columns: &Columns| {
+                index.set_rows(first, columns, &flags[&first.file][first.position as usize..])
+            };
+            table.scan(&ids, &layout, &mut insert).await?;
             busy(|| index.flush_rows())?;
         }
         Ok(index)
@@ -103,7 +108,12 @@ impl KeyIndex {
     }
 
     /// Queues a record's row, or its deletion, for [`Self::flush`], and flushes a full queue.
-    pub(crate) fn upsert(&mut self, record: &KafkaRecord<'_>, row: Option<RowId>, replaced: &mut Vec<RowId>) -> Result<()> {
+    pub(crate) fn upsert(
+        &mut self,
+        record: &KafkaRecord<'_>,
+        row: Option<RowId>,
+        replaced: &mut Vec<RowId>,
+    ) -> Result<()> {
         match self.push(record.key.unwrap_or_default(), (record.partition, record.timestamp_ms), row) {
             true => self.flush(replaced),
             false => Ok(()),
@@ -125,7 +135,8 @@ impl KeyIndex {
     }
 
     fn apply(&self, changes: &[KeyChange], replaced: &mut Vec<RowId>) -> Result<(), redb::Error> {
-        let (mut rows, mut tombstones) = (self.transaction.open_table(ROWS)?, self.transaction.open_table(TOMBSTONES)?);
+        let (mut rows, mut tombstones) =
+            (self.transaction.open_table(ROWS)?, self.transaction.open_table(TOMBSTONES)?);
         for changes in changes.chunk_by(|a, b| a.hash == b.hash) {
             let hash = changes[0].hash;
             let (mut row, mut stamp) = match rows.get(hash)?.map(|entry| entry.value()) {

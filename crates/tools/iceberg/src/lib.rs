@@ -17,6 +17,8 @@ mod memory;
 mod outside;
 mod plan;
 mod round;
+mod scan;
+mod schema_wait;
 mod snapshot;
 mod sweep;
 mod table;

@@ -22,7 +22,10 @@ pub(crate) struct Limits {
 impl Memory {
     pub(crate) fn new(bytes: usize) -> Self {
         let turns = (bytes / TURN_BYTES_MIN).clamp(1, TURNS_MAX);
-        let limits = Limits { file_bytes: (bytes / turns / 3).min(128 << 20), buffer_bytes: (bytes / turns / 16).min(16 << 20) };
+        let limits = Limits {
+            file_bytes: (bytes / turns / 3).min(128 << 20),
+            buffer_bytes: (bytes / turns / 16).min(16 << 20),
+        };
         Self { turns: Semaphore::new(turns), limits }
     }
 

@@ -55,14 +55,20 @@ impl Table {
                 entry.status = Status::Existing;
                 if FileName::parse(&entry.file.path).is_some_and(|name| change.removed.contains(&name.id)) {
                     // The bounds could show a deleted key.
-                    (entry.status, entry.snapshot_id, entry.file.stats) = (Status::Deleted, snapshot_id, Vec::new());
+                    (entry.status, entry.snapshot_id, entry.file.stats) =
+                        (Status::Deleted, snapshot_id, Vec::new());
                 }
                 self.add_entry(entry, &mut pending, &snapshot).await?;
             }
         }
         self.files.retain(|id, _| !change.removed.contains(id));
         for mut live in change.added {
-            let entry = Entry { status: Status::Added, snapshot_id, sequence: name.sequence, file: live.file.clone() };
+            let entry = Entry {
+                status: Status::Added,
+                snapshot_id,
+                sequence: name.sequence,
+                file: live.file.clone(),
+            };
             live.file.stats = Vec::new();
             self.files.insert(live.name.id, live);
             self.add_entry(entry, &mut pending, &snapshot).await?;
@@ -85,11 +91,19 @@ impl Table {
         self.manifests.retain(|manifest| manifest.live_files > 0);
         let changed: BTreeSet<_> = removed.iter().map(|id| &*self.files[id].manifest).collect();
         let is_small = |manifest: &Manifest| manifest.live_files < MANIFEST_ENTRIES_MAX / 2;
-        let merges = self.manifests.iter().filter(|manifest| is_small(manifest)).count() >= SMALL_MANIFESTS_MAX;
-        self.manifests.extract_if(.., |manifest| changed.contains(&*manifest.path) || merges && is_small(manifest)).collect()
+        let merges =
+            self.manifests.iter().filter(|manifest| is_small(manifest)).count() >= SMALL_MANIFESTS_MAX;
+        self.manifests
+            .extract_if(.., |manifest| changed.contains(&*manifest.path) || merges && is_small(manifest))
+            .collect()
     }
 
-    async fn add_entry(&mut self, entry: Entry, pending: &mut PendingEntries, snapshot: &Snapshot) -> Result<()> {
+    async fn add_entry(
+        &mut self,
+        entry: Entry,
+        pending: &mut PendingEntries,
+        snapshot: &Snapshot,
+    ) -> Result<()> {
         let entries = pending.entry((entry.file.content, entry.file.partition.spec_id)).or_default();
         if entries.len() == MANIFEST_ENTRIES_MAX {
             self.put_manifest(&mem::take(entries), snapshot).await?;
@@ -113,8 +127,12 @@ impl Table {
     fn summary(&self, change: &Change, offsets: &[i64]) -> BTreeMap<String, String> {
         let kept = self.files.values().filter(|live| !change.removed.contains(&live.name.id));
         let mut counts = BTreeMap::from([("total-equality-deletes".to_owned(), 0)]);
-        for (prefix, files) in [("added", Vec::from_iter(&change.added)), ("total", kept.chain(&change.added).collect())] {
-            for (content, kind, rows) in [(Content::Data, "data", "records"), (Content::Deletes, "delete", "position-deletes")] {
+        for (prefix, files) in
+            [("added", Vec::from_iter(&change.added)), ("total", kept.chain(&change.added).collect())]
+        {
+            for (content, kind, rows) in
+                [(Content::Data, "data", "records"), (Content::Deletes, "delete", "position-deletes")]
+            {
                 let files = files.iter().filter(|live| live.file.content == content);
                 counts.insert(format!("{prefix}-{kind}-files"), files.clone().count() as u64);
                 counts.insert(format!("{prefix}-{rows}"), files.map(|live| live.file.rows).sum());

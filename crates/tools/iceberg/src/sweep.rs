@@ -27,7 +27,8 @@ impl Table {
             false => name.sequence > self.metadata.sequence() && name.epoch < self.epoch,
         };
         for folder in [DATA, MANIFESTS] {
-            let mut names: Vec<_> = self.folder.blobs.list(folder).await?.into_iter().map(|blob| blob.name).collect();
+            let mut names: Vec<_> =
+                self.folder.blobs.list(folder).await?.into_iter().map(|blob| blob.name).collect();
             names.retain(|name| FileName::parse(name).is_some_and(is_garbage));
             for names in names.chunks(DELETES_PER_CALL) {
                 self.folder.blobs.delete(names).await?;
@@ -47,7 +48,11 @@ impl Table {
         let Some(oldest) = self.metadata.snapshots.first() else { return Ok(BTreeSet::new()) };
         let id = |path: &str| FileName::parse(path).map(|name| name.id);
         let mut manifests = self.folder.manifests(oldest).await?;
-        let mut ids: BTreeSet<_> = manifests.iter().filter_map(|manifest| id(&manifest.path)).chain(id(&oldest.manifest_list)).collect();
+        let mut ids: BTreeSet<_> = manifests
+            .iter()
+            .filter_map(|manifest| id(&manifest.path))
+            .chain(id(&oldest.manifest_list))
+            .collect();
         let current: BTreeSet<_> = self.manifests.iter().map(|manifest| &manifest.path).collect();
         manifests.retain(|manifest| !current.contains(&manifest.path));
         for manifests in manifests.chunks(CONCURRENT_REQUESTS) {

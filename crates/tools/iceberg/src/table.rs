@@ -55,7 +55,9 @@ pub(crate) struct LiveFile {
 
 impl LiveFile {
     pub(crate) fn new(file: TableFile) -> Result<Self> {
-        let name = FileName::parse(&file.path).ok_or(FormatError::Invalid("name")).map_err(Error::damaged(&file.path))?;
+        let name = FileName::parse(&file.path)
+            .ok_or(FormatError::Invalid("name"))
+            .map_err(Error::damaged(&file.path))?;
         Ok(Self { name, file, manifest: Arc::default(), targets: BTreeMap::new() })
     }
 }
@@ -79,14 +81,17 @@ pub(crate) struct Table {
 /// Returns a property in JSON, or None if the table lacks it.
 pub(crate) fn property<T: DeserializeOwned>(metadata: &TableMetadata, name: &str) -> Result<Option<T>> {
     let value = metadata.properties.get(name).map(|json| serde_json::from_str(json)).transpose();
-    value.map_err(|error| Error::Damaged(format!("the property {name} of {}", metadata.location), error.into()))
+    value.map_err(|error| {
+        Error::Damaged(format!("the property {name} of {}", metadata.location), error.into())
+    })
 }
 
 impl TableFolder {
     /// Returns the current version and its metadata, or None if the table does not exist.
     pub(crate) async fn metadata(&self) -> Result<Option<(u64, TableMetadata)>> {
         let Some((version, bytes)) = self.current().await? else { return Ok(None) };
-        let metadata = busy(|| TableMetadata::decode(&bytes)).map_err(Error::damaged(&self.path(&metadata_name(version))))?;
+        let metadata = busy(|| TableMetadata::decode(&bytes))
+            .map_err(Error::damaged(&self.path(&metadata_name(version))))?;
         Ok(Some((version, metadata)))
     }
 
@@ -99,7 +104,9 @@ impl TableFolder {
     #[klamm_env::boxed]
     pub(crate) async fn entries(&self, manifests: &[Manifest]) -> Result<Vec<Vec<Entry>>> {
         let files = try_join_all(manifests.iter().map(|manifest| self.get(&manifest.path))).await?;
-        let decode = |(manifest, bytes): (&Manifest, Bytes)| manifest.decode_live_entries(&bytes).map_err(Error::damaged(&manifest.path));
+        let decode = |(manifest, bytes): (&Manifest, Bytes)| {
+            manifest.decode_live_entries(&bytes).map_err(Error::damaged(&manifest.path))
+        };
         busy(|| manifests.iter().zip(files).map(decode).collect())
     }
 }
@@ -107,7 +114,12 @@ impl TableFolder {
 impl Table {
     /// Fences earlier writers by a commit after `version`, which is 0 for a new table. The epoch is the next one, unless it is given.
     #[klamm_env::boxed]
-    pub(crate) async fn take_over(folder: TableFolder, version: u64, metadata: TableMetadata, epoch: Option<u64>) -> Result<Self> {
+    pub(crate) async fn take_over(
+        folder: TableFolder,
+        version: u64,
+        metadata: TableMetadata,
+        epoch: Option<u64>,
+    ) -> Result<Self> {
         let previous: Writer = property(&metadata, WRITER_PROPERTY)?.unwrap_or_default();
         let epoch = epoch.unwrap_or(previous.epoch + 1);
         if previous.format > FORMAT_VERSION {
@@ -119,8 +131,17 @@ impl Table {
         }
         let writer = Writer { format: FORMAT_VERSION, epoch, nonce: folder.env.entropy.u64() };
         let (manifests, files, uncommitted) = Default::default();
-        let mut table =
-            Self { folder, metadata, version, epoch, manifests, files, snapshot_retention_ms: i64::MAX, needs_sweep: true, uncommitted };
+        let mut table = Self {
+            folder,
+            metadata,
+            version,
+            epoch,
+            manifests,
+            files,
+            snapshot_retention_ms: i64::MAX,
+            needs_sweep: true,
+            uncommitted,
+        };
         table.metadata.properties.insert(WRITER_PROPERTY.to_owned(), json!(writer).to_string());
         table.commit().await?;
         if let Some(snapshot) = table.metadata.snapshots.last() {
@@ -149,7 +170,12 @@ impl Table {
 
     /// Returns a name for a file of the next snapshot.
     pub(crate) fn new_name(&self) -> FileName {
-        FileName { sequence: self.metadata.sequence() + 1, epoch: self.epoch, time_ms: self.now_ms(), id: self.folder.env.entropy.u64() }
+        FileName {
+            sequence: self.metadata.sequence() + 1,
+            epoch: self.epoch,
+            time_ms: self.now_ms(),
+            id: self.folder.env.entropy.u64(),
+        }
     }
 
     pub(crate) async fn put(&self, path: &str, pieces: Vec<Bytes>) -> Result<()> {
@@ -158,9 +184,17 @@ impl Table {
         Ok(self.folder.blobs.put(name, pieces).await?)
     }
 
-    pub(crate) async fn put_file(&self, name: FileName, content: Content, partition: Partition, encoded: EncodedFile) -> Result<LiveFile> {
-        let (path, EncodedFile { pieces, rows, stats }) = (self.folder.path(&format!("{DATA}/{name}.parquet")), encoded);
+    pub(crate) async fn put_file(
+        &self,
+        name: FileName,
+        content: Content,
+        partition: Partition,
+        encoded: EncodedFile,
+    ) -> Result<LiveFile> {
+        let (path, EncodedFile { pieces, rows, stats }) =
+            (self.folder.path(&format!("{DATA}/{name}.parquet")), encoded);
         let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
+        self.folder.check_space(bytes).await?;
         self.put(&path, pieces).await?;
         LiveFile::new(TableFile { path, content, partition, rows: rows as u64, bytes, stats })
     }
@@ -180,7 +214,11 @@ impl Table {
 
     pub(crate) fn expired_snapshots(&self) -> usize {
         let clock = &self.folder.env.clock;
-        let cutoff_ms = if clock.may_expire() { clock.steady_ms().saturating_sub(self.snapshot_retention_ms) } else { i64::MIN };
+        let cutoff_ms = if clock.may_expire() {
+            clock.steady_ms().saturating_sub(self.snapshot_retention_ms)
+        } else {
+            i64::MIN
+        };
         self.metadata.expired_snapshots(cutoff_ms)
     }
 
@@ -193,14 +231,17 @@ impl Table {
         self.metadata.last_updated_ms = self.now_ms();
         self.version += 1;
         self.keep_uncommitted();
-        self.create(&metadata_name(self.version), busy(|| self.metadata.to_json().to_string().into())).await?;
+        self.create(&metadata_name(self.version), busy(|| self.metadata.to_json().to_string().into()))
+            .await?;
         let versions = self.folder.versions().await?;
         if versions.last() != Some(&self.version) {
             return Err(Error::Fenced);
         }
         if versions.len() >= 2 * VERSIONS_KEPT {
-            let old: Vec<_> = versions[..versions.len() - VERSIONS_KEPT].iter().copied().map(metadata_name).collect();
-            self.folder.blobs.delete(&old).await?;
+            let old: Vec<_> =
+                versions[..versions.len() - VERSIONS_KEPT].iter().copied().map(metadata_name).collect();
+            // The next commit retries this, and a sweep reports a store that refuses deletions.
+            let _ = self.folder.blobs.delete(&old).await;
         }
         Ok(())
     }
@@ -213,7 +254,9 @@ impl Table {
             match self.folder.blobs.get(name).await? {
                 Some(stored) if stored == bytes => break,
                 Some(_) => return Err(Error::Fenced),
-                None if attempts == COMMIT_ATTEMPTS_MAX || matches!(error, PutError::Refused(_)) => return Err(error.into()),
+                None if attempts == COMMIT_ATTEMPTS_MAX || matches!(error, PutError::Refused(_)) => {
+                    return Err(error.into());
+                }
                 None => tokio::time::sleep(Backoff::STORE.delay(attempts)).await,
             }
         }

@@ -46,10 +46,15 @@ impl Shared {
         let partitions = self.topic().all_partitions();
         // A stable offset that is read later can't be below these, unless the partition was truncated.
         let offsets = self.offsets.lock().clone();
-        let ends = timeout(LAG_TIMEOUT, host.client.offsets(&partitions, At::Latest, true)).await.ok().and_then(Result::ok);
+        let ends = timeout(LAG_TIMEOUT, host.client.offsets(&partitions, At::Latest, true))
+            .await
+            .ok()
+            .and_then(Result::ok);
         let lag = |(index, end): (usize, i64)| u64::try_from(end - offsets.get(index).unwrap_or(&0)).ok();
         let mut status = self.status.lock();
-        status.lag = ends.filter(|_| !offsets.is_empty()).and_then(|ends| ends.into_values().enumerate().map(lag).sum());
+        status.lag = ends
+            .filter(|_| !offsets.is_empty())
+            .and_then(|ends| ends.into_values().enumerate().map(lag).sum());
         status.clone()
     }
 }
@@ -114,17 +119,24 @@ impl Task {
             self.report_figures(export);
             let interval = match end {
                 RoundEnd::Backlog => Duration::ZERO,
-                RoundEnd::CaughtUp if export.table.metadata.sequence() + export.errors.metadata.sequence() == 0 => {
+                RoundEnd::CaughtUp
+                    if export.table.metadata.sequence() + export.errors.metadata.sequence() == 0 =>
+                {
                     topic.commit_interval.min(FIRST_COMMIT_INTERVAL)
                 }
                 _ => topic.commit_interval,
             };
-            // Compaction gets as much time as the round took, so that it keeps up with any backlog.
-            let deadline = started_at + interval.max((self.now() - started_at) * 2);
+            let round_time = self.now() - started_at;
             let cleanup_error = self.clean_up(export, &mut upkeep).await?;
+            // Compaction gets as much time as the round took, so that it keeps up with any backlog.
+            let deadline = (started_at + interval).max(self.now() + round_time);
             while self.compact(export, &topic).await? && self.now() < deadline {}
             self.report_figures(export);
-            self.report_state(if let RoundEnd::Stopped(error) = &end { Some(error) } else { cleanup_error.as_ref() });
+            self.report_state(if let RoundEnd::Stopped(error) = &end {
+                Some(error)
+            } else {
+                cleanup_error.as_ref()
+            });
             self.failures = 0;
             self.wait((started_at + interval).saturating_sub(self.now())).await;
         }
@@ -132,7 +144,7 @@ impl Task {
 
     /// Runs one compaction of each table. Returns false if none was due.
     async fn compact(&self, export: &mut Export, topic: &ExportedTopic) -> Result<bool> {
-        let (Export { table, errors, progress, index }, purge_ms) = (export, topic.purge_interval_ms);
+        let (Export { table, errors, progress, index, .. }, purge_ms) = (export, topic.purge_interval_ms);
         Ok(table.compact(index.as_mut(), &self.memory, purge_ms, &progress.offsets).await?
             | errors.compact(None, &self.memory, purge_ms, &progress.offsets).await?)
     }
@@ -140,9 +152,12 @@ impl Task {
     /// Expires snapshots, updates the outside catalog and sweeps. Returns an error of the last two, which leaves the tables usable.
     #[klamm_env::boxed]
     async fn clean_up(&self, export: &mut Export, upkeep: &mut [Upkeep; 2]) -> Result<Option<Error>> {
-        let (topic, mut first_error) = (self.shared.topic(), None);
-        let interval = Duration::from_millis((topic.snapshot_retention_ms / 4).clamp(0, SWEEP_INTERVAL_MS_MAX) as u64);
-        for (namespace, table) in [(Namespace::Topics, &mut export.table), (Namespace::Errors, &mut export.errors)] {
+        let topic = self.shared.topic();
+        let interval =
+            Duration::from_millis((topic.snapshot_retention_ms / 4).clamp(0, SWEEP_INTERVAL_MS_MAX) as u64);
+        for (namespace, table) in
+            [(Namespace::Topics, &mut export.table), (Namespace::Errors, &mut export.errors)]
+        {
             let upkeep = &mut upkeep[namespace as usize];
             let is_due = upkeep.swept_at.is_none_or(|at| self.now() >= at + interval);
             table.snapshot_retention_ms = topic.snapshot_retention_ms;
@@ -154,13 +169,23 @@ impl Task {
             if result.is_ok() && is_due && table.needs_sweep {
                 result = table.sweep().await.inspect(|()| upkeep.swept_at = Some(self.now()));
             }
-            first_error = first_error.or(result.err());
+            if result.is_err() {
+                return Ok(result.err());
+            }
         }
-        Ok(first_error)
+        Ok(None)
     }
 
-    async fn publish(&self, namespace: Namespace, topic: &ExportedTopic, table: &Table, upkeep: &mut Upkeep) -> Result<()> {
-        if let Some(catalog) = self.host.outside_catalog.as_ref().filter(|_| upkeep.published_version < table.version) {
+    async fn publish(
+        &self,
+        namespace: Namespace,
+        topic: &ExportedTopic,
+        table: &Table,
+        upkeep: &mut Upkeep,
+    ) -> Result<()> {
+        if let Some(catalog) =
+            self.host.outside_catalog.as_ref().filter(|_| upkeep.published_version < table.version)
+        {
             catalog.publish(namespace, &topic.name, &busy(|| table.metadata.to_json())).await?;
             upkeep.published_version = table.version;
         }
@@ -182,7 +207,8 @@ impl Task {
 
     fn report_state(&self, error: Option<&Error>) {
         let (mut status, message) = (self.shared.status.lock(), error.map(Error::to_string));
-        if let Some(error) = error.filter(|_| status.message != message && self.log_limit.allows(self.now())) {
+        if let Some(error) = error.filter(|_| status.message != message && self.log_limit.allows(self.now()))
+        {
             tracing::warn!(topic = status.topic, %error, "the export to an Iceberg table is stalled");
         }
         (status.state, status.message) = (error.map_or(ExportState::Running, Error::state), message);

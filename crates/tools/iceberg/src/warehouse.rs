@@ -10,8 +10,7 @@
 use std::{collections::BTreeMap, io, ops::Range, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
-use klamm_env::{Env, busy};
-use klamm_iceberg_format::{Columns, Footer, Layout, manifest::TableFile};
+use klamm_env::Env;
 use klamm_store::{Blobs as _, ConnectError};
 use klamm_store_object::{DirectStoreAccess, ObjectBlobs};
 use tokio::sync::OnceCell;
@@ -22,8 +21,8 @@ use crate::error::{Error, Result};
 pub(crate) const METADATA: &str = "metadata";
 pub(crate) const MANIFESTS: &str = "manifests";
 pub(crate) const DATA: &str = "data";
-/// The first read of a Parquet file. It has most footers, and all of a small file.
-const TAIL_BYTES: u64 = 256 << 10;
+/// Tables leave a twentieth of a local disk free, up to this size.
+const RESERVED_BYTES_MAX: u64 = 2 << 30;
 
 /// The folder or bucket that holds the tables.
 pub struct Warehouse {
@@ -56,20 +55,30 @@ impl Warehouse {
 
     /// Returns the warehouse at the URL of an object store, without any I/O. `variables` has the store's environment variables.
     pub fn url(env: &Env, url: &str, variables: &BTreeMap<String, String>) -> Result<Self, ConnectError> {
-        let invalid = || ConnectError::Refused("expected a folder, or a URL with s3://, gs://, az:// or file://".to_owned());
+        let invalid = || {
+            ConnectError::Refused(
+                "expected a folder, or a URL with s3://, gs://, az:// or file://".to_owned(),
+            )
+        };
         let parsed = Url::parse(url).map_err(|_| invalid())?;
         let setting = |parameter: &str, names: &[&str]| {
-            let value = parsed.query_pairs().find(|(name, _)| name == parameter).map(|(_, value)| value.into_owned());
+            let value =
+                parsed.query_pairs().find(|(name, _)| name == parameter).map(|(_, value)| value.into_owned());
             value.or_else(|| names.iter().find_map(|name| variables.get(*name).cloned()))
         };
         let bucket = parsed.host_str().unwrap_or_default();
         let (location, config) = match parsed.scheme() {
             "file" => return Ok(Self::folder(env, parsed.to_file_path().map_err(|()| invalid())?)),
             "s3" => {
-                let endpoint = setting("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"]);
+                let endpoint =
+                    setting("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"]);
                 let path_style = setting("path_style", &[]).or(endpoint.as_ref().map(|_| "true".to_owned()));
                 let region = setting("region", &["AWS_REGION", "AWS_DEFAULT_REGION"]);
-                let config = vec![("s3.endpoint", endpoint), ("s3.path-style-access", path_style), ("client.region", region)];
+                let config = vec![
+                    ("s3.endpoint", endpoint),
+                    ("s3.path-style-access", path_style),
+                    ("client.region", region),
+                ];
                 (format!("s3://{bucket}"), config)
             }
             "gs" => (format!("gs://{bucket}"), vec![("gcs.service.host", setting("endpoint", &[]))]),
@@ -79,7 +88,8 @@ impl Warehouse {
             },
             _ => return Err(invalid()),
         };
-        let reader_config = config.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
+        let reader_config =
+            config.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
         let (env, url, variables) = (env.clone(), url.to_owned(), variables.clone());
         Ok(Self { env, url, variables, local_folder: None, location, reader_config, store: OnceCell::new() })
     }
@@ -143,13 +153,14 @@ impl TableFolder {
         self.blobs.get(self.name(path)).await?.ok_or_else(|| Error::Missing(path.to_owned()))
     }
 
-    async fn get_range(&self, path: &str, range: Range<u64>) -> Result<Bytes> {
+    pub(crate) async fn get_range(&self, path: &str, range: Range<u64>) -> Result<Bytes> {
         self.blobs.get_range(self.name(path), range).await?.ok_or_else(|| Error::Missing(path.to_owned()))
     }
 
     /// Returns the versions of the metadata files, in order.
     pub(crate) async fn versions(&self) -> Result<Vec<u64>> {
-        let mut versions: Vec<_> = self.blobs.list(METADATA).await?.iter().filter_map(|blob| metadata_version(&blob.name)).collect();
+        let mut versions: Vec<_> =
+            self.blobs.list(METADATA).await?.iter().filter_map(|blob| metadata_version(&blob.name)).collect();
         versions.sort_unstable();
         Ok(versions)
     }
@@ -168,7 +179,10 @@ impl TableFolder {
     }
 
     /// Removes the files `NAME#N` that interrupted puts leave in a local folder, where `is_abandoned` holds for the name.
-    pub(crate) async fn remove_interrupted_puts(&self, is_abandoned: &(dyn Fn(&str) -> bool + Sync)) -> Result<()> {
+    pub(crate) async fn remove_interrupted_puts(
+        &self,
+        is_abandoned: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<()> {
         let Some(root) = &self.local_folder else { return Ok(()) };
         let failed = |error| Error::Folder(root.display().to_string(), error);
         for folder in [METADATA, MANIFESTS, DATA] {
@@ -185,34 +199,14 @@ impl TableFolder {
         Ok(())
     }
 
-    /// Passes each row group of a Parquet file to `consume`, which may block, with the position of its first row.
-    #[klamm_env::boxed]
-    pub(crate) async fn read_rows(
-        &self,
-        file: &TableFile,
-        layout: &Arc<Layout>,
-        consume: &mut (dyn FnMut(usize, &Columns) -> Result<()> + Send),
-    ) -> Result<()> {
-        let (path, damaged) = (&file.path, Error::damaged(&file.path));
-        let last_bytes = |count: u64| file.bytes.saturating_sub(count)..file.bytes;
-        let mut tail = self.get_range(path, last_bytes(TAIL_BYTES)).await?;
-        let footer_bytes = Footer::size(&tail).map_err(&damaged)?;
-        if footer_bytes > tail.len() {
-            tail = self.get_range(path, last_bytes(footer_bytes as u64)).await?;
+    /// Fails unless a local folder can take `bytes`, and still has space for commits and for the broker's own data.
+    pub(crate) async fn check_space(&self, bytes: u64) -> Result<()> {
+        let Some(folder) = &self.local_folder else { return Ok(()) };
+        match self.env.disk.space(folder).await {
+            Ok(space) if space.usable < bytes + (space.total / 20).min(RESERVED_BYTES_MAX) => {
+                Err(Error::NoSpace(folder.clone()))
+            }
+            _ => Ok(()),
         }
-        let (footer, mut position) = (Footer::decode(&tail, file.rows).map_err(&damaged)?, 0);
-        for group in 0..footer.row_groups() {
-            let range = footer.range(group, layout);
-            let bytes = match range.start.checked_sub(file.bytes - tail.len() as u64) {
-                Some(start) => tail.slice(tail.len().min(start as usize)..),
-                None => self.get_range(path, range).await?,
-            };
-            busy(|| {
-                let columns = footer.read(group, layout, bytes).map_err(&damaged)?;
-                position += columns.rows();
-                consume(position - columns.rows(), &columns)
-            })?;
-        }
-        Ok(())
     }
 }

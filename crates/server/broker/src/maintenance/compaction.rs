@@ -305,7 +305,12 @@ impl Broker {
             for batch in batches(&bytes) {
                 let batch = batch.and_then(|raw| validate(raw, &Limits::broker())).map_err(damaged)?;
                 let is_young = log.compaction_lag_min_ms > 0 && batch.header().max_timestamp > lag_cutoff_ms;
-                if is_young || !busy(|| offset_map.add_batch(&batch, &transactions)).map_err(damaged)? {
+                // An export can stop inside a batch.
+                let is_held = batch.header().next_offset() > end;
+                if is_young
+                    || is_held
+                    || !busy(|| offset_map.add_batch(&batch, &transactions)).map_err(damaged)?
+                {
                     break 'reading;
                 }
                 offset = batch.header().next_offset();

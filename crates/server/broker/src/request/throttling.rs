@@ -15,6 +15,7 @@ use klamm_security::Quota;
 use crate::{
     Broker, Principal,
     cluster::topics::TopicError,
+    iceberg::EXPORT_CLIENT_ID,
     request::{
         apis::APIS_ALLOWED_BEFORE_LOGIN,
         context::Incoming,
@@ -73,7 +74,7 @@ impl Drop for RequestTimeMeter<'_> {
 /// Returns the account key and the rate of the quota that applies to this user and client id, or None if there is none.
 fn account(broker: &Broker, quota: Quota, principal: &Principal, client: &str) -> Option<(AccountKey, f64)> {
     let image = broker.local_shards.image.load();
-    if image.quotas().is_empty() {
+    if image.quotas().is_empty() || client == EXPORT_CLIENT_ID && *principal == Principal::program() {
         return None;
     }
     let user = image.quotas().account_name(quota, principal.name(), principal.subject(&image, ""), client);

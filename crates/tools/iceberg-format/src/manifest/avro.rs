@@ -75,19 +75,37 @@ pub(super) fn list_schema() -> Json {
         required(512, "added_rows_count", "long"),
         required(513, "existing_rows_count", "long"),
         required(514, "deleted_rows_count", "long"),
-        optional(507, "partitions", json!({"type": "array", "element-id": 508, "items": record_type("r508", &summary)})),
+        optional(
+            507,
+            "partitions",
+            json!({"type": "array", "element-id": 508, "items": record_type("r508", &summary)}),
+        ),
     ];
     record_type("manifest_file", &manifest)
 }
 
 /// Encodes a container file. The header has the schema's own text, because the library drops attributes that Iceberg needs.
-pub(super) fn encode(schema: &Json, properties: &[(&str, String)], records: &mut dyn Iterator<Item = Value>) -> Result<Vec<u8>, FormatError> {
-    let fixed = [("avro.schema", schema.to_string()), ("avro.codec", "null".to_owned()), ("format-version", "2".to_owned())];
-    let header = fixed.iter().chain(properties).map(|(key, value)| ((*key).to_owned(), Value::Bytes(value.clone().into())));
+pub(super) fn encode(
+    schema: &Json,
+    properties: &[(&str, String)],
+    records: &mut dyn Iterator<Item = Value>,
+) -> Result<Vec<u8>, FormatError> {
+    let fixed = [
+        ("avro.schema", schema.to_string()),
+        ("avro.codec", "null".to_owned()),
+        ("format-version", "2".to_owned()),
+    ];
+    let header = fixed
+        .iter()
+        .chain(properties)
+        .map(|(key, value)| ((*key).to_owned(), Value::Bytes(value.clone().into())));
     let header_schema = Schema::parse_str(r#"{"type": "map", "values": "bytes"}"#)?;
-    let header = GenericDatumWriter::builder(&header_schema).build()?.write_value_to_vec(Value::Map(header.collect()))?;
+    let header = GenericDatumWriter::builder(&header_schema)
+        .build()?
+        .write_value_to_vec(Value::Map(header.collect()))?;
     let schema = Schema::parse_str(&schema.to_string())?;
-    let mut writer = Writer::append_to(&schema, [&b"Obj\x01"[..], &header, &SYNC_MARKER].concat(), SYNC_MARKER)?;
+    let mut writer =
+        Writer::append_to(&schema, [&b"Obj\x01"[..], &header, &SYNC_MARKER].concat(), SYNC_MARKER)?;
     for record in records {
         writer.unvalidated_append_value_ref(&record)?;
     }
