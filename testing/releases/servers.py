@@ -45,7 +45,8 @@ class S3:
         (folder / "data/klamm").mkdir(parents=True)
         command: list[str | Path] = [CACHE / "minio/minio", "server", "--quiet", "--address", self.address, "data"]
         settings = {"MINIO_ROOT_USER": "klamm", "MINIO_ROOT_PASSWORD": PASSWORD, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
-        wait_until_ready(spawn(stack, command, folder / "minio.log", **settings), folder / "minio.log", self.is_ready)
+        self.process = spawn(stack, command, folder / "minio.log", **settings)
+        wait_until_ready(self.process, folder / "minio.log", self.is_ready)
 
     def is_ready(self) -> bool:
         try:

@@ -1,0 +1,76 @@
+"""Brokers that export topics, with their catalog and the tables' store."""
+
+import os
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlparse
+
+import requests
+from cluster import NEWEST_LEVEL, Backend, Cluster
+from processes import CACHE, DEADLINE_S, PASSWORD, PORTS, spawn, wait_for_line
+from readers import Access, DuckDb, PyIceberg, Reader
+from servers import S3_CREDENTIALS
+
+KLAMM = Path(os.environ.get("KLAMM_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug/klamm")
+
+
+class Lake(Cluster):
+    def __init__(self, stack: ExitStack, backend: Backend, has_logins: bool) -> None:
+        super().__init__(stack, KLAMM, backend, NEWEST_LEVEL, "127.0.0.1", PORTS)
+        self.user = "analyst" if has_logins else None
+        self.session = stack.enter_context(requests.Session())
+        self.session.auth = (self.user, PASSWORD) if self.user else None
+
+    def settings(self, index: int, compacts: bool) -> dict[str, str]:
+        listeners = {} if self.user else {"listen": self.plain[index]}
+        return {**super().settings(index, compacts), **listeners, "log.retention.check.interval.ms": "200"}
+
+    def call(self, method: str, path: str, broker: int = 1, **arguments: Any) -> Any:
+        return self.session.request(method, f"http://{self.http[broker - 1]}{path}", timeout=DEADLINE_S, **arguments)
+
+    def access(self, broker: int = 1) -> Access:
+        return Access(f"http://{self.http[broker - 1]}/iceberg", self.user, self.server and self.server.address)
+
+    @cached_property
+    def pyiceberg(self) -> PyIceberg:
+        return PyIceberg(self.access())
+
+    @cached_property
+    def readers(self) -> list[Reader]:
+        """In a cluster, they use different brokers."""
+        return [self.pyiceberg, DuckDb(self.access(len(self.http)))]
+
+    def files(self, location: str) -> set[str]:
+        """The URLs of the files below a URL."""
+        if self.server:
+            return {url for key in self.server.keys() if (url := f"s3://klamm/{key}").startswith(f"{location}/")}
+        top = urlparse(location).path
+        return {f"{location}{folder.removeprefix(top)}/{name}" for folder, _, names in os.walk(top) for name in names}
+
+    def crash(self, broker: int) -> None:
+        """Kills a broker, and starts it again."""
+        process, log = self.processes[broker - 1], self.folder / f"klamm-{broker}-{time.monotonic_ns()}.log"
+        process.kill()
+        process.wait()
+        self.session.close()
+        self.processes[broker - 1] = spawn(self.stack, process.args, log, **S3_CREDENTIALS)
+        wait_for_line(self.processes[broker - 1], log, "Klamm is ready")
+
+
+@contextmanager
+def running(backend: Backend, has_logins: bool = False) -> Iterator[Lake]:
+    with ExitStack() as stack:
+        lake = Lake(stack, backend, has_logins)
+        try:
+            lake.start(compacts=True)
+            if lake.user:
+                lake.klamm("user", "set", lake.user, "--password", PASSWORD)
+            yield lake
+        finally:
+            for log in sorted(lake.folder.glob("*.log"), key=os.path.getmtime)[-3:]:
+                print(f"--- the end of {log.name}\n{log.read_text()[-3000:]}")
+        assert not [log[log.index("panicked") :][:500] for log in lake.logs().values() if "panicked" in log]

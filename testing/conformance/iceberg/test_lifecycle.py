@@ -1,0 +1,134 @@
+"""Maintenance, the topic's retention, and the start and end of an export."""
+
+import shutil
+from pathlib import Path
+from urllib.parse import urlparse
+
+import fastavro
+import pyarrow.parquet
+import pytest
+from processes import wait_for
+from pyiceberg.table import StaticTable
+from topic import Topic, record
+
+from clients import delete_records, set_topic_config
+
+
+def local(url):
+    return Path(urlparse(url).path)
+
+
+def switch_off(topic):
+    topic.configure(mode="off")
+    wait_for("the table leaves the catalog", lambda: ("topics", topic.name) not in topic.lake.pyiceberg.catalog.list_tables("topics"))
+
+
+def test_expiry_and_orphans(lake, topic):
+    location = topic.create(partitioning="none").commit([b"first"])["location"]
+    first = topic.table().current_snapshot().snapshot_id
+    files = {local(url): local(url).read_bytes() for folder in ("data", "manifests") for url in lake.files(f"{location}/{folder}")}
+    topic.compact([b"later"])
+    assert topic.table().scan(snapshot_id=first).to_arrow()["value"].to_pylist() == [b"first"]
+    topic.check_files()
+    # A crash between the expiry of a snapshot and the deletion of its files would leave these.
+    orphans = [path for path in files if not path.exists()]
+    assert orphans
+    for path in orphans:
+        path.write_bytes(files[path])
+    lake.crash(1)
+    topic.check_files()
+    topic.check()
+
+
+def test_purge_removes_a_deleted_key_from_all_files(lake, topic):
+    def holds_secret(path):
+        with path.open("rb") as file:
+            if path.suffix == ".parquet":
+                return "secret" in str(pyarrow.parquet.read_table(path).to_pylist()) or b"secret" in file.read()
+            return "secret" in str(list(fastavro.reader(file)) if path.suffix == ".avro" else file.read())
+
+    # The key is the largest, so the bounds in the manifests may have it too.
+    topic.create("upsert").commit({"key": str(key), "value": str(key)} for key in ["secret", *range(50)])
+    location = topic.commit([{"key": "secret"}])["location"]
+    assert any(holds_secret(local(url)) for url in topic.data_files())
+    topic.configure(purge_interval_ms=1000)
+    topic.wait(state="running", delete_files=0)
+    topic.check_files()
+    assert not [url for url in lake.files(location) if holds_secret(local(url))]
+    topic.check()
+
+
+def pause(topic):
+    """Exports one record, and pauses the export before four more of the same key. Returns all five."""
+    number = topic.avro(record(amount="long"))
+    topic.create().commit([{"key": "k", "value": number({"amount": 1})}])
+    text = topic.avro(record(amount="string"), lambda value: {"amount_2": value["amount"]})
+    topic.send({"key": "k", "value": text({"amount": letter})} for letter in "abcd")
+    topic.wait(state="paused")
+    return topic.messages()
+
+
+COMPACTION = {"cleanup.policy": "compact", "segment.ms": "100", "max.compaction.lag.ms": "100", "min.cleanable.dirty.ratio": "0"}
+
+
+@pytest.mark.parametrize("config", [{"retention.ms": "1"}, COMPACTION], ids=["retention", "compaction"])
+def test_cleanup_waits_for_the_export(lake, topic, config):
+    messages = pause(topic)
+    for key, value in config.items():
+        set_topic_config(lake, topic.name, key, value)
+    control = Topic(lake, f"{topic.name}_control").create("off", config=config)
+    control.send([{"key": "k", "value": "v"}] * 5)
+    wait_for("a topic without an export is cleaned", lambda: len(control.messages()) <= 1)
+    assert [message.offset() for message in topic.messages()][-4:] == [1, 2, 3, 4]
+    topic.configure(incompatible_schema="add-column")
+    wait_for("the exported records are cleaned", lambda: len(topic.messages()) <= 1)
+    topic.check(messages)
+    assert topic.status()["gap_offsets"] == 0
+
+
+@pytest.mark.parametrize(("cause", "end"), [("delete_records", 3), ("retention", 5)])
+def test_gap_is_reported(lake, topic, cause, end):
+    messages = pause(topic)
+    if cause == "retention":
+        topic.configure(retention_wait_ms=200)
+        set_topic_config(lake, topic.name, "retention.ms", "1")
+        wait_for("retention stops waiting", lambda: not topic.messages())
+    else:
+        delete_records(lake, topic.name, 0, end)
+    topic.configure(incompatible_schema="add-column")
+    topic.wait(gap_offsets=end - 1, gaps=[{"partition": 0, "from": 1, "to": end}])
+    topic.wait_for_metric("gap_offsets", end - 1)
+    topic.check(messages[:1] + messages[end:])
+
+
+def test_mode_changes(topic):
+    location = topic.create("upsert").commit({"key": key, "value": "1"} for key in "abcde")["location"]
+    switch_off(topic)
+    topic.send([{"key": "a", "value": "2"}, {"key": "b"}])
+    for mode, is_resumed in [("upsert", True), ("append", False)]:
+        topic.configure(mode=mode)
+        topic.check()
+        assert (topic.status()["location"] == location) == is_resumed
+    switch_off(topic)
+    shutil.rmtree(local(location))
+    topic.configure(mode="upsert")
+    topic.check()
+
+
+def test_recreated_topic_gets_a_new_table(topic):
+    location = topic.create().commit([b"old"] * 3)["location"]
+    metadata = topic.table().metadata_location
+    topic.delete()
+    assert topic.create().commit([b"new"])["location"] != location
+    topic.check()
+    assert StaticTable.from_metadata(metadata).scan().to_arrow().num_rows == 3
+
+
+def test_fork_does_not_inherit_the_mode(lake, topic):
+    topic.create().commit([b"shared"])
+    fork = Topic(lake, "forked")
+    lake.klamm("topic", "fork", topic.name, fork.name)
+    assert ("topics", fork.name) not in lake.pyiceberg.catalog.list_tables("topics")
+    fork.configure(commit_interval_ms=200, mode="append")
+    fork.send([b"own"])
+    assert (len(topic.check()), len(fork.check())) == (1, 2)

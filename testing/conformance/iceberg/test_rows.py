@@ -1,0 +1,142 @@
+"""Which records become rows, and which files a filter reads."""
+
+import json
+import random
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from operator import eq, ge, le
+
+import pytest
+from confluent_kafka.admin import NewPartitions
+from processes import DEADLINE_S, wait_for
+from topic import record, reject
+
+from clients import BEGIN_MS, new_producer, results, send, unstable
+
+pytestmark = pytest.mark.engines
+
+
+def test_backfill_of_all_codecs(lake, topic):
+    topic.create("off", 5)
+    for partition, codec in enumerate(["none", "gzip", "snappy", "lz4", "zstd"]):
+        records = ({"value": b"%0100d" % index} for index in range(300 + partition))
+        send(new_producer(lake, compression_type=codec), topic.name, records, partition)
+    topic.configure(mode="append")
+    topic.check()
+    assert topic.table().current_snapshot().summary["klamm.offsets"] == "300,301,302,303,304"
+
+
+def test_only_committed_transactions(lake, topic):
+    topic.create()
+    producer = new_producer(lake, transactional_id=topic.name, transaction_timeout_ms=600_000)
+    producer.init_transactions(DEADLINE_S)
+    for end, rows_before in [(producer.abort_transaction, 0), (producer.commit_transaction, 1), (producer.abort_transaction, 5)]:
+        producer.begin_transaction()
+        send(producer, topic.name, [{"value": end.__name__}] * 3)
+        topic.send([b"behind an open transaction"])
+        assert len(topic.check()) == rows_before
+        end(DEADLINE_S)
+        wait_for("the transaction ends", lambda: not unstable(lake, [topic.name]))
+    assert len(topic.check()) == 6
+
+
+def test_upserts_and_tombstones(topic):
+    encode, rng = topic.avro(record(count="long")), random.Random(1)
+    topic.create("upsert").commit({"key": str(key), "value": encode({"count": 0}), "timestamp": BEGIN_MS} for key in range(300))
+    for count in range(1, 11):
+        values, days = [encode({"count": count})] * 4 + [None, b"bad"], [BEGIN_MS, BEGIN_MS + 86_400_000]
+        keys = [None, "", "0", "0", *map(str, rng.choices(range(300), k=20))]
+        topic.commit({"key": key, "value": rng.choice(values), "timestamp": rng.choice(days)} for key in keys)
+        if count in (1, 10):
+            topic.compare([row for row in topic.check(errors=None) if row["count"] == 0], "count = 0")
+    topic.send({"key": str(key)} for key in ["", *range(300)])
+    assert topic.check(errors=None) == []
+
+
+def test_later_timestamp_wins_after_added_partitions(lake, topic):
+    topic.create("upsert").commit({"key": key, "value": "first", "timestamp": BEGIN_MS} for key in "abc")
+    results(lake.admin.create_partitions([NewPartitions(topic.name, 2)]))
+    del topic.producer
+    changes = [("a", "later", 1), ("b", "earlier", -1), ("c", None, 1)]
+    topic.send(({"key": key, "value": value, "timestamp": BEGIN_MS + shift} for key, value, shift in changes), 1)
+    assert {row["key"]: row["value"] for row in topic.check()} == {b"a": b"later", b"b": b"first"}
+
+
+CHANGES = [
+    (key, {"before": None, "after": name and {"name": name}, "source": {"table": "users"}, "op": op})
+    for key, op, name in [("1", "r", "Ada"), ("2", "c", "Bo"), ("3", "c", "Cy"), ("1", "u", "Ava"), ("2", "d", None), ("3", "t", None)]
+]
+
+
+def test_debezium(topic):
+    envelope = record(before=["null", record("User", name="string")], after=["null", "User"], source=record("Source", table="string"))
+    envelope["fields"].append({"name": "op", "type": "string"})
+    encode = topic.avro(envelope, lambda value: reject(value) if value["op"] == "t" else value["after"])
+    topic.create("upsert")
+    for changes in (CHANGES[:3], CHANGES[3:]):
+        topic.commit({"key": key, "value": encode(value)} for key, value in changes)
+    assert {row["name"] for row in topic.check(errors=1)} == {"Ava", "Cy"}
+
+
+def test_debezium_without_schema(lake, topic):
+    assert topic.create("upsert").commit({"key": key, "value": json.dumps(value)} for key, value in CHANGES)["error_rows"] == 1
+    for reader in lake.readers:
+        rows = sorted((row["key"], json.loads(row["value"])) for row in reader.rows("topics", topic.name, "true"))
+        assert rows == [(b"1", {"name": "Ava"}), (b"3", {"name": "Cy"})]
+
+
+def test_column_bounds(topic):
+    price = {"type": "bytes", "logicalType": "decimal", "precision": 20, "scale": 2}
+    day = {"type": "int", "logicalType": "date"}
+    encode = topic.avro(record(id="long", ratio="double", price=price, name="string", born=["null", day]))
+    topic.create(partitioning="none")
+    for letter, ids, born in [("a", (-300, -2), None), ("z", (-1, 128), date(1960, 1, 1)), ("é", (129, 70000), date(2020, 1, 1))]:
+        # The names are long enough for their bounds to be truncated.
+        topic.commit(encode({"id": n, "ratio": n / 2, "price": Decimal(n) / 100, "name": f"{letter * 99}{n}", "born": born}) for n in ids)
+    rows, files = topic.check(), topic.data_files()
+    filters = {
+        "id = -1": [-1],
+        "id >= 128": [128, 129, 70000],
+        "ratio < -0.5": [-300, -2],
+        "price = 1.28": [128],
+        "price <= -0.01": [-300, -2, -1],
+        f"name = '{'é' * 99}70000'": [70000],
+        "name < 'b'": [-300, -2],
+        "born IS NULL": [-300, -2],
+        "born IS NOT NULL": [-1, 128, 129, 70000],
+        "kafka_offset > 4": [70000],
+    }
+    for where, ids in filters.items():
+        topic.compare([row for row in rows if row["id"] in ids], where)
+        assert topic.data_files(where) < files, where
+
+
+MOMENTS = [
+    datetime.fromisoformat(text).replace(tzinfo=UTC)
+    for text in ["1970-01-01 00:00:00.001", "2023-12-31 23:59:59.999", "2024-01-01", "2024-01-01 01:00", "2024-02-29", "2100-03-01"]
+]
+
+
+def test_each_partitioning_in_turn(topic):
+    transforms = {
+        "day": lambda moment: [int(moment.timestamp()) // 86400],
+        "hour": lambda moment: [int(moment.timestamp()) // 3600],
+        "none": lambda moment: [],
+        "month": lambda moment: [(moment.year - 1970) * 12 + moment.month - 1],
+        "year": lambda moment: [moment.year - 1970],
+    }
+    topic.create("upsert", config={"message.timestamp.after.max.ms": str(2**63 - 1)})
+    for name, transform in transforms.items():
+        topic.configure(partitioning=name)
+        # Each round replaces a row in every file of the previous partitioning, which is too few for a rewrite.
+        keys = ["shared", *(f"{name}{index}" for index in range(4))]
+        topic.commit({"key": f"{key}{at}", "value": name, "timestamp": round(at.timestamp() * 1000)} for at in MOMENTS for key in keys)
+        table = topic.table()
+        assert [str(field.transform) for field in table.spec().fields] == ([] if name == "none" else [name])
+        files = [task.file for task in table.scan().plan_files() if task.file.spec_id == table.spec().spec_id]
+        assert {tuple(file.partition) for file in files} == {tuple(transform(at)) for at in MOMENTS}
+    rows, files = topic.check(), topic.data_files()
+    for sign, holds, at in [("=", eq, MOMENTS[0]), ("<=", le, MOMENTS[1]), (">=", ge, MOMENTS[2]), ("=", eq, MOMENTS[4])]:
+        where = f"kafka_timestamp {sign} TIMESTAMP '{at}'"
+        topic.compare([row for row in rows if holds(row["kafka_timestamp"], at)], where)
+        assert len(topic.data_files(where)) < len(files), where
