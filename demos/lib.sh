@@ -1,9 +1,10 @@
 # Shared by the demos: brokers in a folder of their own, which is gone at the end, and checks of what commands say.
 # KLAMM_BIN names the binary; by default it is built from this folder.
+# A demo may set `features` for that build, and `http` for its broker's HTTP address.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 if [ -z "${KLAMM_BIN:-}" ]; then
-  (cd "$root" && cargo build --release)
+  (cd "$root" && cargo build --release --features "${features:-}")
   KLAMM_BIN=${CARGO_TARGET_DIR:-$root/target}/release/klamm
 fi
 
@@ -42,7 +43,7 @@ start() {
   for name in $(compgen -e KLAMM_); do without+=(-u "$name"); done
   # `ready` may look before the new process has opened the log.
   : > "$folder/$1.log"
-  env "${without[@]}" "$KLAMM_BIN" serve --listen 127.0.0.1:0 --http "" -c klamm.log=warn -c group.initial.rebalance.delay.ms=0 "${@:2}" \
+  env "${without[@]}" "$KLAMM_BIN" serve --listen 127.0.0.1:0 --http "${http:-}" -c klamm.log=warn -c group.initial.rebalance.delay.ms=0 "${@:2}" \
     > "$folder/$1.log" 2>&1 &
   pids+=($!)
   process[$1]=$!
