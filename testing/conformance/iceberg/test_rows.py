@@ -108,7 +108,7 @@ def test_column_bounds(topic):
     }
     for where, ids in filters.items():
         topic.compare([row for row in rows if row["id"] in ids], where)
-        assert topic.data_files(where) < files, where
+        assert (topic.data_files(where) < files) != ("ratio" in where), where  # floats have no bounds
 
 
 MOMENTS = [

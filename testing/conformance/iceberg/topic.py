@@ -98,6 +98,7 @@ class Topic:
         self.mode = str(settings.get("mode", self.mode))
         for key, value in settings.items():
             set_topic_config(self.lake, self.name, f"klamm.iceberg.{key.replace('_', '.')}", str(value))
+        self.status()  # a broker applies the settings before it responds
 
     def delete(self) -> None:
         self.__dict__.pop("producer", None)

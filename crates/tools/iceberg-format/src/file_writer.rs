@@ -149,21 +149,27 @@ fn column_stats(groups: &[RowGroupMetaData], index: usize, leaf: &Leaf) -> Optio
     Some(ColumnStats { id: leaf.id, nulls, bounds: bounds(&all, leaf.primitive) })
 }
 
-/// Returns the bounds of the types that Parquet and Iceberg serialize alike. Those of floats would need a count of NaNs.
+/// Returns a column's bounds in Iceberg's serialization. Floats have none, because readers would skip files that have NaNs beyond them.
 fn bounds(all: &[&Statistics], primitive: Primitive) -> Option<[Vec<u8>; 2]> {
-    let compare: fn(&&[u8], &&[u8]) -> _ = match primitive {
-        Primitive::String | Primitive::Binary => |a, b| a.cmp(b),
-        Primitive::Int
-        | Primitive::Long
-        | Primitive::Date
-        | Primitive::Timestamp
-        | Primitive::Timestamptz => |a, b| signed_number(a.iter().rev()).cmp(&signed_number(b.iter().rev())),
-        _ => return None,
+    let number = |bytes: &[u8]| match primitive.fixed_bytes() {
+        Some(_) => signed_number(bytes.iter()),
+        None => signed_number(bytes.iter().rev()),
+    };
+    let compare = |a: &&[u8], b: &&[u8]| match primitive {
+        Primitive::String | Primitive::Binary => a.cmp(b),
+        _ => number(a).cmp(&number(b)),
     };
     let lower = all.iter().filter_map(|stats| stats.min_bytes_opt()).min_by(compare)?;
     let upper = all.iter().filter_map(|stats| stats.max_bytes_opt()).max_by(compare)?;
-    // A value that starts with the highest bytes has no shorter upper bound.
-    (upper.len() <= 4 << 10).then(|| [lower.to_vec(), upper.to_vec()])
+    match primitive {
+        Primitive::Float | Primitive::Double => None,
+        Primitive::Decimal { .. } => Some([lower, upper].map(number).map(|unscaled| {
+            let sign_bits = unscaled.leading_zeros().max(unscaled.leading_ones());
+            unscaled.to_be_bytes()[(sign_bits as usize - 1) / 8..].to_vec()
+        })),
+        // A value that starts with the highest bytes has no shorter upper bound.
+        _ => (upper.len() <= 4 << 10).then(|| [lower.to_vec(), upper.to_vec()]),
+    }
 }
 
 /// Reads a number in two's complement, starting at its most significant byte.

@@ -81,7 +81,7 @@ impl Export {
             Err(error) if error.is_of_source() => RoundEnd::Stopped(error),
             end => end?,
         };
-        let Round { rows, errors, converter, index, mut replaced, turn, .. } = round;
+        let Round { rows, errors, converter, index, mut replaced, turn, .. } = { round };
         let (mut added, error_files) = (rows.finish().await?, errors.finish().await?);
         if let Some(index) = index {
             busy(|| index.flush(&mut replaced))?;

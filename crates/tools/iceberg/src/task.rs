@@ -111,8 +111,9 @@ impl Task {
         // Garbage may be the reason why the last round did not fit into the store.
         self.clean_up(export, &mut upkeep).await?;
         loop {
-            let (topic, started_at) = (self.shared.topic(), self.now());
-            let end = match self.shared.measure_lag(&self.host).await.lag {
+            let (started_at, lag) = (self.now(), self.shared.measure_lag(&self.host).await.lag);
+            let topic = self.shared.topic();
+            let end = match lag {
                 Some(0) => RoundEnd::CaughtUp,
                 _ => export.run_round(&self.host, &self.memory, &topic).await?,
             };

@@ -21,8 +21,8 @@ use crate::error::{Error, Result};
 pub(crate) const METADATA: &str = "metadata";
 pub(crate) const MANIFESTS: &str = "manifests";
 pub(crate) const DATA: &str = "data";
-/// Tables leave a twentieth of a local disk free, up to this size.
-const RESERVED_BYTES_MAX: u64 = 2 << 30;
+/// Tables leave a third of a local disk free, up to this size. By default, a broker refuses records only with less.
+const RESERVED_BYTES_MAX: u64 = 1 << 30;
 
 /// The folder or bucket that holds the tables.
 pub struct Warehouse {
@@ -203,7 +203,7 @@ impl TableFolder {
     pub(crate) async fn check_space(&self, bytes: u64) -> Result<()> {
         let Some(folder) = &self.local_folder else { return Ok(()) };
         match self.env.disk.space(folder).await {
-            Ok(space) if space.usable < bytes + (space.total / 20).min(RESERVED_BYTES_MAX) => {
+            Ok(space) if space.usable < bytes + (space.total / 3).min(RESERVED_BYTES_MAX) => {
                 Err(Error::NoSpace(folder.clone()))
             }
             _ => Ok(()),
