@@ -78,7 +78,10 @@ pub(crate) async fn identify(app: &AppState, head: &Parts) -> Result<Identity, L
         return Ok(identity);
     }
     let authorization = head.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    if head.uri.path().starts_with("/iceberg/")
+    let is_catalog = head.uri.path().starts_with("/iceberg/");
+    // pyiceberg sends this header if it has no credentials.
+    let authorization = authorization.filter(|value| !(is_catalog && *value == "Bearer None"));
+    if is_catalog
         && let Some((scheme, token)) = authorization.and_then(|value| value.split_once(' '))
         && scheme.eq_ignore_ascii_case("Bearer")
         && let Some(session) = token.trim().strip_prefix(CATALOG_TOKEN_PREFIX)
