@@ -103,7 +103,7 @@ def test_full_folder_fails_the_export_until_there_is_space(tmp_path):
         pytest.skip("this user can't mount a tmpfs")
     with ExitStack() as stack:
         stack.callback(run, "umount", "--lazy", tmp_path)
-        topic = Topic(stack.enter_context(running(Backend(settings={"iceberg.store": str(tmp_path)}))), "full").create()
+        topic = Topic(stack.enter_context(running(Backend(settings={"iceberg.store": f"{tmp_path}/old/../my täbles"}))), "full").create()
         topic.commit([b"before"])
         topic.send([os.urandom(400_000)])
         assert "space" in topic.wait(state="failing")["message"]

@@ -7,7 +7,13 @@
 //! TOPIC-MODE-ID/errors/…                    the error table, with the same folders
 //! ```
 
-use std::{collections::BTreeMap, io, ops::Range, path::PathBuf, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    io,
+    ops::Range,
+    path::{Component, PathBuf},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use klamm_env::Env;
@@ -40,7 +46,11 @@ pub struct Warehouse {
 impl Warehouse {
     /// Returns the warehouse in a local folder, which is created with the first table.
     pub fn folder(env: &Env, absolute: PathBuf) -> Self {
-        let absolute: PathBuf = absolute.components().collect();
+        // URLs resolve `..` without the file system, and readers compare paths as text.
+        let absolute = absolute.components().fold(PathBuf::new(), |path, component| match component {
+            Component::ParentDir => path.parent().unwrap_or(&path).into(),
+            _ => path.join(component),
+        });
         Self {
             env: env.clone(),
             url: Url::from_directory_path(&absolute).map(String::from).unwrap_or_default(),
