@@ -43,19 +43,14 @@ impl Column {
         Self { leaf, definitions, repetitions, words, data, rows: 0 }
     }
 
-    fn has_bytes(&self) -> bool {
-        matches!(
-            self.leaf.primitive,
-            Primitive::String | Primitive::Binary | Primitive::Decimal { precision: 19.., .. }
-        )
-    }
-
+    #[inline]
     pub(crate) fn push_levels(&mut self, levels: Levels) {
         self.definitions.push(levels.definition);
         self.repetitions.push(levels.repetition);
         self.rows += usize::from(levels.repetition == 0);
     }
 
+    #[inline]
     pub(crate) fn push_cell(&mut self, cell: Cell<'_>) {
         self.words.push(match cell {
             Cell::Word(word) => word,
@@ -68,7 +63,7 @@ impl Column {
 
     /// Iterates over the levels, each with its value unless that is null.
     pub(crate) fn cells(&self) -> impl Iterator<Item = (Levels, Option<Cell<'_>>)> {
-        let (mut words, mut start, has_bytes) = (self.words.iter(), 0, self.has_bytes());
+        let (mut words, mut start, has_bytes) = (self.words.iter(), 0, self.leaf.primitive.has_bytes());
         self.definitions.iter().zip(&self.repetitions).map(move |(&definition, &repetition)| {
             let word = if definition == self.leaf.max.definition { words.next() } else { None };
             let cell = word.map(|&word| match has_bytes {
@@ -86,10 +81,16 @@ impl Column {
             }
             self.rows -= usize::from(self.repetitions.pop() == Some(0));
         }
-        if self.has_bytes() {
+        if self.leaf.primitive.has_bytes() {
             self.data.truncate(self.words.last().map_or(0, |end| *end as usize));
         }
     }
+}
+
+/// Reads a big-endian number in two's complement.
+pub(crate) fn signed_number(bytes: &[u8]) -> i128 {
+    let sign = bytes.first().map_or(0, |byte| i128::from(byte.cast_signed() >> 7));
+    bytes.iter().fold(sign, |number, byte| number << 8 | i128::from(*byte))
 }
 
 /// Calls `consume` with the cell of an integer or an unscaled decimal in a column of this type.
@@ -129,7 +130,7 @@ impl Columns {
         mem::replace(self, Self::new(&self.layout))
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, leaf: usize, repetition: i16, cell: Cell<'_>) {
         let column = &mut self.columns[leaf];
         column.push_levels(Levels { repetition, ..column.leaf.max });

@@ -1,7 +1,8 @@
 //! Converts Kafka records to rows. The converter does no I/O: it interrupts itself when it needs the registry.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
+use foldhash::HashMap;
 use klamm_schema::{Datum, FramedPayload, Mismatch, Schema, SchemaId, SchemaType, Side};
 
 use crate::{
@@ -156,7 +157,7 @@ impl Converter {
                 return Ok(outcome);
             }
         }
-        if let Some(key) = record.key {
+        if let Some(key) = record.key.filter(|_| self.has_subject[Side::Key as usize] != Some(false)) {
             // The row has the bytes of a key that can't be decoded.
             let _ = self.write_decoded(Side::Key, key, record, columns)?;
         }

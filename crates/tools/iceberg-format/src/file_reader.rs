@@ -16,8 +16,7 @@ use parquet::{
 
 use crate::{
     FormatError,
-    columns::{Cell, Column, Columns, with_number_cell},
-    file_writer::signed_number,
+    columns::{Cell, Column, Columns, signed_number, with_number_cell},
     layout::{Layout, Levels},
 };
 
@@ -164,9 +163,9 @@ fn read_column(reader: &mut ColumnReader, rows: usize, column: &mut Column) -> R
         ColumnReader::ByteArrayColumnReader(reader) => {
             read(reader, rows, column, |column, value| column.push_cell(Cell::Bytes(value.data())))
         }
-        ColumnReader::FixedLenByteArrayColumnReader(reader) => read(reader, rows, column, |column, value| {
-            push_number(column, signed_number(value.data().iter()))
-        }),
+        ColumnReader::FixedLenByteArrayColumnReader(reader) => {
+            read(reader, rows, column, |column, value| push_number(column, signed_number(value.data())))
+        }
         ColumnReader::Int96ColumnReader(_) => Err(FormatError::Invalid("column type")),
     }
 }

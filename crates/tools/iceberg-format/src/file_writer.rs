@@ -9,25 +9,22 @@ use parquet::{
     data_type::{ByteArray, DataType},
     errors::ParquetError,
     file::{
-        metadata::RowGroupMetaData,
         properties::{EnabledStatistics, WriterProperties},
-        statistics::Statistics,
         writer::SerializedFileWriter,
     },
+    schema::types::SchemaDescriptor,
 };
 
 use crate::{
     FormatError,
     columns::{Column, Columns},
-    layout::{Layout, Leaf},
+    layout::Layout,
     manifest::ColumnStats,
-    schema::Primitive,
-    system_columns::DELETE_PATH_FIELD_ID,
+    stats::StatsBuilder,
 };
 
 /// Manifests have statistics for this many columns, as Iceberg's own writer does by default.
 const STATS_COLUMNS_MAX: usize = 100;
-const BOUND_BYTES_MAX: usize = 16;
 /// A column with more distinct bytes gains little from a dictionary, and pays for hashing them.
 const DICTIONARY_BYTES_MAX: usize = 64 << 10;
 /// The approximate memory of a column chunk's metadata.
@@ -38,6 +35,8 @@ pub struct FileWriter {
     layout: Arc<Layout>,
     writer: SerializedFileWriter<Vec<u8>>,
     pieces: Vec<Bytes>,
+    /// Each builder with the position of its column.
+    stats: Vec<(usize, StatsBuilder)>,
     rows: usize,
 }
 
@@ -54,20 +53,35 @@ pub struct EncodedFile {
 impl FileWriter {
     /// Starts a file.
     pub fn new(layout: &Arc<Layout>) -> Self {
-        // Readers find a data file's deletes by the bounds of the paths, so those stay complete.
-        let bound_bytes_max = (layout.leaves[0].id != DELETE_PATH_FIELD_ID).then_some(BOUND_BYTES_MAX);
-        let properties = WriterProperties::builder()
+        let mut properties = WriterProperties::builder()
             .set_compression(Compression::ZSTD(ZstdLevel::default()))
             .set_dictionary_page_size_limit(DICTIONARY_BYTES_MAX)
-            .set_statistics_enabled(EnabledStatistics::Chunk)
-            .set_statistics_truncate_length(bound_bytes_max)
+            .set_statistics_enabled(EnabledStatistics::None)
             .set_offset_index_disabled(true);
+        let (schema, mut stats) = (SchemaDescriptor::new(Arc::clone(&layout.parquet)), Vec::new());
+        for (index, leaf) in layout
+            .leaves
+            .iter()
+            .enumerate()
+            .filter(|(_, leaf)| leaf.max.repetition == 0)
+            .take(STATS_COLUMNS_MAX)
+        {
+            stats.push((index, StatsBuilder::new(*leaf)));
+            // Parquet's bounds of a byte array would keep each row group's uncompressed values in memory until the file is complete.
+            if !leaf.primitive.has_bytes() {
+                properties = properties.set_column_statistics_enabled(
+                    schema.column(index).path().clone(),
+                    EnabledStatistics::Chunk,
+                );
+            }
+        }
         let writer =
             SerializedFileWriter::new(Vec::new(), Arc::clone(&layout.parquet), Arc::new(properties.build()));
         Self {
             layout: Arc::clone(layout),
             writer: writer.expect("memory takes the header"),
             pieces: Vec::new(),
+            stats,
             rows: 0,
         }
     }
@@ -88,6 +102,7 @@ impl FileWriter {
             return Ok(());
         }
         self.rows += columns.rows;
+        self.stats.iter_mut().for_each(|(index, stats)| stats.add(&columns.columns[*index]));
         let mut group = self.writer.next_row_group()?;
         for column in columns.columns {
             let mut writer = group.next_column()?.expect("the rows have the file's layout");
@@ -106,12 +121,9 @@ impl FileWriter {
 
     /// Completes the file.
     pub fn finish(mut self) -> Result<EncodedFile, FormatError> {
-        let metadata = self.writer.finish()?;
+        self.writer.finish()?;
         self.take_piece()?;
-        let leaves = self.layout.leaves.iter().enumerate().filter(|(_, leaf)| leaf.max.repetition == 0);
-        let stats = leaves
-            .take(STATS_COLUMNS_MAX)
-            .filter_map(|(index, leaf)| column_stats(metadata.row_groups(), index, leaf));
+        let stats = self.stats.iter().map(|(_, stats)| stats.finish());
         Ok(EncodedFile { stats: stats.collect(), pieces: self.pieces, rows: self.rows })
     }
 }
@@ -141,39 +153,4 @@ fn write_column(mut column: Column, writer: &mut ColumnWriter<'_>) -> Result<usi
         }
         ColumnWriter::Int96ColumnWriter(_) => unreachable!("no layout has this type"),
     }
-}
-
-fn column_stats(groups: &[RowGroupMetaData], index: usize, leaf: &Leaf) -> Option<ColumnStats> {
-    let all: Vec<_> = groups.iter().map(|group| group.column(index).statistics()).collect::<Option<_>>()?;
-    let nulls = all.iter().map(|stats| stats.null_count_opt()).sum::<Option<u64>>()? as i64;
-    Some(ColumnStats { id: leaf.id, nulls, bounds: bounds(&all, leaf.primitive) })
-}
-
-/// Returns a column's bounds in Iceberg's serialization. Floats have none, because readers would skip files that have NaNs beyond them.
-fn bounds(all: &[&Statistics], primitive: Primitive) -> Option<[Vec<u8>; 2]> {
-    let number = |bytes: &[u8]| match primitive.fixed_bytes() {
-        Some(_) => signed_number(bytes.iter()),
-        None => signed_number(bytes.iter().rev()),
-    };
-    let compare = |a: &&[u8], b: &&[u8]| match primitive {
-        Primitive::String | Primitive::Binary => a.cmp(b),
-        _ => number(a).cmp(&number(b)),
-    };
-    let lower = all.iter().filter_map(|stats| stats.min_bytes_opt()).min_by(compare)?;
-    let upper = all.iter().filter_map(|stats| stats.max_bytes_opt()).max_by(compare)?;
-    match primitive {
-        Primitive::Float | Primitive::Double => None,
-        Primitive::Decimal { .. } => Some([lower, upper].map(number).map(|unscaled| {
-            let sign_bits = unscaled.leading_zeros().max(unscaled.leading_ones());
-            unscaled.to_be_bytes()[(sign_bits as usize - 1) / 8..].to_vec()
-        })),
-        // A value that starts with the highest bytes has no shorter upper bound.
-        _ => (upper.len() <= 4 << 10).then(|| [lower.to_vec(), upper.to_vec()]),
-    }
-}
-
-/// Reads a number in two's complement, starting at its most significant byte.
-pub(crate) fn signed_number<'a>(mut bytes: impl Iterator<Item = &'a u8>) -> i128 {
-    let first = bytes.next().map_or(0, |byte| byte.cast_signed().into());
-    bytes.fold(first, |number, byte| number << 8 | i128::from(*byte))
 }

@@ -124,6 +124,11 @@ fn primitive_type(name: &str, primitive: Primitive) -> PrimitiveTypeBuilder<'_> 
 }
 
 impl Primitive {
+    /// Returns true if Parquet stores the values as byte arrays.
+    pub(crate) fn has_bytes(self) -> bool {
+        matches!(self, Self::String | Self::Binary | Self::Decimal { precision: 19.., .. })
+    }
+
     /// Returns the size of a decimal that is too large for 64 bits. Iceberg requires the smallest size that holds its digits and sign.
     pub(crate) fn fixed_bytes(self) -> Option<usize> {
         let Self::Decimal { precision: precision @ 19.., .. } = self else { return None };

@@ -18,6 +18,7 @@ mod partitioning;
 mod schema;
 mod shred;
 mod source;
+mod stats;
 pub mod system_columns;
 
 #[cfg(test)]

@@ -93,6 +93,7 @@ struct Shredder<'a> {
 }
 
 impl<'a> Shredder<'a> {
+    #[inline]
     fn next_datum(&mut self) -> &'a Datum<'a> {
         self.datums.next().expect("the values follow the schema")
     }
