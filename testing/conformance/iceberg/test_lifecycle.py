@@ -7,6 +7,8 @@ from urllib.parse import urlparse
 import fastavro
 import pyarrow.parquet
 import pytest
+from cluster import Backend
+from lake import running
 from processes import wait_for
 from pyiceberg.table import StaticTable
 from topic import Topic, record
@@ -132,3 +134,11 @@ def test_fork_does_not_inherit_the_mode(lake, topic):
     fork.configure(commit_interval_ms=200, mode="append")
     fork.send([b"own"])
     assert (len(topic.check()), len(fork.check())) == (1, 2)
+
+
+def test_broker_in_memory_removes_its_tables_at_shutdown():
+    with running(Backend(settings={"store": "memory:"})) as lake:
+        folder = local(Topic(lake, "temporary").create().commit([b"value"])["location"]).parent
+        assert folder.exists()
+        lake.stop()
+        assert not folder.exists()

@@ -271,5 +271,7 @@ impl Klamm {
         drop(self.sql);
         self.member.stop().await;
         self.stores.close().await;
+        #[cfg(feature = "iceberg")]
+        crate::iceberg::TemporaryFolder::release(self.temporary_tables, &self.env).await;
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_schema::{Schema, SchemaId, SchemaType, frame};
-use parquet::file::serialized_reader::SerializedFileReader;
+use parquet::file::reader::{FileReader as _, SerializedFileReader};
 
 use crate::{metadata::TableMetadata, system_columns::KafkaRecord, *};
 
@@ -49,7 +49,8 @@ fn export(kind: SchemaType, policy: OnIncompatible, records: &[(&str, &str)]) ->
             .unwrap();
         copy.append_except(&columns, &[true]);
         copy.append_except(&columns, &[false]);
-        let row = SerializedFileReader::new(encode(copy)).unwrap().into_iter().next().unwrap().unwrap();
+        let reader = SerializedFileReader::new(encode(copy)).unwrap();
+        let row = reader.get_row_iter(None).unwrap().next().unwrap().unwrap();
         row.get_column_iter()
             .skip(5)
             .map(|(name, value)| format!("{name}={value}"))

@@ -100,7 +100,7 @@ impl Cluster {
     async fn abort_all(&mut self) {
         join_all(self.brokers.iter_mut().map(DevBroker::abort)).await;
         #[cfg(feature = "iceberg")]
-        drop(self.temporary_tables.take());
+        crate::iceberg::TemporaryFolder::release(self.temporary_tables.take(), &self.shared.env).await;
     }
 
     #[klamm_env::boxed]

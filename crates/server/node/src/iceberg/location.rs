@@ -1,12 +1,11 @@
 //! Derives the tables' store and the outside catalog from the configuration.
 
 use std::{
-    io::ErrorKind,
     path::{Path, PathBuf},
     sync::{Arc, Weak},
 };
 
-use klamm_env::Env;
+use klamm_env::{Env, OsDisk};
 use klamm_iceberg::{OutsideCatalog, OutsideCatalogSettings, Warehouse};
 use klamm_model::StorageClass;
 use parking_lot::Mutex;
@@ -17,7 +16,7 @@ use crate::{
     stores::{DEV_SHARED_STORE, StoreLocation, StorePlan, environment, without_secrets},
 };
 
-/// The folder for the tables of a cluster in memory. The first table creates it, and a drop removes it.
+/// The folder for the tables of a cluster in memory. The first table creates it.
 pub(crate) struct TemporaryFolder(PathBuf);
 
 impl TemporaryFolder {
@@ -39,14 +38,14 @@ impl TemporaryFolder {
         folders.push(Arc::downgrade(&folder));
         Some(folder)
     }
-}
 
-impl Drop for TemporaryFolder {
-    fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(&self.0)
-            && error.kind() != ErrorKind::NotFound
+    /// Removes the folder if this is its last user.
+    pub(crate) async fn release(folder: Option<Arc<Self>>, env: &Env) {
+        if let Some(Self(path)) = folder.and_then(Arc::into_inner)
+            && env.disk.list(&path).await.is_ok()
+            && let Err(error) = OsDisk::default().remove_folder(&path).await
         {
-            tracing::warn!(folder = %self.0.display(), %error, "can't remove the temporary Iceberg tables");
+            tracing::warn!(folder = %path.display(), %error, "can't remove the temporary Iceberg tables");
         }
     }
 }
