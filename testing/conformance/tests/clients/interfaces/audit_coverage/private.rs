@@ -86,7 +86,13 @@ fn each_private_api_is_classified() {
     let modules: Vec<_> =
         session.lines().filter_map(|line| line.trim().strip_suffix("::PRIVATE_API,")).collect();
     // `registry::wire` carries the registry's routes, which `registry` classifies. The only call of `snapshot::wire` reads metrics.
-    assert_eq!(modules, ["backup", "registry::wire", "snapshot::wire", "mirror::wire", "access_api"]);
+    assert_eq!(
+        modules,
+        ["backup", "registry::wire", "snapshot::wire", "mirror::wire", "access_api", "crate::iceberg"]
+    );
+    // These calls only read.
+    let iceberg = variants(include_str!("../../../../../../crates/clients/iceberg-api/src/messages.rs"));
+    assert_eq!(iceberg, ["List", "Status", "Load"]);
 }
 
 #[test]
