@@ -25,7 +25,14 @@ const RESERVED_KEYS: &[(&str, &str)] = &[
 const OPERATOR_ENV_VARS: &[&str] = &["ADMIN_PASSWORD", "NODE_IP"];
 
 /// Suffixes of the keys whose entire value is a secret. They also match keys with the prefix `listener.name.NAME.`.
-const SECRET_KEY_SUFFIXES: &[&str] = &["password", "keystore.key", "sasl.initial.users", "sasl.plain.users"];
+const SECRET_KEY_SUFFIXES: &[&str] = &[
+    "password",
+    "keystore.key",
+    "sasl.initial.users",
+    "sasl.plain.users",
+    "catalog.token",
+    "catalog.credential",
+];
 
 /// The reason that a spec's configuration is rejected.
 #[derive(Debug, thiserror::Error)]
@@ -193,6 +200,8 @@ mod tests {
             ("sasl.plain.users", "a:hunter2", "envSecret"),
             ("listener.name.outside.ssl.key.password", "hunter2", "envSecret"),
             ("registry.url", "https://a:hunter2@registry", "envSecret"),
+            ("iceberg.catalog.token", "hunter2", "envSecret"),
+            ("iceberg.catalog.credential", "id:hunter2", "envSecret"),
             ("store.meta", "redis://:hunter2@redis", "envSecret"),
             ("store.meta", "postgres://db/klamm?password=hunter2", "envSecret"),
             ("store.meta", "$(TYPO)", "$(TYPO) is not a key"),

@@ -65,7 +65,7 @@
   {{- range $variable, $text := $given }}{{ $_ := set $all $variable $text }}{{ end -}}
 
   {{- $settings := dict "plain" dict "secret" dict -}}
-  {{- $hidden := "^KLAMM_(STORE(_META|_LOG|_INDEX)?|REGISTRY_URL)$|_(PASSWORD|SECRET|SASL_.*_USERS?|KEYSTORE_KEY|CERTIFICATE_CHAIN|CERTIFICATES)$" -}}
+  {{- $hidden := "^KLAMM_(STORE(_META|_LOG|_INDEX)?|REGISTRY_URL)$|_(PASSWORD|CATALOG_TOKEN|CATALOG_CREDENTIAL|SECRET|SASL_.*_USERS?|KEYSTORE_KEY|CERTIFICATE_CHAIN|CERTIFICATES)$" -}}
   {{- range $variable, $text := $all -}}
     {{- $isSecret := or (regexMatch $hidden $variable) (regexMatch "://[^/]*@" $text) -}}
     {{- /* Kubernetes expands $(NAME), and $$ to $, only in the pod's own text. */ -}}
