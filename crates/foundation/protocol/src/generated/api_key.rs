@@ -160,11 +160,13 @@ pub enum ApiKey {
     AlterShareGroupOffsets = 91,
     /// delete the offsets of topics of an empty share group.
     DeleteShareGroupOffsets = 92,
+    /// a member sends the processing graph of its topology (KIP-1331).
+    StreamsGroupTopologyDescriptionUpdate = 93,
 }
 
 impl ApiKey {
     /// All of them, ascending.
-    pub const ALL: [Self; 77] = [
+    pub const ALL: [Self; 78] = [
         Self::Produce,
         Self::Fetch,
         Self::ListOffsets,
@@ -242,6 +244,7 @@ impl ApiKey {
         Self::DescribeShareGroupOffsets,
         Self::AlterShareGroupOffsets,
         Self::DeleteShareGroupOffsets,
+        Self::StreamsGroupTopologyDescriptionUpdate,
     ];
 
     pub(crate) const fn info(self) -> ApiInfo {
@@ -320,11 +323,14 @@ impl ApiKey {
             Self::WriteShareGroupState => info("WriteShareGroupState", (0, 1), (0, 1), Some(0)),
             Self::DeleteShareGroupState => info("DeleteShareGroupState", (0, 0), (0, 0), Some(0)),
             Self::ReadShareGroupStateSummary => info("ReadShareGroupStateSummary", (0, 1), (0, 1), Some(0)),
-            Self::StreamsGroupHeartbeat => info("StreamsGroupHeartbeat", (0, 0), (0, 0), Some(0)),
-            Self::StreamsGroupDescribe => info("StreamsGroupDescribe", (0, 0), (0, 0), Some(0)),
+            Self::StreamsGroupHeartbeat => info("StreamsGroupHeartbeat", (0, 1), (0, 1), Some(0)),
+            Self::StreamsGroupDescribe => info("StreamsGroupDescribe", (0, 1), (0, 1), Some(0)),
             Self::DescribeShareGroupOffsets => info("DescribeShareGroupOffsets", (0, 1), (0, 1), Some(0)),
             Self::AlterShareGroupOffsets => info("AlterShareGroupOffsets", (0, 0), (0, 0), Some(0)),
             Self::DeleteShareGroupOffsets => info("DeleteShareGroupOffsets", (0, 0), (0, 0), Some(0)),
+            Self::StreamsGroupTopologyDescriptionUpdate => {
+                info("StreamsGroupTopologyDescriptionUpdate", (0, 0), (0, 0), Some(0))
+            }
         }
     }
 }

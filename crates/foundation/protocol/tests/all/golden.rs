@@ -9,17 +9,12 @@ use std::io::Read;
 const GOLDEN: &[u8] = include_bytes!("../../../../../testing/conformance/golden/data/messages.tsv.gz");
 
 /// The versions of APIs that the library has and the codec leaves out. The README gives the reasons.
-const UNSERVED: [(&str, i16); 5] = [
-    ("InitProducerId", 6),
-    ("StreamsGroupHeartbeat", 1),
-    ("StreamsGroupDescribe", 1),
-    ("StreamsGroupTopologyDescriptionUpdate", 0),
-    ("UnregisterController", 0),
-];
+const UNSERVED: [(&str, i16); 2] = [("InitProducerId", 6), ("UnregisterController", 0)];
 
-/// Fields that Kafka renamed after we had released them: the message, Kafka's name, and ours.
-const RENAMED: [(&str, &str, &str); 2] = [
+/// Fields that Kafka renamed after we had released them: the message, Kafka's name, and ours. They apply in order.
+const RENAMED: [(&str, &str, &str); 3] = [
     ("TxnOffsetCommitRequest", "generationIdOrMemberEpoch", "generationId"),
+    ("StreamsGroupHeartbeatResponse", "acceptableRecoveryLag", "acceptableRecoveryLagV1"),
     ("StreamsGroupHeartbeatResponse", "acceptableRecoveryLagLegacy", "acceptableRecoveryLag"),
 ];
 
@@ -61,7 +56,9 @@ fn golden_bytes() {
 fn compare(codec: &Codec, version: i16, bytes: &[u8], json: &str) -> Result<(), String> {
     let (reencoded, found) = (codec.reencode)(bytes, version).map_err(|e| e.to_string())?;
     let renamed = RENAMED.iter().filter(|(message, ..)| *message == codec.name);
-    let json = renamed.fold(json.to_owned(), |json, &(_, kafka_name, ours)| json.replace(kafka_name, ours));
+    let json = renamed.fold(json.to_owned(), |json, &(_, kafka_name, ours)| {
+        json.replace(&format!("\"{kafka_name}\""), &format!("\"{ours}\""))
+    });
     let expected: Value = serde_json::from_str(&json).map_err(|e| e.to_string())?;
     if let Some(difference) = difference("", &expected, &found) {
         return Err(difference);
