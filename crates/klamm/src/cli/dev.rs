@@ -105,6 +105,12 @@ fn without_rebalance_delays(mut config: Config) -> Config {
     if !config.sources.of("group.consumer.assignment.interval.ms").is_set() {
         config.group_consumer_assignment_interval_ms = config.group_consumer_min_assignment_interval_ms;
     }
+    if !config.sources.of("group.streams.initial.rebalance.delay.ms").is_set() {
+        config.group_streams_initial_rebalance_delay_ms = 0;
+    }
+    if !config.sources.of("group.streams.assignment.interval.ms").is_set() {
+        config.group_streams_assignment_interval_ms = config.group_streams_min_assignment_interval_ms;
+    }
     serve::with_machine_defaults(config)
 }
 

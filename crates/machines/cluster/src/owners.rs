@@ -111,10 +111,14 @@ impl Cluster {
         owner: &ConfigOwner,
         change: &ConfigsChange,
     ) -> Result<Configs, InvalidConfigs> {
+        let configs = apply_change(&self.configs_of(owner), change);
         if matches!(owner, ConfigOwner::Group(_)) {
             self.format_level().require(FormatLevel::CONSUMER_GROUPS, "a group configuration")?;
+            if configs.keys().any(|name| name.starts_with("streams.")) {
+                self.format_level()
+                    .require(FormatLevel::STREAMS_GROUPS, "a streams group's configuration")?;
+            }
         }
-        let configs = apply_change(&self.configs_of(owner), change);
         if configs_bytes(&configs) > CONFIGS_BYTES_MAX {
             return Err(InvalidConfigs::OwnerTooLarge);
         }

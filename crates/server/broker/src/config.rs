@@ -10,4 +10,5 @@ pub(crate) mod group_keys;
 pub(crate) mod log_config;
 pub(crate) mod schema_rule;
 pub(crate) mod share_settings;
+pub(crate) mod streams_settings;
 pub(crate) mod topic_configs;

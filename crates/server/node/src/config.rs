@@ -23,6 +23,7 @@ mod overrides;
 mod prices;
 mod registry;
 mod secrets;
+mod streams_groups;
 mod tls_sources;
 mod users;
 mod value;
@@ -215,6 +216,7 @@ impl Config {
         self.check_cleaner()?;
         self.check_prices()?;
         self.check_consumer_groups()?;
+        self.check_streams_groups()?;
         self.check_registry()?;
         self.path_prefix()?;
         self.zone_map()?;

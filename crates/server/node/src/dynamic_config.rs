@@ -335,7 +335,11 @@ fn describe_key(key: &Key, static_config: &Config, overrides: &ClientOverrides) 
         default,
         is_dynamic: key.is_dynamic(),
         has_effect: !KEYS_WITHOUT_EFFECT.contains(&key.name),
-        kind: if key.name == CLEANABLE_RATIO_KEY { ConfigType::Double } else { config_type(&key.kind) },
+        kind: match key.name {
+            CLEANABLE_RATIO_KEY => ConfigType::Double,
+            "group.streams.rack.aware.assignment.tags" => ConfigType::List,
+            _ => config_type(&key.kind),
+        },
         doc: key.doc(),
         sensitive: matches!(key.kind, Kind::Stores | Kind::Secret),
     }

@@ -1,9 +1,9 @@
-//! Describes and changes the configurations of groups. Errors and synonyms match Kafka 4.4. Left out: the keys of streams groups.
+//! Describes and changes the configurations of groups. Errors and synonyms match Kafka 4.4.
 //!
 //! A change is validated against the controller's broker configuration, and against the group's values at that moment. So stored values may
 //! violate limits that change later, and two concurrent changes may leave a heartbeat interval that is not below the session timeout.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use klamm_cluster::{
     ConfigChange, ConfigOwner, ConfigsChange,
@@ -15,7 +15,9 @@ use super::{
     entries::{ConfigRow, ConfigType, Refusal, SOURCE_DEFAULT, SOURCE_GROUP, Synonym, synonyms},
     group_keys::{
         CONSUMER_HEARTBEAT_INTERVAL, CONSUMER_SESSION_TIMEOUT, DEAD_LETTER_TOPIC, GroupConfigValues,
-        NUMBER_KEYS, SHARE_HEARTBEAT_INTERVAL, SHARE_OFFSET_RESET, SHARE_SESSION_TIMEOUT, TEXT_KEYS,
+        INTERNAL_KEYS, NUMBER_KEYS, SHARE_HEARTBEAT_INTERVAL, SHARE_OFFSET_RESET, SHARE_SESSION_TIMEOUT,
+        STREAMS_ASSIGNOR, STREAMS_HEARTBEAT_INTERVAL, STREAMS_RACK_AWARE_TAGS, STREAMS_SESSION_TIMEOUT,
+        TEXT_KEYS, list_items,
     },
     share_settings::OffsetReset,
 };
@@ -29,8 +31,6 @@ const GROUP_ID_BYTES_MAX: usize = i16::MAX as usize;
 enum GroupConfigError {
     #[error("Unknown group config name: {}", .0.escape_debug())]
     UnknownKey(String),
-    #[error("Unknown group config name: {}; streams groups are not supported", .0.escape_debug())]
-    StreamsKey(String),
     #[error(transparent)]
     Value(#[from] InvalidValue),
     #[error(
@@ -44,6 +44,19 @@ enum GroupConfigError {
     InternalDeadLetterTopic,
     #[error("{key} must be in the range {min} to {max} inclusive.")]
     OutOfRange { key: &'static str, min: i32, max: i32 },
+    #[error("{key} must be greater than or equal to {min}")]
+    BelowMinimum { key: &'static str, min: i32 },
+    #[error("{key} must be less than or equal to {max}")]
+    AboveMaximum { key: &'static str, max: i32 },
+    #[error("{} must not contain duplicate tag keys.", STREAMS_RACK_AWARE_TAGS.name)]
+    DuplicateTag,
+    #[error("Configuration '{}' values must not be empty.", STREAMS_RACK_AWARE_TAGS.name)]
+    EmptyTag,
+    #[error(
+        "streams.assignor.name '{}' is not a registered task assignor. Registered assignors are: [sticky].",
+        .0.escape_debug()
+    )]
+    UnknownAssignor(String),
     #[error("{session} must be greater than {heartbeat}")]
     SessionTooShort { session: &'static str, heartbeat: &'static str },
 }
@@ -95,13 +108,14 @@ impl Broker {
             values.row((key.name, ConfigType::Int, key.doc), values.number(key).to_string(), inherited)
         });
         let texts = TEXT_KEYS.iter().map(|key| {
-            values.row(
-                (key.name, key.kind, key.doc),
-                values.text(key).to_owned(),
-                vec![(key.name, Some(key.default.to_owned()), SOURCE_DEFAULT)],
-            )
+            let inherited = match key.broker_key {
+                Some(broker_key) => synonyms(&values.tunables.settings, broker_key),
+                None => vec![(key.name, Some(key.default.to_owned()), SOURCE_DEFAULT)],
+            };
+            values.row((key.name, key.kind, key.doc), values.text(key).to_owned(), inherited)
         });
-        numbers.chain(texts).collect()
+        let is_listed = |row: &ConfigRow| row.source != SOURCE_DEFAULT || !INTERNAL_KEYS.contains(&row.name);
+        numbers.chain(texts).filter(is_listed).collect()
     }
 
     /// Validates a change of a group's configuration, and the resulting configuration. Returns the change with its values in Kafka's
@@ -153,10 +167,7 @@ fn canonical(name: &str, value: &str) -> Result<String, GroupConfigError> {
         return Ok(ValueType::Int(key.least).canonical(name, value)?);
     }
     let Some(key) = TEXT_KEYS.iter().find(|key| key.name == name) else {
-        return Err(match name.starts_with("streams.") {
-            true => GroupConfigError::StreamsKey(name.to_owned()),
-            false => GroupConfigError::UnknownKey(name.to_owned()),
-        });
+        return Err(GroupConfigError::UnknownKey(name.to_owned()));
     };
     let value = key.value_type.canonical(name, value)?;
     if name == SHARE_OFFSET_RESET.name && OffsetReset::parse(&value).is_none() {
@@ -165,20 +176,46 @@ fn canonical(name: &str, value: &str) -> Result<String, GroupConfigError> {
     if name == DEAD_LETTER_TOPIC.name && value.starts_with("__") {
         return Err(GroupConfigError::InternalDeadLetterTopic);
     }
+    if name == STREAMS_ASSIGNOR.name && value != STREAMS_ASSIGNOR.default {
+        return Err(GroupConfigError::UnknownAssignor(value));
+    }
+    if name == STREAMS_RACK_AWARE_TAGS.name {
+        return canonical_tags(&value);
+    }
     Ok(value)
+}
+
+fn canonical_tags(value: &str) -> Result<String, GroupConfigError> {
+    let tags = list_items(value);
+    let distinct: BTreeSet<&str> = tags.iter().copied().collect();
+    if distinct.len() < tags.len() {
+        return Err(GroupConfigError::DuplicateTag);
+    }
+    if distinct.contains("") {
+        return Err(GroupConfigError::EmptyTag);
+    }
+    Ok(tags.join(","))
 }
 
 fn check_limits(values: &GroupConfigValues) -> Result<(), GroupConfigError> {
     let settings = &values.tunables.settings;
     for key in NUMBER_KEYS {
-        let (min, max) = (key.min.value(settings), key.max.value(settings));
-        if values.overridden_number(key).is_some_and(|value| !(min..=max).contains(&value)) {
-            return Err(GroupConfigError::OutOfRange { key: key.name, min, max });
+        let Some(value) = values.overridden_number(key) else { continue };
+        let bounds = [&key.min, &key.max].map(|bound| bound.as_ref().map(|bound| bound.value(settings)));
+        let key = key.name;
+        match bounds {
+            [Some(min), Some(max)] if !(min..=max).contains(&value) => {
+                return Err(GroupConfigError::OutOfRange { key, min, max });
+            }
+            [Some(min), None] if value < min => return Err(GroupConfigError::BelowMinimum { key, min }),
+            [None, Some(max)] if value > max => return Err(GroupConfigError::AboveMaximum { key, max }),
+            _ => {}
         }
     }
     for (session, heartbeat) in [
         (&CONSUMER_SESSION_TIMEOUT, &CONSUMER_HEARTBEAT_INTERVAL),
         (&SHARE_SESSION_TIMEOUT, &SHARE_HEARTBEAT_INTERVAL),
+        (&STREAMS_SESSION_TIMEOUT, &STREAMS_HEARTBEAT_INTERVAL),
     ] {
         if values.number(session) <= values.number(heartbeat) {
             return Err(GroupConfigError::SessionTooShort {

@@ -1,6 +1,6 @@
 //! ApiVersions v0-5 (KIP-35, KIP-511, KIP-584). It requires no authentication. Of Kafka's features, Klamm supports `group.version`
-//! (KIP-848), `share.version` and `transaction.version` (KIP-890). Its own feature is `klamm.format.level`. v5: a client that expects
-//! another cluster or broker at this address gets REBOOTSTRAP_REQUIRED (KIP-1242).
+//! (KIP-848), `share.version`, `streams.version` and `transaction.version` (KIP-890). Its own feature is `klamm.format.level`.
+//! v5: a client that expects another cluster or broker at this address gets REBOOTSTRAP_REQUIRED (KIP-1242).
 
 use klamm_cluster::ConfigOwner;
 use klamm_model::FormatLevel;
@@ -115,6 +115,7 @@ fn finalized_features<'a>(broker: &Broker) -> Vec<FinalizedFeatureKey<'a>> {
         (FormatLevel::FEATURE, format_level.0),
         (GROUP_VERSION.name, broker.group_version()),
         (SHARE_VERSION.name, broker.share_version()),
+        (STREAMS_VERSION.name, broker.finalized_streams_version()),
         (TRANSACTION_VERSION.name, broker.feature_level(TRANSACTION_VERSION)),
     ];
     let features = levels.into_iter().filter(|(_, level)| *level > 0).map(|(name, level)| {
@@ -139,12 +140,16 @@ const GROUP_VERSION: Feature =
 /// Level 1 enables share groups, and level 2 their dead-letter topics.
 const SHARE_VERSION: Feature =
     Feature { name: "share.version", level_max: 2, format_level_min: FormatLevel::SHARE_GROUPS };
+/// Level 1 enables streams groups.
+const STREAMS_VERSION: Feature =
+    Feature { name: "streams.version", level_max: 1, format_level_min: FormatLevel::STREAMS_GROUPS };
 /// At level 2, the producer epoch is bumped with each transaction, and a batch adds its partition to the transaction implicitly. The broker
 /// serves clients of all levels, whichever level is finalized.
 const TRANSACTION_VERSION: Feature =
     Feature { name: "transaction.version", level_max: 2, format_level_min: FormatLevel::FIRST };
 /// The Kafka features that Klamm supports.
-pub(crate) const FEATURES: [Feature; 3] = [GROUP_VERSION, SHARE_VERSION, TRANSACTION_VERSION];
+pub(crate) const FEATURES: [Feature; 4] =
+    [GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION];
 /// The first version whose clients accept a feature with a minimum level of 0 (KIP-1022).
 const FEATURE_LEVEL_0_SINCE: i16 = 4;
 
@@ -167,6 +172,11 @@ impl Broker {
     /// The finalized level of `share.version`.
     pub(crate) fn share_version(&self) -> i16 {
         self.feature_level(SHARE_VERSION)
+    }
+
+    /// The finalized level of `streams.version`.
+    pub(crate) fn finalized_streams_version(&self) -> i16 {
+        self.feature_level(STREAMS_VERSION)
     }
 }
 

@@ -87,7 +87,7 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
             alter::validated_owner_change(incoming, owner, changes)
         }
         ConfigResource::Group => {
-            // No group configuration is a list, so there is no list default.
+            // As in Kafka, APPEND and SUBTRACT apply to no group configuration, not even to a list.
             let changes = resource.configs.iter().map(|config| change(config, &|| None));
             let changes = ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?);
             alter::validated_group_change(incoming, &resource.resource_name, changes)

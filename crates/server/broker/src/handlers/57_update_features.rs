@@ -1,5 +1,5 @@
-//! UpdateFeatures v0-2 (KIP-584): changes the level of a feature. Of Kafka's features, Klamm supports `group.version`, `share.version` and
-//! `transaction.version`. Its own feature, `klamm.format.level`, can only be raised.
+//! UpdateFeatures v0-2 (KIP-584): changes the level of a feature. Of Kafka's features, Klamm supports `group.version`, `share.version`,
+//! `streams.version` and `transaction.version`. Its own feature, `klamm.format.level`, can only be raised.
 
 use klamm_cluster::{Command, ConfigChange, ConfigOwner, ConfigsChange, Reply};
 use klamm_model::FormatLevel;

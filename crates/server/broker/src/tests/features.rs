@@ -1,4 +1,4 @@
-//! `group.version` follows the format level, unless an operator lowers it.
+//! `group.version` and `streams.version` follow the format level, unless an operator lowers them.
 
 use std::sync::Arc;
 
@@ -77,4 +77,17 @@ async fn one_request_raises_format_level_and_group_version() {
     let broker = broker_at_first_format_level().await;
     update(&broker, &[ENABLE, RAISE]).await.unwrap();
     assert_eq!(finalized(&broker).await, Some(1));
+}
+
+#[tokio::test]
+async fn streams_version_rises_with_its_format_level() {
+    let broker = broker_at_first_format_level().await;
+    update(&broker, &[RAISE]).await.unwrap();
+    assert_eq!(broker.streams_version(), 0);
+    let message = update(&broker, &[("streams.version", 1, UPGRADE)]).await.unwrap_err();
+    assert!(message.contains("streams.version needs format level 3"), "{message}");
+    update(&broker, &[(FormatLevel::FEATURE, FormatLevel::STREAMS_GROUPS.0, UPGRADE)]).await.unwrap();
+    assert_eq!(broker.streams_version(), 1);
+    update(&broker, &[("streams.version", 0, DOWNGRADE)]).await.unwrap();
+    assert_eq!(broker.streams_version(), 0);
 }

@@ -24,6 +24,20 @@ async fn broker_at_level(level: FormatLevel) -> Arc<Broker> {
     broker(parts, Arc::new(NoAclAuthorizer)).await
 }
 
+/// Returns a key of the broker's static configuration.
+fn setting(name: &'static str, value: &str) -> Setting {
+    Setting {
+        name,
+        values: vec![(ConfigSource::Static, Some(value.to_owned()))],
+        default: None,
+        is_dynamic: false,
+        has_effect: true,
+        kind: ConfigType::Int,
+        doc: "",
+        sensitive: false,
+    }
+}
+
 async fn send(
     broker: &Arc<Broker>,
     group: &'static str,
@@ -110,7 +124,7 @@ async fn values_are_set_replaced_and_deleted() {
 
 #[tokio::test]
 async fn invalid_values_get_kafkas_error_messages() {
-    let broker = broker_at_level(FormatLevel::CONSUMER_GROUPS).await;
+    let broker = broker_at_level(FormatLevel::STREAMS_GROUPS).await;
     for (operation, expected) in [
         ((SESSION, SET, "44999"), "must be in the range 45000 to 60000 inclusive."),
         ((SESSION, SET, "60001"), "must be in the range 45000 to 60000 inclusive."),
@@ -121,7 +135,13 @@ async fn invalid_values_get_kafkas_error_messages() {
         ((SESSION, APPEND, "1"), "because its type is not LIST."),
         (("no.such", SET, "1"), "Unknown group config name: no.such"),
         (("share.isolation.level", SET, "committed"), "one of: read_committed, read_uncommitted"),
-        (("streams.num.standby.replicas", SET, "1"), "streams groups are not supported"),
+        (("streams.num.standby.replicas", SET, "3"), "must be less than or equal to 2"),
+        (("streams.task.offset.interval.ms", SET, "1"), "must be greater than or equal to 15000"),
+        (("streams.session.timeout.ms", SET, "1"), "must be in the range 45000 to 60000 inclusive."),
+        (("streams.acceptable.recovery.lag", SET, "-1"), "Value must be at least 0"),
+        (("streams.rack.aware.assignment.tags", SET, "a, a"), "must not contain duplicate tag keys."),
+        (("streams.rack.aware.assignment.tags", SET, "a,,b"), "values must not be empty."),
+        (("streams.assignor.name", SET, "range"), "Registered assignors are: [sticky]."),
     ] {
         let message = change(&broker, &[operation]).await.unwrap_err();
         assert!(message.ends_with(expected), "{message}");
@@ -133,16 +153,6 @@ async fn invalid_values_get_kafkas_error_messages() {
 #[tokio::test]
 async fn group_config_is_validated_against_broker_config() {
     let broker = broker_at_level(FormatLevel::CONSUMER_GROUPS).await;
-    let setting = |name: &'static str, value: &str| Setting {
-        name,
-        values: vec![(ConfigSource::Static, Some(value.to_owned()))],
-        default: None,
-        is_dynamic: false,
-        has_effect: true,
-        kind: ConfigType::Int,
-        doc: "",
-        sensitive: false,
-    };
     let settings = vec![
         setting("group.consumer.min.session.timeout.ms", "1000"),
         setting("group.consumer.session.timeout.ms", "8000"),
@@ -166,4 +176,46 @@ async fn group_config_requires_its_format_level() {
         assert!(message.starts_with("a group configuration needs format level 2"), "{message}");
     }
     assert_eq!(describe_timing(&broker).await, ["5000 from 5", "45000 from 5"]);
+}
+
+#[tokio::test]
+async fn streams_keys_require_their_format_level() {
+    let broker = broker_at_level(FormatLevel::CONSUMER_GROUPS).await;
+    let message = change(&broker, &[("streams.num.standby.replicas", SET, "1")]).await.unwrap_err();
+    assert!(message.contains("needs format level 3"), "{message}");
+}
+
+#[tokio::test]
+async fn streams_group_overrides_the_brokers_values() {
+    const LAG: &str = "streams.acceptable.recovery.lag";
+    let broker = broker_at_level(FormatLevel::STREAMS_GROUPS).await;
+    let settings = vec![
+        setting("group.streams.rack.aware.assignment.tags", "zone"),
+        setting("group.streams.num.standby.replicas", "1"),
+    ];
+    broker.set_tunables(Tunables { settings, ..Tunables::default() });
+    let operations = [
+        ("streams.rack.aware.assignment.tags", SET, " a , b"),
+        ("streams.num.standby.replicas", SET, "2"),
+        (LAG, SET, "5000000000"),
+    ];
+    change(&broker, &operations).await.unwrap();
+
+    let (own, inherited) = (broker.streams_config("g"), broker.streams_config("other"));
+    assert_eq!((own.standby_replicas, own.acceptable_recovery_lag), (2, 5_000_000_000));
+    assert_eq!(own.rack_aware_tags, ["a", "b"]);
+    assert_eq!((inherited.standby_replicas, inherited.acceptable_recovery_lag), (1, 10_000));
+    assert_eq!(inherited.rack_aware_tags, ["zone"]);
+    let lists_lag = |group: &str| broker.group_config_rows(group).iter().any(|row| row.name == LAG);
+    assert!(lists_lag("g") && !lists_lag("other"), "an internal key is described only if it is set");
+}
+
+#[tokio::test]
+async fn rebalance_protocols_can_disable_streams_groups() {
+    let broker = broker_at_level(FormatLevel::STREAMS_GROUPS).await;
+    for (protocols, version) in [("classic,consumer", 0), ("classic, consumer, streams", 1)] {
+        let settings = vec![setting("group.coordinator.rebalance.protocols", protocols)];
+        broker.set_tunables(Tunables { settings, ..Tunables::default() });
+        assert_eq!((broker.streams_version(), broker.finalized_streams_version()), (version, 1));
+    }
 }

@@ -43,6 +43,7 @@ const DYNAMIC_KEYS: &[&str] = &[
     "replica.alter.log.dirs.io.max.bytes.per.second",
     "producer.id.expiration.ms",
     "group.consumer.assignment.interval.ms",
+    "group.streams.assignment.interval.ms",
     "errors.deadletterqueue.topic.name.prefix",
     "fetch.max.bytes",
     "max.connections",

@@ -16,6 +16,7 @@ macro_rules! bounded {
         ]
     }};
 }
+pub(super) use bounded;
 
 impl Config {
     pub(super) fn check_consumer_groups(&self) -> Result<(), ConfigError> {
@@ -116,7 +117,7 @@ impl Config {
         Ok(())
     }
 
-    fn check_setting_in_range(
+    pub(super) fn check_setting_in_range(
         &self,
         value: NumericSetting,
         min: NumericSetting,

@@ -83,6 +83,8 @@ const ASSIGNORS: Kind = Kind::Words(&[
     "org.apache.kafka.coordinator.group.assignor.UniformAssignor",
     "org.apache.kafka.coordinator.group.assignor.RangeAssignor",
 ]);
+const TASK_ASSIGNORS: Kind =
+    Kind::Words(&["sticky", "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor"]);
 
 keys! {
     /// Where Kafka clients connect: HOST:PORT, or several as NAME://HOST:PORT,… Port 0 chooses a free port.
@@ -472,6 +474,57 @@ keys! {
     group_share_max_share_sessions: i32, "group.share.max.share.sessions" = "2000", Kind::Int { min: 1, max: INT_MAX };
     /// The required prefix of the name of a share group's dead-letter topic.
     errors_deadletterqueue_topic_name_prefix: String, "errors.deadletterqueue.topic.name.prefix" = "dlq.", Kind::Text;
+    /// The default session timeout in streams groups (KIP-1071).
+    group_streams_session_timeout_ms: i32, "group.streams.session.timeout.ms" = "45000", Kind::Millis { min: 1, max: INT_MAX };
+    /// The shortest streams.session.timeout.ms that a group may be given.
+    group_streams_min_session_timeout_ms: i32, "group.streams.min.session.timeout.ms" = "45000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The longest streams.session.timeout.ms that a group may be given.
+    group_streams_max_session_timeout_ms: i32, "group.streams.max.session.timeout.ms" = "60000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The default heartbeat interval in streams groups.
+    group_streams_heartbeat_interval_ms: i32, "group.streams.heartbeat.interval.ms" = "5000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The shortest streams.heartbeat.interval.ms that a group may be given.
+    group_streams_min_heartbeat_interval_ms: i32, "group.streams.min.heartbeat.interval.ms" = "5000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The longest streams.heartbeat.interval.ms that a group may be given.
+    group_streams_max_heartbeat_interval_ms: i32, "group.streams.max.heartbeat.interval.ms" = "15000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The maximum number of members of a streams group.
+    group_streams_max_size: i32, "group.streams.max.size" = "2147483647", Kind::Int { min: 1, max: INT_MAX };
+    /// The default number of standby replicas of each stateful task.
+    group_streams_num_standby_replicas: i32, "group.streams.num.standby.replicas" = "0", Kind::Int { min: 0, max: INT_MAX };
+    /// The highest streams.num.standby.replicas that a group may be given.
+    group_streams_max_standby_replicas: i32, "group.streams.max.standby.replicas" = "2", Kind::Int { min: 0, max: INT_MAX };
+    /// The default time that the first assignment of a streams group waits for more members.
+    group_streams_initial_rebalance_delay_ms: i32, "group.streams.initial.rebalance.delay.ms" = "3000",
+        Kind::Millis { min: 0, max: INT_MAX };
+    /// The default minimum time between two assignments of a streams group.
+    group_streams_assignment_interval_ms: i32, "group.streams.assignment.interval.ms" = "1000",
+        Kind::Millis { min: 0, max: INT_MAX };
+    /// The shortest streams.assignment.interval.ms that a group may be given.
+    group_streams_min_assignment_interval_ms: i32, "group.streams.min.assignment.interval.ms" = "0",
+        Kind::Millis { min: 0, max: INT_MAX };
+    /// The longest streams.assignment.interval.ms that a group may be given.
+    group_streams_max_assignment_interval_ms: i32, "group.streams.max.assignment.interval.ms" = "15000",
+        Kind::Millis { min: 0, max: INT_MAX };
+    /// The default interval at which the members of a streams group report their tasks' offsets.
+    group_streams_task_offset_interval_ms: i32, "group.streams.task.offset.interval.ms" = "60000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The shortest streams.task.offset.interval.ms that a group may be given.
+    group_streams_min_task_offset_interval_ms: i32, "group.streams.min.task.offset.interval.ms" = "15000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The default changelog lag, in offsets, up to which a member considers a task caught up.
+    group_streams_acceptable_recovery_lag: i64, "group.streams.acceptable.recovery.lag" = "10000",
+        Kind::Int { min: 0, max: i64::MAX };
+    /// The client tags that the members of a streams group should have by default, separated by commas.
+    group_streams_rack_aware_assignment_tags: String, "group.streams.rack.aware.assignment.tags" = "", Kind::Text;
+    /// The task assignors that a streams group may choose. Klamm has only the sticky assignor.
+    group_streams_assignors: String, "group.streams.assignors" = "sticky", TASK_ASSIGNORS;
+    /// Without streams, streams groups are refused. classic and consumer are required; share has no effect.
+    group_coordinator_rebalance_protocols: String, "group.coordinator.rebalance.protocols" = "classic,consumer,streams",
+        Kind::Words(&["classic", "consumer", "share", "streams"]);
     /// The longest metadata that a client may commit with an offset, in UTF-16 units.
     offset_metadata_max_bytes: usize, "offset.metadata.max.bytes" = "4096", Kind::Int { min: 0, max: INT_MAX };
     /// How long the offsets of a group without members are kept, in minutes.

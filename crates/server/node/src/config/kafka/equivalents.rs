@@ -20,7 +20,9 @@ const CLAMPED_KEYS: &[&str] = &[
 pub(super) fn convert_value(key: &str, value: &str) -> String {
     match (key, value.parse::<i64>(), range(key)) {
         ("listener.security.protocol.map", ..) => value.to_ascii_uppercase().replace(char::is_whitespace, ""),
-        ("group.consumer.migration.policy", ..) => value.to_ascii_lowercase(),
+        ("group.consumer.migration.policy" | "group.coordinator.rebalance.protocols", ..) => {
+            value.to_ascii_lowercase()
+        }
         _ if key.ends_with("store.type") => value.to_ascii_uppercase(),
         _ if key.ends_with("ssl.client.auth") => value.to_ascii_lowercase(),
         // In Kafka, -1 means that an id is generated.

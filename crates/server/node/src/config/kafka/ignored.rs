@@ -104,10 +104,6 @@ pub(super) const IGNORE_REASONS_BY_PREFIX: &[(&[&str], &str)] = &[
     ),
     (&["max.request.partition.size.limit"], "the largest page of DescribeTopicPartitions is fixed"),
     (
-        &["group.coordinator.rebalance.protocols"],
-        "the feature group.version turns the consumer protocol on and off: docs/use/groups.md",
-    ),
-    (
         &["group.coordinator.", "offsets.commit.", "offsets.load."],
         "coordinators write to the journals of their shards, and have no buffers, timeouts or threads to tune",
     ),
@@ -127,7 +123,18 @@ pub(super) const IGNORE_REASONS_BY_PREFIX: &[(&[&str], &str)] = &[
         &["errors.deadletterqueue.auto.create."],
         "a dead-letter topic has to be created first: docs/use/share-groups.md",
     ),
-    (&["group.streams."], "streams groups (KIP-1071) are not served; Kafka Streams uses classic groups"),
+    (
+        &["group.streams.assignor.offload."],
+        "the coordinator assigns tasks itself, and has no background threads for that",
+    ),
+    (
+        &["group.streams.num.warmup.", "group.streams.max.warmup."],
+        "the sticky assignor assigns no warm-up tasks",
+    ),
+    (
+        &["group.streams.topology.description."],
+        "Klamm can't load Java classes, and stores no topology descriptions (KIP-1331)",
+    ),
     (&["offsets.topic."], "offsets are kept with the metadata of groups"),
     (&["transaction.state.log."], "transactions are kept with the metadata of groups"),
     (&["transaction.abort.timed.out."], "open transactions are checked every second"),

@@ -32,7 +32,6 @@ pub(crate) const INERT_KEYS: &[InertKey] = &[
     key("group.coordinator.cached.buffer.max.bytes", Int, "1048588").at_least(524_288),
     key("group.share.assignment.interval.ms", Int, "1000").at_least(0),
     key("group.share.assignor.offload.enable", Boolean, "true"),
-    key("group.streams.assignment.interval.ms", Int, "1000").at_least(0),
     key("group.streams.assignor.offload.enable", Boolean, "true"),
     key("log.cleaner.io.buffer.load.factor", Double, "0.9"),
     key("log.cleaner.io.buffer.size", Int, "524288").at_least(0),

@@ -42,7 +42,6 @@ fn only_unsupported_values_block() {
         ("log.message.timestamp.difference.max.ms", "9223372036854775807", "1000"),
         ("offsets.topic.replication.factor", "3", "5"),
         ("transaction.state.log.min.isr", "2", "3"),
-        ("group.coordinator.rebalance.protocols", "classic, consumer,streams", "classic"),
         ("errors.deadletterqueue.auto.create.topics.enable", "false", "true"),
         ("transaction.two.phase.commit.enable", "false", "true"),
         ("remote.log.storage.system.enable", "false", "true"),
@@ -54,6 +53,22 @@ fn only_unsupported_values_block() {
     let provided = "config.providers=env\nbroker.rack=${env:ZONE}\nnum.io.threads=${env:THREADS}";
     assert_eq!(blocking(provided), ["broker.rack"]);
     load("KAFKA_REMOTE_LOG_STORAGE_SYSTEM_ENABLE=true KLAMM_STORE=s3://bucket/prefix").unwrap();
+}
+
+#[test]
+fn keys_of_streams_groups_apply_unless_klamm_lacks_the_behavior() {
+    let config = load("KAFKA_GROUP_COORDINATOR_REBALANCE_PROTOCOLS=CLASSIC,consumer KAFKA_GROUP_STREAMS_NUM_STANDBY_REPLICAS=1").unwrap();
+    assert_eq!(config.group_coordinator_rebalance_protocols, "classic,consumer");
+    assert_eq!(config.group_streams_num_standby_replicas, 1);
+    for (key, value) in
+        [("group.coordinator.rebalance.protocols", "classic"), ("group.streams.assignors", "a.B")]
+    {
+        assert_eq!(blocking(&format!("{key}={value}")), [key]);
+    }
+    assert!(matches!(
+        translate("group.streams.topology.description.plugin.class=a.B")[0].fate,
+        Fate::Ignored(_)
+    ));
 }
 
 #[test]
