@@ -11,6 +11,7 @@ mod process;
 mod raw;
 mod record;
 mod server;
+mod streams_join;
 mod tools;
 
 pub use ask::{batch, batch_of, records, to_fetch, to_produce};
@@ -21,4 +22,5 @@ pub use process::{Finished, run};
 pub use raw::{Raw, Sent};
 pub use record::{Read, Record, offsets_from};
 pub use server::{Server, binary, run_klamm};
+pub use streams_join::to_join_streams_group;
 pub use tools::{COMPRESSIONS, CONSOLE_FORMAT, KCAT_FORMAT, Tool, console_line, kcat_line};

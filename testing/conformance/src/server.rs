@@ -39,7 +39,7 @@ impl Server {
 
     /// [`Server::start`] with the timings of groups that `oracle/kafka` gives Apache Kafka.
     pub fn start_like_oracle(arguments: &[&str]) -> Server {
-        const TIMINGS: [&str; 7] = [
+        const TIMINGS: [&str; 9] = [
             "group.consumer.assignment.interval.ms=0",
             "group.initial.rebalance.delay.ms=0",
             "group.consumer.heartbeat.interval.ms=300",
@@ -47,6 +47,8 @@ impl Server {
             "group.consumer.min.session.timeout.ms=6000",
             "group.share.min.heartbeat.interval.ms=300",
             "group.share.min.record.lock.duration.ms=1000",
+            "group.streams.initial.rebalance.delay.ms=0",
+            "group.streams.assignment.interval.ms=0",
         ];
         let timings = TIMINGS.into_iter().flat_map(|timing| ["-c", timing]);
         let mut all: Vec<&str> = timings.collect();

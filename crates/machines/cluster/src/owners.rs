@@ -105,7 +105,7 @@ impl Cluster {
     /// Returns the configurations that an owner would have after a change.
     ///
     /// # Errors
-    /// If the cluster's format level does not support this kind of owner, or the configurations would be too large.
+    /// If the cluster's format level does not support this kind of owner or one of the keys, or the configurations would be too large.
     pub fn configs_after(
         &self,
         owner: &ConfigOwner,

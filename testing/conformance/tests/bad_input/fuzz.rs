@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use klamm_conformance::{batch, to_fetch, to_produce};
+use klamm_conformance::{batch, to_fetch, to_join_streams_group, to_produce};
 use klamm_protocol::consumer_group_heartbeat::RequestTopicPartitions;
 use klamm_protocol::create_topics::CreatableTopic;
 use klamm_protocol::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
@@ -63,6 +63,7 @@ fn changed_requests() {
         1,
         &ConsumerGroupHeartbeatRequest { member_epoch: 1, topic_partitions: Some(owned), ..join },
     ));
+    frames.push(frame(1, &to_join_streams_group("streams-by-fuzz", [name.clone()])));
 
     let mut random = Random(0x6b6c_616d_6d00);
     let (mut answered, mut closed, mut silent) = (0, 0, 0);

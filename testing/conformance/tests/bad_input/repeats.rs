@@ -1,7 +1,7 @@
 //! Names that a request repeats: Kafka answers each time, and a thousand bytes would ask for a gigabyte. Few are answered,
 //! many are closed.
 
-use klamm_conformance::{Raw, batch_of, unique};
+use klamm_conformance::{Raw, batch_of, to_join_streams_group, unique};
 use klamm_protocol::describe_configs::DescribeConfigsResource;
 use klamm_protocol::describe_producers::TopicRequest;
 use klamm_protocol::describe_share_group_offsets::{
@@ -15,7 +15,7 @@ use klamm_protocol::{
     Blob, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DescribeConfigsRequest,
     DescribeGroupsRequest, DescribeProducersRequest, DescribeShareGroupOffsetsRequest, ErrorCode,
     JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest, Request, ShareGroupDescribeRequest,
-    ShareGroupHeartbeatRequest, SyncGroupRequest,
+    ShareGroupHeartbeatRequest, StreamsGroupDescribeRequest, SyncGroupRequest,
 };
 
 use crate::share_member::{ACCEPT, GROUP, ShareMember, reset};
@@ -169,6 +169,17 @@ fn offsets() {
         OffsetFetchRequest { groups: vec![of(Some(topics))], ..Default::default() }
     };
     check(&attacked, 8, named, |answer| answer.groups[0].topics[0].partitions.len(), 50_000);
+    attacked.survived(16 * MIB);
+}
+
+#[test]
+fn streams_groups() {
+    let attacked = Attacked::start(&[]);
+    let join = to_join_streams_group(GROUP, (0..500).map(|i: i32| format!("{i:0>200}")));
+    assert!(attacked.connect().ask(1, &join).error_code.is_ok());
+    let request =
+        |count| StreamsGroupDescribeRequest { group_ids: vec![GROUP.into(); count], ..Default::default() };
+    check(&attacked, 1, request, |answer| answer.groups.len(), 5000);
     attacked.survived(16 * MIB);
 }
 

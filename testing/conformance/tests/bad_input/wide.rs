@@ -1,6 +1,6 @@
 //! Requests of very many small parts: an answer or a closed connection, and memory in proportion to the frame.
 
-use klamm_conformance::{Raw, unique};
+use klamm_conformance::{Raw, to_join_streams_group, unique};
 use klamm_protocol::create_topics::CreatableTopic;
 use klamm_protocol::delete_share_group_offsets::DeleteShareGroupOffsetsRequestTopic;
 use klamm_protocol::describe_share_group_offsets::{
@@ -14,7 +14,7 @@ use klamm_protocol::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreateTopicsRequest,
     DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, ErrorCode, FetchRequest,
     ListOffsetsRequest, MetadataRequest, ProduceRequest, Request, ShareGroupDescribeRequest,
-    ShareGroupHeartbeatRequest, encode_request_frame,
+    ShareGroupHeartbeatRequest, StreamsGroupDescribeRequest, encode_request_frame,
 };
 
 use crate::share_member::{ACCEPT, Batches, GROUP, RELEASE, ShareMember, reset};
@@ -160,6 +160,13 @@ fn consumer_groups() {
     check(1, ConsumerGroupHeartbeatRequest { subscribed_topic_regex: Some(pattern), ..join() });
     let group_ids = (0..20_000).map(|i: i32| format!("nowhere-{i}").into()).collect();
     check(1, ConsumerGroupDescribeRequest { group_ids, ..Default::default() });
+}
+
+#[test]
+fn streams_groups() {
+    check(1, to_join_streams_group("wide", (0..50_000).map(|i: i32| format!("nowhere-{i}"))));
+    let group_ids = (0..20_000).map(|i: i32| format!("nowhere-{i}").into()).collect();
+    check(1, StreamsGroupDescribeRequest { group_ids, ..Default::default() });
 }
 
 #[test]

@@ -34,6 +34,7 @@ const UNORDERED: &[(&str, &str)] = &[
     ("ConsumerGroupDescribe", "subscribedTopicNames"),
     ("ConsumerGroupDescribe", "topicPartitions"),
     ("ShareGroupDescribe", "members"),
+    ("StreamsGroupDescribe", "members"),
     ("ListGroups", "groups"),
     ("ListConfigResources", "configResources"),
     ("AlterClientQuotas", "entity"),

@@ -30,6 +30,7 @@ mod selecting;
 mod sessions;
 mod share_groups;
 mod stored;
+mod streams_versions;
 mod topics;
 mod transactions;
 mod versions;
@@ -38,7 +39,12 @@ use klamm_conformance::{Broker, Raw};
 
 /// A broker and a connection to it.
 fn pair() -> (Broker, Raw) {
-    let broker = Broker::start_with(&["-c", "group.initial.rebalance.delay.ms=0"]);
+    let broker = Broker::start_with(&[
+        "-c",
+        "group.initial.rebalance.delay.ms=0",
+        "-c",
+        "group.streams.initial.rebalance.delay.ms=0",
+    ]);
     let mut raw = Raw::connect(broker.addr());
     raw.wait_for_coordinators();
     (broker, raw)

@@ -14,7 +14,7 @@ use klamm_protocol::{
     InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, Uuid,
 };
 
-use crate::{access, admin, consumer_groups, groups, pair, share_groups, transactions};
+use crate::{access, admin, consumer_groups, groups, pair, share_groups, streams_versions, transactions};
 
 /// The first versions of Produce and Fetch that name topics by id.
 const BY_ID: i16 = 13;
@@ -174,6 +174,7 @@ fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16) -> bool {
         _ if groups::exercise(raw, topic, api, version, &what) => {}
         _ if consumer_groups::exercise(raw, topic, api, version, &what) => {}
         _ if share_groups::exercise(raw, api, version, &what) => {}
+        _ if streams_versions::exercise(raw, topic, api, version, &what) => {}
         _ if access::exercise(raw, api, version, &what) => {}
         _ if transactions::exercise(raw, topic, api, version, &what) => {}
         _ => return admin::exercise(raw, topic, api, version, &what),

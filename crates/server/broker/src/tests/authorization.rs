@@ -56,6 +56,7 @@ const TOPIC: Resource<'_> = Resource::Topic("secret");
 const GROUP: Resource<'_> = Resource::Group("secret");
 const READERS: Resource<'_> = Resource::Group("readers");
 const WORKERS: Resource<'_> = Resource::Group("workers");
+const COUNTERS: Resource<'_> = Resource::Group("counters");
 const IDLE: Resource<'_> = Resource::Group("idle");
 const TRANSACTION: Resource<'_> = Resource::TransactionalId("secret");
 const CLUSTER: Resource<'_> = Resource::Cluster;
@@ -288,6 +289,39 @@ async fn create_share_groups(broker: &Arc<crate::Broker>) {
         .await;
 }
 
+/// Returns a heartbeat with which a member of the streams group `counters` joins with a topology that reads the topic.
+fn join_counters(member: &'static str) -> kafka::StreamsGroupHeartbeatRequest<'static> {
+    use kafka::streams_group_heartbeat::{Subtopology, Topology};
+    let subtopology =
+        Subtopology { subtopology_id: "0".into(), source_topics: vec![NAME], ..Default::default() };
+    kafka::StreamsGroupHeartbeatRequest {
+        group_id: "counters".into(),
+        member_id: member.into(),
+        rebalance_timeout_ms: 60_000,
+        process_id: Some("process".into()),
+        topology: Some(Topology { epoch: 0, subtopologies: vec![subtopology] }),
+        active_tasks: Some(vec![]),
+        standby_tasks: Some(vec![]),
+        warmup_tasks: Some(vec![]),
+        ..Default::default()
+    }
+}
+
+fn describe_counters() -> kafka::StreamsGroupDescribeRequest<'static> {
+    kafka::StreamsGroupDescribeRequest { group_ids: vec!["counters".into()], ..Default::default() }
+}
+
+/// Creates the group `counters`. It has no initial delay, because the end of that delay would change its state during a test.
+async fn create_streams_group(broker: &Arc<crate::Broker>) {
+    let mut no_delay = alter_configs(entries::GROUP, "counters");
+    no_delay.resources[0].configs.push(kafka::alter_configs::AlterableConfig {
+        name: "streams.initial.rebalance.delay.ms".into(),
+        value: Some("0".into()),
+    });
+    assert!(send_request(broker, 2, &no_delay).await.unwrap().responses[0].error_code.is_ok());
+    assert!(send_request(broker, 1, &join_counters("a")).await.unwrap().error_code.is_ok());
+}
+
 fn describe_configs(resource_type: i8, name: &'static str) -> kafka::DescribeConfigsRequest<'static> {
     let resource = kafka::describe_configs::DescribeConfigsResource {
         resource_type,
@@ -371,6 +405,12 @@ fn rows() -> Vec<Row> {
         row(0, &[(Read, TOPIC)], alter_share_offsets(), |a| a.responses[0].partitions[0].error_code == TOPIC_DENIED),
         row(0, &[(Delete, IDLE)], delete_share_offsets(), |a| a.error_code == GROUP_DENIED),
         row(0, &[(Read, TOPIC)], delete_share_offsets(), |a| a.responses[0].error_code == TOPIC_DENIED),
+        row(1, &[(Read, COUNTERS)], join_counters("b"), |a| a.error_code == GROUP_DENIED),
+        row(1, &[(Describe, TOPIC)], join_counters("b"), |a| a.error_code == TOPIC_DENIED),
+        row(1, &[(Describe, COUNTERS)], describe_counters(), |a| a.groups[0].error_code == GROUP_DENIED),
+        row(1, &[(Describe, TOPIC)], describe_counters(), |a| a.groups[0].error_code == TOPIC_DENIED && a.groups[0].topology.is_none()),
+        row(0, &[(Read, GROUP)], kafka::StreamsGroupTopologyDescriptionUpdateRequest { group_id: NAME, ..Default::default() },
+            |a| a.error_code == GROUP_DENIED),
         row(4, &[], kafka::ApiVersionsRequest { client_software_name: NAME, client_software_version: "1".into(), ..Default::default() }, |_| false),
         row(7, &[(Create, CLUSTER), (Create, TOPIC)], create("secret", false), |a| a.topics[0].error_code == TOPIC_DENIED),
         row(7, &[(DescribeConfigs, fresh)], create("fresh", true), |a| a.topics[0].topic_config_error_code == TOPIC_DENIED),
@@ -480,7 +520,7 @@ fn rows() -> Vec<Row> {
 #[tokio::test]
 async fn every_api_authorizes_before_acting() {
     let parts = Stores::default().start().await;
-    let raise = klamm_cluster::Command::RaiseFormatLevel(klamm_model::FormatLevel::CONSUMER_GROUPS);
+    let raise = klamm_cluster::Command::RaiseFormatLevel(klamm_model::FormatLevel::STREAMS_GROUPS);
     parts.cluster().unwrap().submit_one(raise).await.unwrap();
     let authorizer = Arc::new(DenyList::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
@@ -489,6 +529,7 @@ async fn every_api_authorizes_before_acting() {
     assert!(send_request(&broker, 4, &init_transactional_producer()).await.unwrap().error_code.is_ok());
     assert!(send_request(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());
     create_share_groups(&broker).await;
+    create_streams_group(&broker).await;
     let state = || (parts.image.load(), parts.groups().values().next().unwrap().image());
     let before = state();
     let mut tested_keys = BTreeSet::new();
@@ -515,7 +556,7 @@ async fn every_api_authorizes_before_acting() {
 #[tokio::test]
 async fn any_one_required_permission_is_enough() {
     let parts = Stores::default().start().await;
-    let raise = klamm_cluster::Command::RaiseFormatLevel(klamm_model::FormatLevel::CONSUMER_GROUPS);
+    let raise = klamm_cluster::Command::RaiseFormatLevel(klamm_model::FormatLevel::STREAMS_GROUPS);
     parts.cluster().unwrap().submit_one(raise).await.unwrap();
     let authorizer = Arc::new(DenyList::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
@@ -524,6 +565,7 @@ async fn any_one_required_permission_is_enough() {
     assert!(send_request(&broker, 4, &init_transactional_producer()).await.unwrap().error_code.is_ok());
     assert!(send_request(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());
     create_share_groups(&broker).await;
+    create_streams_group(&broker).await;
     for (number, row) in rows().into_iter().enumerate() {
         for allowed in 0..row.needs.len() {
             let mut denied = row.needs.clone();

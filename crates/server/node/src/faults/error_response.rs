@@ -6,7 +6,7 @@ use klamm_net::Response;
 use klamm_protocol::{self as protocol, ApiKey, Decode, Decoder, ErrorCode, Message, RequestHeader};
 
 /// The APIs for which [`injection_for`] can build an error response.
-pub(super) const FAILABLE_APIS: [ApiKey; 23] = [
+pub(super) const FAILABLE_APIS: [ApiKey; 24] = [
     ApiKey::Produce,
     ApiKey::Fetch,
     ApiKey::ListOffsets,
@@ -30,6 +30,7 @@ pub(super) const FAILABLE_APIS: [ApiKey; 23] = [
     ApiKey::ShareGroupHeartbeat,
     ApiKey::ShareFetch,
     ApiKey::ShareAcknowledge,
+    ApiKey::StreamsGroupHeartbeat,
 ];
 
 pub(super) fn failable_api_names() -> String {
@@ -144,6 +145,9 @@ pub(super) fn injection_for(
         }
         ApiKey::ShareFetch => encode_response(header, &with!(ShareFetchResponse { error_code })),
         ApiKey::ShareAcknowledge => encode_response(header, &with!(ShareAcknowledgeResponse { error_code })),
+        ApiKey::StreamsGroupHeartbeat => {
+            encode_response(header, &with!(StreamsGroupHeartbeatResponse { error_code }))
+        }
         _ => klamm_broker::error_response(api, version, header.correlation_id, body, error_code),
     };
     frame.map(Injection::Respond)

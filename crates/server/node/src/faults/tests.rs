@@ -95,7 +95,8 @@ fn every_version_can_return_an_error() {
         ConsumerGroupHeartbeatRequest,
         ShareGroupHeartbeatRequest,
         ShareFetchRequest,
-        ShareAcknowledgeRequest
+        ShareAcknowledgeRequest,
+        StreamsGroupHeartbeatRequest
     );
     assert_eq!(checked, error_response::FAILABLE_APIS);
 }

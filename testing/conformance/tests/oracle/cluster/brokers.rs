@@ -11,11 +11,13 @@ use crate::access::{script, secured_properties};
 pub(crate) const ADMIN: &str = "admin";
 
 /// The configuration that both clusters get.
-const COMMON: [&str; 5] = [
+const COMMON: [&str; 7] = [
     "auto.leader.rebalance.enable=false",
     "group.initial.rebalance.delay.ms=0",
     "group.consumer.assignment.interval.ms=0",
     "group.consumer.heartbeat.interval.ms=5000",
+    "group.streams.initial.rebalance.delay.ms=0",
+    "group.streams.assignment.interval.ms=0",
     "offsets.retention.check.interval.ms=86400000",
 ];
 

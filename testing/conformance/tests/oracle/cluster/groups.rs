@@ -1,4 +1,4 @@
-//! The APIs of classic, consumer and share groups, at their coordinator and at the other brokers.
+//! The APIs of classic, consumer, share and streams groups, at their coordinator and at the other brokers.
 //!
 //! Each group is deleted after its rows, because ListGroups would show it at an arbitrary broker after a failover.
 
@@ -16,6 +16,7 @@ pub(crate) fn rows(survey: &mut Survey) {
     classic_group(survey, &topic);
     consumer_group(survey, &topic);
     share_group(survey, &topic);
+    streams_group(survey, &topic);
 }
 
 /// Returns a new group that `role` coordinates, once that broker has loaded it.
@@ -63,6 +64,7 @@ fn describe_and_list(survey: &mut Survey, what: &str, group: &str) {
     survey.describe(what, "DescribeGroups", json!({"groups": [group]}));
     survey.describe(what, "ConsumerGroupDescribe", json!({"groupIds": [group]}));
     survey.describe(what, "ShareGroupDescribe", json!({"groupIds": [group]}));
+    survey.describe(what, "StreamsGroupDescribe", json!({"groupIds": [group]}));
     survey.describe(what, "ListGroups", json!({}));
 }
 
@@ -134,5 +136,19 @@ fn share_group(survey: &mut Survey, topic: &str) {
     survey.ask_all(what, "ShareAcknowledge", acknowledge);
     survey.ask_all("a member leaves", "ShareGroupHeartbeat", share_groups::heartbeat(&group, "member", -1));
     survey.ask_all(what, "DeleteShareGroupOffsets", share_groups::delete(&group, topic));
+    delete(survey, what, &group);
+}
+
+fn streams_group(survey: &mut Survey, topic: &str) {
+    let (what, group) = ("a streams group", group_at(survey, Role::Leader, "streams"));
+    let join = json!({"groupId": group, "memberId": "member", "memberEpoch": 0, "rebalanceTimeoutMs": 120_000, "processId": "process",
+        "topology": {"subtopologies": [{"subtopologyId": "0", "sourceTopics": [topic]}]},
+        "activeTasks": [], "standbyTasks": [], "warmupTasks": []});
+    survey.ask_all(what, "StreamsGroupHeartbeat", join);
+    let description = json!({"groupId": group, "memberId": "member", "topologyDescription": {}});
+    survey.ask_all(what, "StreamsGroupTopologyDescriptionUpdate", description);
+    describe_and_list(survey, what, &group);
+    let leave = json!({"groupId": group, "memberId": "member", "memberEpoch": -1});
+    survey.ask_all("a member leaves", "StreamsGroupHeartbeat", leave);
     delete(survey, what, &group);
 }

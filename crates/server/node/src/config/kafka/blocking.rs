@@ -6,6 +6,7 @@ use crate::config::overrides;
 /// If the value is blocking, returns a description of the accepted values. Returns `None` if the value is harmless.
 pub(super) fn accepted_values_if_blocking(key: &str, value: &str) -> Option<&'static str> {
     let is = |word: &str| value.eq_ignore_ascii_case(word);
+    let lists = |word: &str| value.split(',').any(|item| item.trim().eq_ignore_ascii_case(word));
     let is_above = |max: i64| value.parse::<i64>().is_ok_and(|number| number > max);
     let is_below = |min: i64| value.parse::<i64>().is_ok_and(|number| number < min);
     let is_limit = is_below(i32::MAX.into());
@@ -56,8 +57,8 @@ pub(super) fn accepted_values_if_blocking(key: &str, value: &str) -> Option<&'st
             (is_above(2), "at most 2, because groups and transactions are written to two of three replicas")
         }
         "group.coordinator.rebalance.protocols" => (
-            !value.split(',').any(|protocol| protocol.trim().eq_ignore_ascii_case("consumer")),
-            "a list with consumer; the feature group.version turns that protocol off: docs/use/groups.md",
+            !lists("classic") || !lists("consumer"),
+            "a list with classic and consumer; the feature group.version turns the latter off: docs/use/groups.md",
         ),
         "errors.deadletterqueue.auto.create.topics.enable" => {
             (is("true"), "false; create the dead-letter topics first: docs/use/share-groups.md")

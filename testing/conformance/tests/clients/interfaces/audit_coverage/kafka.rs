@@ -37,7 +37,7 @@ const APIS: Table = &[
     (Read, &["ApiVersions", "SaslHandshake", "FindCoordinator", "DescribeCluster", "DescribeQuorum"]),
     (Read, &["ListOffsets", "OffsetForLeaderEpoch", "DescribeTopicPartitions", "DescribeLogDirs"]),
     (Read, &["OffsetFetch", "ListGroups", "DescribeGroups", "ConsumerGroupDescribe"]),
-    (Read, &["ShareGroupDescribe", "DescribeShareGroupOffsets"]),
+    (Read, &["ShareGroupDescribe", "DescribeShareGroupOffsets", "StreamsGroupDescribe"]),
     (Read, &["DescribeProducers", "DescribeTransactions", "ListTransactions"]),
     (Read, &["DescribeConfigs", "ListConfigResources", "ListPartitionReassignments"]),
     (Read, &["DescribeAcls", "DescribeClientQuotas", "DescribeUserScramCredentials"]),
@@ -47,6 +47,7 @@ const APIS: Table = &[
     (Traffic, &["Produce", "Fetch", "ShareFetch", "ShareAcknowledge"]),
     (Traffic, &["JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup"]),
     (Traffic, &["ConsumerGroupHeartbeat", "ShareGroupHeartbeat"]),
+    (Traffic, &["StreamsGroupHeartbeat", "StreamsGroupTopologyDescriptionUpdate"]),
     (Traffic, &["InitProducerId", "AddPartitionsToTxn", "AddOffsetsToTxn", "TxnOffsetCommit", "EndTxn"]),
     (Traffic, &["GetTelemetrySubscriptions", "PushTelemetry"]),
     // See `unregistering_a_broker_has_an_event`.
