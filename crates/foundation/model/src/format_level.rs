@@ -70,6 +70,8 @@ impl FormatLevel {
     pub const ZONES: Self = Self(3);
     /// The topic configurations `klamm.iceberg.*`.
     pub const ICEBERG: Self = Self(3);
+    /// Streams groups (KIP-1071), and the group configurations `streams.*` (`docs/adr/0076`).
+    pub const STREAMS_GROUPS: Self = Self(3);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///

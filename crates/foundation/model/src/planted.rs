@@ -91,6 +91,8 @@ pub enum Bug {
     CommitAbortedOffsets,
     /// A member of a consumer group is assigned a partition that another member has not revoked yet.
     AssignBeforeRevoke,
+    /// A member of a streams group is assigned an active task that another member has not revoked yet.
+    AssignTaskBeforeRevoke,
     /// A share group redelivers a record that was accepted at its second delivery.
     ForgetAcceptance,
     /// A share group never redelivers a record that was released, or whose lock expired.
@@ -177,6 +179,9 @@ impl Bug {
     /// The bugs in consumer groups (KIP-848).
     pub const CONSUMER_GROUPS: [Self; 1] = [Self::AssignBeforeRevoke];
 
+    /// The bugs in streams groups (KIP-1071).
+    pub const STREAMS_GROUPS: [Self; 1] = [Self::AssignTaskBeforeRevoke];
+
     /// The bugs in share groups (KIP-932).
     pub const SHARE_GROUPS: [Self; 2] = [Self::ForgetAcceptance, Self::ReleaseDropsRecord];
 
@@ -196,6 +201,7 @@ impl Bug {
             &Self::DISKS,
             &Self::TRANSACTIONS,
             &Self::CONSUMER_GROUPS,
+            &Self::STREAMS_GROUPS,
             &Self::SHARE_GROUPS,
             &Self::MACHINES,
             &Self::ZONES,

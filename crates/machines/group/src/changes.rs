@@ -29,7 +29,7 @@ pub enum GroupChange<'a> {
         /// The wall-clock time at which the generation was recorded.
         since_ms: i64,
     },
-    /// A classic group or consumer group was deleted, or a classic group became a consumer group.
+    /// A group with offsets was deleted, or a classic group became a consumer group or streams group.
     Ended {
         /// The group.
         group: &'a GroupId,

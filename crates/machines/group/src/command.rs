@@ -6,7 +6,7 @@ use klamm_model::{Epoch, Offset, TopicId, TopicName};
 
 use crate::{
     ConsumerCommitter, ConsumerReply, ConsumerRequest, Delivered, DeliveryRequest, Generation, GroupError,
-    GroupId, ShareReply, ShareRequest, Transaction,
+    GroupId, ShareReply, ShareRequest, StreamsReply, StreamsRequest, Transaction,
 };
 
 /// The identity under which offsets are committed.
@@ -18,7 +18,7 @@ pub enum Committer {
     Simple,
     /// A transactional producer that does not identify the member (before KIP-447).
     Producer,
-    /// Any committer to a consumer group (KIP-848). The machine validates it, because only the machine knows that group's members.
+    /// Any committer to a consumer group or streams group. The machine validates it, because only the machine knows their members.
     Consumer(ConsumerCommitter),
 }
 
@@ -71,6 +71,8 @@ pub enum Request {
     Consumer(Box<ConsumerRequest>),
     /// A request about a share group's members or start offsets.
     Share(Box<ShareRequest>),
+    /// A request from a member of a streams group, or the expiry of its session.
+    Streams(Box<StreamsRequest>),
     /// A partition leader acquires and acknowledges records of a share group.
     Deliver(Box<DeliveryRequest>),
     /// Commits offsets.
@@ -154,6 +156,8 @@ pub enum Reply {
     Consumer(Box<ConsumerReply>),
     /// The reply to [`Request::Share`].
     Share(Box<ShareReply>),
+    /// The reply to [`Request::Streams`].
+    Streams(Box<StreamsReply>),
     /// The reply to [`Request::Deliver`], in the order of its partitions.
     Delivered(Vec<Delivered>),
     /// The command's epoch is not the shard's current epoch, so its coordinator is fenced.

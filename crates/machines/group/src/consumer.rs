@@ -25,8 +25,8 @@ pub use assignor::Assignor;
 pub use commit::ConsumerCommitter;
 pub use config::{ConsumerConfig, MigrationPolicy};
 pub use request::{
-    ConsumerHeartbeat, ConsumerReply, ConsumerRequest, HeartbeatResponse, LEAVE_EPOCH, Refusal,
-    STATIC_LEAVE_EPOCH, TopicLookup, Topics,
+    ConsumerHeartbeat, ConsumerReply, ConsumerRequest, HeartbeatResponse, LEAVE_EPOCH, STATIC_LEAVE_EPOCH,
+    TopicLookup, Topics,
 };
 pub(crate) use request::{Operation, Outcome, Upgrade};
 pub(crate) use state::{CLASSIC_PROTOCOLS_MAX, ClassicMember, GroupHeader, MemberChange};

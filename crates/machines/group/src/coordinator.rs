@@ -1,6 +1,6 @@
 //! The group coordinator: the in-memory state that a shard's owner keeps for its groups. It is a pure engine: it takes events and returns
 //! outputs, and the time is an argument. It follows the rules of Kafka's classic group coordinator (KIP-134, 211, 345, 389, 394, 496, 559,
-//! 814). Requests about consumer groups (`consumers`) and share groups (`shares`) are forwarded to the state machine, which decides them.
+//! 814). Requests about other groups (`consumers`, `shares`, `streams`) are forwarded to the state machine, which decides them.
 //!
 //! The state machine's replies must arrive in the order of their commands.
 //!
@@ -20,6 +20,7 @@ mod output;
 mod rebalance;
 mod shares;
 mod statics;
+mod streams;
 mod sync;
 mod timers;
 mod voting;
@@ -34,6 +35,7 @@ use consumers::ConsumerGroupEntry;
 use context::{ClassicGroupHandle, Context};
 use group::ClassicGroup;
 use shares::ShareGroupEntry;
+use streams::StreamsGroupEntry;
 use timers::Timer;
 
 pub use config::GroupConfig;
@@ -55,6 +57,7 @@ pub struct Coordinator {
     groups: BTreeMap<GroupId, ClassicGroup>,
     consumers: BTreeMap<GroupId, ConsumerGroupEntry>,
     shares: BTreeMap<GroupId, ShareGroupEntry>,
+    streams: BTreeMap<GroupId, StreamsGroupEntry>,
     topics: Topics,
     context: Context,
     /// The group after which the running scan for expired offsets continues; None between scans.
@@ -64,11 +67,16 @@ pub struct Coordinator {
 impl Coordinator {
     /// Creates the coordinator for an epoch from the state of the groups at the start of that epoch. All session timers restart.
     pub fn load(epoch: Epoch, config: GroupConfig, groups: &Groups, now_ms: u64) -> (Self, Vec<Output>) {
-        let (classic, consumers, shares, topics) = <_>::default();
+        let (classic, consumers, shares, streams, topics) = <_>::default();
         let context = Context::new(epoch, config, now_ms);
         let mut coordinator =
-            Self { groups: classic, consumers, shares, topics, context, expiry_cursor: None };
-        groups.iter().for_each(|(id, group)| coordinator.refresh_group(id, Some(group)));
+            Self { groups: classic, consumers, shares, streams, topics, context, expiry_cursor: None };
+        for (id, group) in groups.iter() {
+            match &group.streams {
+                Some(streams) => coordinator.load_streams(id, streams),
+                None => coordinator.refresh_group(id, Some(group)),
+            }
+        }
         groups.share_groups().for_each(|(id, group)| coordinator.load_share(id, group));
         // A group that has only pending transactional offsets must be listed, deleted and expired like any other.
         for id in
@@ -107,6 +115,7 @@ impl Coordinator {
         match event {
             Event::Join(token, join) => self.join(token, join),
             Event::ConsumerHeartbeat(token, heartbeat) => self.consumer_heartbeat(token, heartbeat),
+            Event::StreamsHeartbeat(token, heartbeat) => self.streams_heartbeat(token, heartbeat),
             Event::Share(token, group, operation) => self.share(Some(token), group, operation),
             Event::Sync(token, sync) if self.consumers.contains_key(&sync.group) => {
                 self.forward_to_machine(&sync.group.clone(), token, Operation::ClassicSync(sync));
@@ -180,6 +189,11 @@ impl Coordinator {
         Ok(ClassicGroupHandle { id, group, context: &mut self.context })
     }
 
+    /// Returns whether the group is a consumer group or a streams group, whose members only the state machine knows.
+    fn has_member_epochs(&self, id: &GroupId) -> bool {
+        self.consumers.contains_key(id) || self.streams.contains_key(id)
+    }
+
     fn tick(&mut self) {
         while let Some(timer) = self.context.timers.pop(self.context.now_ms) {
             match &timer {
@@ -205,6 +219,9 @@ impl Coordinator {
                     {
                         handle.write_empty_generation();
                     }
+                }
+                Timer::Evict(group, member, kind) if self.streams.contains_key(group) => {
+                    self.on_streams_deadline(group, member, *kind)
                 }
                 Timer::Evict(group, member, deadline) => self.on_member_deadline(group, member, *deadline),
                 Timer::ShareSession(group, member) => {
@@ -237,7 +254,7 @@ impl Coordinator {
     #[cfg(test)]
     pub(crate) fn check(&self) {
         self.groups.values().for_each(ClassicGroup::check);
-        let mut others = self.consumers.keys().chain(self.shares.keys());
+        let mut others = self.consumers.keys().chain(self.shares.keys()).chain(self.streams.keys());
         assert!(others.all(|id| !self.groups.contains_key(id)), "a group has one type");
     }
 

@@ -45,4 +45,8 @@ pub enum GroupError {
     UnreleasedInstanceId,
     /// The request's version does not support member epochs.
     UnsupportedVersion,
+    /// A streams group's heartbeat has another topology than the group, or tasks that do not exist.
+    InvalidRequest,
+    /// No tasks can be derived from a streams group's topology.
+    StreamsInvalidTopology,
 }

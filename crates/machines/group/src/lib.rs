@@ -1,7 +1,8 @@
-//! Classic groups, consumer groups (KIP-848), share groups (KIP-932), and committed offsets. This crate has no I/O. It has two halves:
+//! Classic groups, consumer groups (KIP-848), share groups (KIP-932), streams groups (KIP-1071), and committed offsets. This crate has no
+//! I/O. It has two halves:
 //!
 //! - [`Groups`] is the state machine. Its state is replayed from records: the last completed generation of each classic group, the complete
-//!   state of each consumer group and share group, and each group's offsets.
+//!   state of each other group, and each group's offsets.
 //! - [`Coordinator`] is the in-memory state on the shard's owner, such as the members that wait for a rebalance. It takes an [`Event`] and
 //!   returns [`Output`]s: responses to clients, and commands for the state machine. The state machine's replies come back as events.
 //!
@@ -26,10 +27,12 @@ mod error;
 mod ids;
 mod machine;
 mod record;
+mod refusal;
 mod repair;
 mod share;
 mod snapshot;
 mod state;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod transactional;
@@ -39,8 +42,8 @@ pub use command::{Command, Committer, ExpiryScope, NewOffset, Reply, Request};
 pub use consumer::{
     Assignor, ConsumerChange, ConsumerCommitter, ConsumerConfig, ConsumerGroup, ConsumerHeartbeat,
     ConsumerMember, ConsumerReply, ConsumerRequest, HeartbeatResponse, LEAVE_EPOCH, MemberProfile,
-    MemberProgress, MemberState, MigrationPolicy, PartitionEpochs, Partitions, Pattern, Refusal,
-    STATIC_LEAVE_EPOCH, TOPICS_MAX, TopicLookup, TopicNames, Topics,
+    MemberProgress, MemberState, MigrationPolicy, PartitionEpochs, Partitions, Pattern, STATIC_LEAVE_EPOCH,
+    TOPICS_MAX, TopicLookup, TopicNames, Topics,
 };
 pub use coordinator::{
     ClassicGroupDescription, CommandId, Commit, Coordinator, DeleteOffsets, DescribedMember, Event,
@@ -51,12 +54,19 @@ pub use coordinator::{
 pub use error::GroupError;
 pub use ids::{GroupId, InstanceId, MemberId};
 pub use record::GroupRecord;
+pub use refusal::Refusal;
 pub use share::{
     AcknowledgeError, Acknowledgement, DeadLetterCause, DeadLetterRange, Delivered, DeliveryRequest,
     DeliveryRules, DeliveryWindow, PartitionAvailability, PartitionDelivery, ShareChange, ShareGroup,
     ShareHeartbeat, ShareMember, ShareOperation, ShareReply, ShareRequest, ShareTopic, WindowSummary,
 };
 pub use state::{CommittedOffset, Generation, GenerationMember, Group, Groups};
+pub use streams::{
+    HeldTasks, InternalTopic, InvalidTopology, StreamsChange, StreamsConfig, StreamsGroup, StreamsHeartbeat,
+    StreamsMember, StreamsProfile, StreamsProgress, StreamsReply, StreamsRequest, StreamsResponse,
+    StreamsStatus, Subtopology, TOPOLOGY_PARTITIONS_MAX, TaskAssignment, TaskId, TaskOffsets, Tasks,
+    TopicProblem, Topology, UserEndpoint,
+};
 pub use transactional::Transaction;
 
 /// The protocol type of groups whose subscriptions the broker can decode.

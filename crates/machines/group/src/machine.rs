@@ -59,9 +59,7 @@ impl Group {
     ) -> Vec<(TopicName, i32)> {
         let emptied_ms = match expiry {
             ExpiryScope::Empty if self.has_members() => return Vec::new(),
-            ExpiryScope::Empty => {
-                (self.generation.is_some() || self.consumer.is_some()).then_some(self.since_ms)
-            }
+            ExpiryScope::Empty => (self.generation.is_some() || !self.is_classic()).then_some(self.since_ms),
             ExpiryScope::Subscribed(_) => None,
         };
         let is_subscribed = |topic: &TopicName| matches!(expiry, ExpiryScope::Subscribed(topics) if topics.contains(topic.as_str()));
@@ -222,14 +220,17 @@ impl Machine for Groups {
             }
             Request::Consumer(request) => self.decide_consumer(*request, now.wall_ms),
             Request::Share(request) => self.decide_share(&request),
+            Request::Streams(request) => self.decide_streams(&request, now.wall_ms),
             Request::Deliver(delivery) => self.decide_delivery(&delivery, now.wall_ms),
             Request::Commit { group, committer, retention_ms, transaction, keeps_write_order, offsets } => {
                 if let Committer::Consumer(committer) = &committer {
-                    // If the group has just been downgraded to a classic group, the client gets a retriable error.
-                    let known = self.get(group.as_str()).and_then(|known| known.consumer());
-                    let known = known.ok_or(GroupError::CoordinatorNotAvailable);
-                    let checked = known
-                        .and_then(|known| known.check_commit(committer, transaction.is_some(), &offsets));
+                    let (known, is_transactional) = (self.get(group.as_str()), transaction.is_some());
+                    let checked = match known.map(|known| (known.consumer(), known.streams())) {
+                        Some((Some(known), _)) => known.check_commit(committer, is_transactional, &offsets),
+                        Some((_, Some(known))) => known.check_commit(committer, is_transactional, &offsets),
+                        // The group has just become a classic group, so the client gets a retriable error.
+                        _ => Err(GroupError::CoordinatorNotAvailable),
+                    };
                     if let Err(error) = checked {
                         return Decision::reply(Reply::Refused(error));
                     }
@@ -312,6 +313,9 @@ impl Machine for Groups {
             Request::Share(request) => {
                 (!request.operation.only_removes()).then_some(SPACE_BYTES_FROM_ENCODING)
             }
+            Request::Streams(request) => {
+                (!request.operation.only_removes()).then_some(SPACE_BYTES_FROM_ENCODING)
+            }
             Request::Deliver(_) => Some(SPACE_BYTES_FROM_ENCODING),
             // Ending a transaction and deleting state must be possible on a full disk.
             Request::EndTransaction { .. }
@@ -331,6 +335,7 @@ impl Machine for Groups {
         match reply {
             Reply::Consumer(reply) => Reply::Consumer(Box::new(reply.failed(error))),
             Reply::Share(reply) => Reply::Share(Box::new(reply.failed(error))),
+            Reply::Streams(reply) => Reply::Streams(Box::new(reply.failed(error))),
             _ => refusal,
         }
     }
@@ -347,7 +352,8 @@ impl Machine for Groups {
                 assert!(generation.leader.as_ref().is_none_or(leader), "the leader is a member");
                 let group = self.group_mut(group);
                 let before = group.generation.replace(Arc::new(generation.clone()));
-                (group.since_ms, group.must_rebalance, group.consumer) = (at.time_ms, false, None);
+                (group.since_ms, group.must_rebalance) = (at.time_ms, false);
+                (group.consumer, group.streams) = (None, None);
                 assert!(before.is_none_or(|before| before.id <= generation.id), "generations rise");
             }
             GroupRecord::ConsumerChanged { group, change } => {
@@ -355,6 +361,12 @@ impl Machine for Groups {
                 let mut consumer = group.consumer.take().map(Arc::unwrap_or_clone).unwrap_or_default();
                 consumer.apply(change);
                 group.set_consumer(consumer, at.time_ms);
+            }
+            GroupRecord::StreamsChanged { group, change } => {
+                let group = self.group_mut(group);
+                let mut streams = group.streams.take().map(Arc::unwrap_or_clone).unwrap_or_default();
+                streams.apply(change);
+                group.set_streams(streams, at.time_ms);
             }
             GroupRecord::ShareChanged { group, change } => self.share_group_mut(group.clone()).apply(change),
             GroupRecord::Downgraded { group, generation } => {

@@ -5,7 +5,8 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, Record};
 use klamm_model::{FormatLevel, ProducerId, TopicId, TopicName, record_format_level_use};
 
 use crate::{
-    CommittedOffset, ConsumerChange, Generation, GroupId, ShareChange, Transaction, codec, consumer, share,
+    CommittedOffset, ConsumerChange, Generation, GroupId, ShareChange, StreamsChange, Transaction, codec,
+    consumer, share, streams,
 };
 
 const GENERATION_COMPLETED_TAG: u8 = 1;
@@ -21,8 +22,9 @@ const PENDING_OFFSETS_FORGOTTEN_TAG: u8 = 9;
 const CONSUMER_GROUP_CHANGED_TAG: u8 = 10;
 const GROUP_DOWNGRADED_TAG: u8 = 11;
 const SHARE_GROUP_CHANGED_TAG: u8 = 12;
-/// This tag requires format level 3.
+/// This tag and the following one require format level 3.
 const ORDERED_IN_TRANSACTION_TAG: u8 = 13;
+const STREAMS_GROUP_CHANGED_TAG: u8 = 14;
 
 /// A change to the state of the groups, as stored in the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,7 +50,14 @@ pub enum GroupRecord {
         /// The change to apply to the share group.
         change: ShareChange,
     },
-    /// A consumer group was downgraded to a classic group.
+    /// A streams group was created or changed. It replaces a classic group with the same id, and keeps that group's offsets.
+    StreamsChanged {
+        /// The group id.
+        group: GroupId,
+        /// The change to apply to the streams group.
+        change: StreamsChange,
+    },
+    /// A consumer group or an empty streams group was downgraded to a classic group.
     Downgraded {
         /// The group id.
         group: GroupId,
@@ -149,6 +158,11 @@ impl Record for GroupRecord {
                 codec::put_text(out, group.as_str());
                 share::codec::put_change(out, change);
             }
+            Self::StreamsChanged { group, change } => {
+                out.u8(STREAMS_GROUP_CHANGED_TAG);
+                codec::put_text(out, group.as_str());
+                streams::codec::put_change(out, change);
+            }
             Self::Downgraded { group, generation } => {
                 record_format_level_use(FormatLevel::CONSUMER_GROUPS);
                 out.u8(GROUP_DOWNGRADED_TAG);
@@ -219,6 +233,9 @@ impl Record for GroupRecord {
             }
             SHARE_GROUP_CHANGED_TAG => {
                 Self::ShareChanged { group: codec::text(input)?, change: share::codec::change(input)? }
+            }
+            STREAMS_GROUP_CHANGED_TAG => {
+                Self::StreamsChanged { group: codec::text(input)?, change: streams::codec::change(input)? }
             }
             GROUP_DOWNGRADED_TAG => {
                 Self::Downgraded { group: codec::text(input)?, generation: codec::generation(input)? }

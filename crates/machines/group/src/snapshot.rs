@@ -1,6 +1,7 @@
 //! The encoding of the groups in snapshots, version 1. There is one key-value pair for each group, one for each topic for which a group has
 //! offsets, and one for each producer that commits a group's offsets in transactions. A consumer group adds a pair for its header, and one
-//! for each member and pattern. A share group has one pair for itself, and one for each member, topic and partition.
+//! for each member and pattern. A share group has one pair for itself, and one for each member, topic and partition. A streams group
+//! adds a pair for its header and topology, and one for each member.
 //!
 //! A key consists of a kind byte, the length-prefixed group id, and then the topic, partition, producer, member or pattern.
 
@@ -11,10 +12,11 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, SnapshotPair};
 use klamm_model::{FormatLevel, PartitionId, TopicId, record_format_level_use};
 
 use crate::{
-    ConsumerGroup, Group, GroupId, Groups, MemberId, ShareGroup, codec,
+    ConsumerGroup, Group, GroupId, Groups, MemberId, ShareGroup, StreamsGroup, StreamsMember, codec,
     consumer::{self, MemberChange},
     share,
     state::TopicOffsets,
+    streams::{self, StreamsMemberChange},
 };
 
 const VALUE_VERSION: u8 = 1;
@@ -32,6 +34,9 @@ const SHARE_TOPIC_KEY_TAG: u8 = 9;
 const SHARE_WINDOW_KEY_TAG: u8 = 10;
 /// Replaces [`TRANSACTIONAL_OFFSETS_KEY_TAG`] for a producer whose offsets have ranks. It requires format level 3.
 const RANKED_OFFSETS_KEY_TAG: u8 = 11;
+/// This key kind and the following one require format level 3.
+const STREAMS_GROUP_KEY_TAG: u8 = 12;
+const STREAMS_MEMBER_KEY_TAG: u8 = 13;
 
 fn pair(
     kind: u8,
@@ -65,6 +70,7 @@ pub(crate) fn encode(groups: &Groups) -> Vec<SnapshotPair> {
             pairs.push(pair(MUST_REBALANCE_KEY_TAG, id, |_| (), |_| ()));
         }
         group.consumer.iter().for_each(|group| encode_consumer(id, group, &mut pairs));
+        group.streams.iter().for_each(|group| encode_streams(id, group, &mut pairs));
         for (topic, offsets) in &group.offsets {
             pairs.push(pair(
                 OFFSETS_KEY_TAG,
@@ -107,6 +113,24 @@ fn encode_consumer(id: &GroupId, group: &ConsumerGroup, pairs: &mut Vec<Snapshot
             id,
             |key| put_pattern(key, pattern),
             |out| put_names(out, names),
+        ));
+    }
+}
+
+fn encode_streams(id: &GroupId, group: &StreamsGroup, pairs: &mut Vec<SnapshotPair>) {
+    use streams::codec::{put_header, put_member, put_topology};
+    let put_group = |out: &mut PayloadWriter| {
+        put_header(out, &group.header);
+        codec::put_option(out, group.topology().map(Arc::as_ref), put_topology);
+    };
+    pairs.push(pair(STREAMS_GROUP_KEY_TAG, id, |_| (), put_group));
+    for (name, member) in group.members() {
+        let full_state = StreamsMemberChange::between(&StreamsMember::default(), member);
+        pairs.push(pair(
+            STREAMS_MEMBER_KEY_TAG,
+            id,
+            |key| codec::put_text(key, name.as_str()),
+            |out| put_member(out, &full_state),
         ));
     }
 }
@@ -178,6 +202,17 @@ pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(
             let pattern = consumer::codec::pattern(&mut key)?;
             consumer_group(groups, id).set_matches(&pattern, &consumer::codec::names(&mut input)?);
         }
+        STREAMS_GROUP_KEY_TAG => {
+            let group = streams_group(groups, id);
+            group.header = streams::codec::header(&mut input)?;
+            if let Some(topology) = codec::option(&mut input, streams::codec::topology)? {
+                group.set_topology(topology);
+            }
+        }
+        STREAMS_MEMBER_KEY_TAG => {
+            let member = codec::text::<MemberId>(&mut key)?;
+            streams_group(groups, id).change_member(&member, &streams::codec::member(&mut input)?);
+        }
         MUST_REBALANCE_KEY_TAG => group(groups, id).must_rebalance = true,
         SHARE_GROUP_KEY_TAG => groups.share_group_mut(id).epoch = input.i32()?,
         SHARE_MEMBER_KEY_TAG => {
@@ -211,4 +246,8 @@ fn group(groups: &mut Groups, id: GroupId) -> &mut Group {
 
 fn consumer_group(groups: &mut Groups, id: GroupId) -> &mut ConsumerGroup {
     Arc::make_mut(group(groups, id).consumer.get_or_insert_default())
+}
+
+fn streams_group(groups: &mut Groups, id: GroupId) -> &mut StreamsGroup {
+    Arc::make_mut(group(groups, id).streams.get_or_insert_default())
 }

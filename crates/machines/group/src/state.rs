@@ -6,7 +6,10 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use klamm_model::{Offset, ProducerId, TopicId, TopicName};
 
-use crate::{ConsumerGroup, GroupId, InstanceId, MemberId, ShareGroup, transactional::TransactionalOffsets};
+use crate::{
+    ConsumerGroup, GroupError, GroupId, InstanceId, MemberId, ShareGroup, StreamsGroup,
+    transactional::TransactionalOffsets,
+};
 
 /// A member of a classic group, as recorded in a completed generation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,34 +74,58 @@ impl CommittedOffset {
 
 pub(crate) type TopicOffsets = OrdMap<i32, Arc<CommittedOffset>>;
 
-/// The durable state of a classic group or consumer group, with its committed offsets. At most one of `generation` and `consumer` is set; a
-/// simple group has neither.
+/// The durable state of a classic, consumer or streams group, with its committed offsets. At most one of `generation`, `consumer` and
+/// `streams` is set; a simple group has none of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Group {
     pub(crate) generation: Option<Arc<Generation>>,
     /// Whether the generation came from a downgrade. Some partitions may then be unassigned, so the coordinator starts a rebalance.
     pub(crate) must_rebalance: bool,
     pub(crate) consumer: Option<Arc<ConsumerGroup>>,
-    /// The wall-clock time at which the generation, or the consumer group's last change, was recorded.
+    pub(crate) streams: Option<Arc<StreamsGroup>>,
+    /// The wall-clock time at which the generation, or the last change of a consumer group or streams group, was recorded.
     pub(crate) since_ms: i64,
     pub(crate) offsets: OrdMap<TopicName, TopicOffsets>,
 }
 
 impl Group {
-    /// Returns the last completed generation; None for a consumer group, and for a simple group that no member has ever joined.
+    /// Returns the last completed generation; None unless this is a classic group that a member has joined.
     pub fn generation(&self) -> Option<&Arc<Generation>> {
         self.generation.as_ref()
     }
 
-    /// Returns the consumer group state (KIP-848); None for a classic group.
+    /// Returns the consumer group state (KIP-848); None for other group types.
     pub fn consumer(&self) -> Option<&Arc<ConsumerGroup>> {
         self.consumer.as_ref()
     }
 
-    /// Returns the number of members in the consumer group, or in the last completed generation.
+    /// Returns the streams group state (KIP-1071); None for other group types.
+    pub fn streams(&self) -> Option<&StreamsGroup> {
+        self.streams.as_deref()
+    }
+
+    /// Returns whether this is a classic group, or a simple group that only stores offsets.
+    pub fn is_classic(&self) -> bool {
+        self.consumer.is_none() && self.streams.is_none()
+    }
+
+    /// Validates the member id and the epoch of an OffsetFetch request. A classic group accepts any.
+    ///
+    /// # Errors
+    /// If the group has no such member, or the member has a different epoch.
+    pub fn check_fetch(&self, member: &str, epoch: i32) -> Result<(), GroupError> {
+        match (&self.consumer, &self.streams) {
+            (Some(group), _) => group.check_fetch(member, epoch),
+            (_, Some(group)) => group.check_fetch(member, epoch),
+            (None, None) => Ok(()),
+        }
+    }
+
+    /// Returns the number of members. For a classic group, it is that of the last completed generation.
     pub fn member_count(&self) -> usize {
         let classic = self.generation.as_ref().map_or(0, |generation| generation.members.len());
-        self.consumer.as_ref().map_or(classic, |group| group.members().len())
+        let consumer = self.consumer.as_ref().map_or(0, |group| group.members().len());
+        classic + consumer + self.streams().map_or(0, StreamsGroup::member_count)
     }
 
     /// Returns whether the group has members.
@@ -107,14 +134,19 @@ impl Group {
     }
 
     pub(crate) fn set_consumer(&mut self, group: ConsumerGroup, time_ms: i64) {
-        (self.generation, self.must_rebalance) = (None, false);
+        (self.generation, self.must_rebalance, self.streams) = (None, false, None);
         (self.consumer, self.since_ms) = (Some(Arc::new(group)), time_ms);
+    }
+
+    pub(crate) fn set_streams(&mut self, group: StreamsGroup, time_ms: i64) {
+        (self.generation, self.must_rebalance, self.consumer) = (None, false, None);
+        (self.streams, self.since_ms) = (Some(Arc::new(group)), time_ms);
     }
 
     pub(crate) fn downgrade(&mut self, generation: &Generation, time_ms: i64) {
         (self.generation, self.must_rebalance) =
             (Some(Arc::new(generation.clone())), !generation.members.is_empty());
-        (self.consumer, self.since_ms) = (None, time_ms);
+        (self.consumer, self.streams, self.since_ms) = (None, None, time_ms);
     }
 
     pub(crate) fn remove_offset(&mut self, topic: &TopicName, partition: i32) {
@@ -137,7 +169,7 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// Returns the classic group or consumer group with this id.
+    /// Returns the classic, consumer or streams group with this id.
     pub fn get(&self, id: &str) -> Option<&Arc<Group>> {
         self.groups.get(id)
     }
@@ -156,7 +188,7 @@ impl Groups {
         Arc::make_mut(self.shares.entry(id).or_default())
     }
 
-    /// Returns all classic groups and consumer groups, ordered by id.
+    /// Returns all groups but the share groups, ordered by id.
     pub fn iter(&self) -> impl Iterator<Item = (&GroupId, &Arc<Group>)> {
         self.groups.iter()
     }

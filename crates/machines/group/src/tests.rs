@@ -14,5 +14,6 @@ mod properties;
 mod shares;
 mod statics;
 mod story;
+mod streams;
 mod syncing;
 mod transactional;

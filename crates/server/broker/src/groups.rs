@@ -5,6 +5,7 @@ pub(crate) mod coordinators;
 pub(crate) mod errors;
 mod notices;
 pub(crate) mod patterns;
+pub(crate) mod streams;
 mod task;
 
 use std::sync::Arc;

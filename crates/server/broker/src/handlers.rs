@@ -126,6 +126,12 @@ pub(crate) mod share_fetch;
 pub(crate) mod share_group_describe;
 #[path = "handlers/76_share_group_heartbeat.rs"]
 pub(crate) mod share_group_heartbeat;
+#[path = "handlers/89_streams_group_describe.rs"]
+pub(crate) mod streams_group_describe;
+#[path = "handlers/88_streams_group_heartbeat.rs"]
+pub(crate) mod streams_group_heartbeat;
+#[path = "handlers/93_streams_group_topology_description_update.rs"]
+pub(crate) mod streams_group_topology_description_update;
 #[path = "handlers/14_sync_group.rs"]
 pub(crate) mod sync_group;
 #[path = "handlers/28_txn_offset_commit.rs"]

@@ -156,26 +156,34 @@ fn profile(input: &mut PayloadReader) -> Decoded<MemberProfile> {
     })
 }
 
-fn put_progress(out: &mut PayloadWriter, progress: &MemberProgress) {
-    out.i32(progress.epoch);
-    out.i32(progress.previous_epoch);
-    out.u8(match progress.state {
+pub(crate) fn put_member_state(out: &mut PayloadWriter, state: MemberState) {
+    out.u8(match state {
         MemberState::Stable => 0,
         MemberState::Unrevoked => 1,
         MemberState::Unreleased => 2,
     });
+}
+
+pub(crate) fn member_state(input: &mut PayloadReader) -> Decoded<MemberState> {
+    Ok(match input.u8()? {
+        0 => MemberState::Stable,
+        1 => MemberState::Unrevoked,
+        2 => MemberState::Unreleased,
+        _ => return Err(Corrupt::Unknown("an unknown state of a member")),
+    })
+}
+
+fn put_progress(out: &mut PayloadWriter, progress: &MemberProgress) {
+    out.i32(progress.epoch);
+    out.i32(progress.previous_epoch);
+    put_member_state(out, progress.state);
     put_partition_epochs(out, &progress.assigned);
     put_partition_epochs(out, &progress.revoking);
 }
 
 fn progress(input: &mut PayloadReader) -> Decoded<MemberProgress> {
     let (epoch, previous_epoch) = (input.i32()?, input.i32()?);
-    let state = match input.u8()? {
-        0 => MemberState::Stable,
-        1 => MemberState::Unrevoked,
-        2 => MemberState::Unreleased,
-        _ => return Err(Corrupt::Unknown("an unknown state of a member")),
-    };
+    let state = member_state(input)?;
     Ok(MemberProgress {
         epoch,
         previous_epoch,

@@ -6,7 +6,7 @@ use klamm_model::PartitionId;
 use super::ConsumerGroup;
 use crate::{GroupError, InstanceId, MemberId, NewOffset};
 
-/// The member and the epoch under which offsets of a consumer group are committed.
+/// The member and the epoch under which offsets of a consumer group or streams group are committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerCommitter {
     pub(crate) member: MemberId,
@@ -16,6 +16,25 @@ pub struct ConsumerCommitter {
     pub(crate) supports_member_epochs: bool,
 }
 
+impl ConsumerCommitter {
+    /// Returns whether the commit is allowed without membership: in an empty group, or by a producer that names no member.
+    pub(crate) fn needs_no_member(&self, member_count: usize, is_transactional: bool) -> bool {
+        let is_anonymous = self.member.is_empty() && self.instance.is_none();
+        self.epoch < 0 && (member_count == 0 || (is_transactional && is_anonymous))
+    }
+
+    /// Returns whether the commit has the member's epoch, or an earlier one in which the member already held each partition. `held_since`
+    /// has the epoch in which the member received each partition of the commit, or None if it does not hold it.
+    pub(crate) fn has_valid_epoch(
+        &self,
+        member_epoch: i32,
+        mut held_since: impl Iterator<Item = Option<i32>>,
+    ) -> bool {
+        let was_held = |since: Option<i32>| since.is_some_and(|since| since <= self.epoch);
+        (0..=member_epoch).contains(&self.epoch) && (self.epoch == member_epoch || held_since.all(was_held))
+    }
+}
+
 impl ConsumerGroup {
     pub(crate) fn check_commit(
         &self,
@@ -23,9 +42,7 @@ impl ConsumerGroup {
         is_transactional: bool,
         offsets: &[NewOffset],
     ) -> Result<(), GroupError> {
-        let epoch = committer.epoch;
-        let is_anonymous = committer.member.is_empty() && committer.instance.is_none();
-        if epoch < 0 && (self.members.is_empty() || (is_transactional && is_anonymous)) {
+        if committer.needs_no_member(self.members.len(), is_transactional) {
             return Ok(());
         }
         let member = self.members.get(&committer.member).ok_or(GroupError::UnknownMemberId)?;
@@ -34,12 +51,11 @@ impl ConsumerGroup {
             return Err(GroupError::UnsupportedVersion);
         }
         let progress = &member.progress;
-        let was_held = |offset: &NewOffset| {
+        let held_since = |offset: &NewOffset| {
             let id = PartitionId { topic: offset.topic_id, index: offset.partition };
-            progress.assigned.get(&id).or(progress.revoking.get(&id)).is_some_and(|since| *since <= epoch)
+            progress.assigned.get(&id).or(progress.revoking.get(&id)).copied()
         };
-        if epoch >= 0 && (epoch == progress.epoch || (epoch < progress.epoch && offsets.iter().all(was_held)))
-        {
+        if committer.has_valid_epoch(progress.epoch, offsets.iter().map(held_since)) {
             return Ok(());
         }
         Err(if uses_member_epochs && committer.supports_member_epochs {
@@ -49,11 +65,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// Validates the member id and the epoch of an OffsetFetch request.
-    ///
-    /// # Errors
-    /// If the group has no such member, or the member has a different epoch.
-    pub fn check_fetch(&self, member: &str, epoch: i32) -> Result<(), GroupError> {
+    pub(crate) fn check_fetch(&self, member: &str, epoch: i32) -> Result<(), GroupError> {
         match self.members.get(member) {
             None => Err(GroupError::UnknownMemberId),
             Some(member) if member.progress.epoch == epoch => Ok(()),

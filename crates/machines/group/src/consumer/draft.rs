@@ -6,10 +6,10 @@ use std::{
 };
 
 use super::{
-    Assignor, ConsumerChange, ConsumerGroup, ConsumerMember, MemberChange, Pattern, Refusal, TopicNames,
-    Topics, assignor::Subscriber,
+    Assignor, ConsumerChange, ConsumerGroup, ConsumerMember, MemberChange, Pattern, TopicNames, Topics,
+    assignor::Subscriber,
 };
-use crate::{GroupConfig, GroupError, GroupId, InstanceId, MemberId};
+use crate::{GroupConfig, GroupError, GroupId, InstanceId, MemberId, Refusal};
 
 /// A group with more partitions and subscriptions than this gets a new target assignment at most once in each assignment interval.
 /// Otherwise the cost of all its members' joins would be quadratic in its size.
@@ -97,19 +97,9 @@ impl<'a> ConsumerGroupDraft<'a> {
         instance: Option<&InstanceId>,
     ) -> Result<ConsumerMember, Refusal> {
         if let Some(instance) = instance {
-            let unknown =
-                || Refusal::new(GroupError::UnknownMemberId, format!("Instance id {instance} is unknown."));
-            let holder = self.group.statics.get(instance).ok_or_else(unknown)?;
-            if holder != id {
-                let message =
-                    format!("Static member {id} with instance id {instance} was fenced by member {holder}.");
-                return Err(Refusal::new(GroupError::FencedInstanceId, message));
-            }
+            Refusal::check_instance_holder(id, instance, self.group.statics.get(instance))?;
         }
-        self.group.members.get(id).cloned().ok_or_else(|| {
-            let message = format!("Member {id} is not a member of group {}.", self.id);
-            Refusal::new(GroupError::UnknownMemberId, message)
-        })
+        self.group.members.get(id).cloned().ok_or_else(|| Refusal::unknown_member(self.id, id))
     }
 
     /// Returns an error if the group has reached its maximum size.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::{
     ConsumerHeartbeat, ConsumerMember, HeartbeatResponse, LEAVE_EPOCH, MemberProfile, MemberProgress,
-    MemberState, PartitionEpochs, Partitions, Refusal, STATIC_LEAVE_EPOCH, draft::ConsumerGroupDraft,
+    MemberState, PartitionEpochs, Partitions, STATIC_LEAVE_EPOCH, draft::ConsumerGroupDraft,
 };
-use crate::{GroupError, MemberId};
+use crate::{MemberId, Refusal};
 
 impl ConsumerGroupDraft<'_> {
     pub(super) fn heartbeat(&mut self, request: &ConsumerHeartbeat) -> Result<HeartbeatResponse, Refusal> {
@@ -59,11 +59,7 @@ impl ConsumerGroupDraft<'_> {
             let has_left =
                 predecessor.progress.epoch == STATIC_LEAVE_EPOCH || predecessor.profile.is_classic();
             if !has_left || self.group.members.contains_key(id) {
-                let message = format!(
-                    "Static member {id} with instance id {instance} cannot join the group because the instance id is \
-                     owned by {holder} member."
-                );
-                return Err(Refusal::new(GroupError::UnreleasedInstanceId, message));
+                return Err(Refusal::unreleased_instance(id, instance, holder));
             }
             return Ok((static_member_successor(predecessor), Some(holder.clone())));
         }
@@ -110,12 +106,7 @@ fn check_epoch(progress: &MemberProgress, request: &ConsumerHeartbeat) -> Result
     if sent == known || (sent == progress.previous_epoch && request.owned.as_ref().is_some_and(is_assigned)) {
         return Ok(());
     }
-    let relation = if sent > known { "greater" } else { "smaller" };
-    let message = format!(
-        "The consumer group member has a {relation} member epoch ({sent}) than the one known by the group coordinator \
-         ({known}). The member must abandon all its partitions and rejoin."
-    );
-    Err(Refusal::new(GroupError::FencedMemberEpoch, message))
+    Err(Refusal::fenced_epoch("consumer", sent, known))
 }
 
 /// Applies a heartbeat to the member's profile. A join (epoch 0) replaces all fields; later heartbeats carry only the changed ones.

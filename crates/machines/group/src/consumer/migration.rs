@@ -61,8 +61,8 @@ pub(crate) fn upgrade_classic_member(
     Ok(ConsumerMember { profile: Arc::new(profile), progress: Arc::new(progress), target: Arc::new(target) })
 }
 
-/// Returns the first generation of a classic group that replaces an empty consumer group.
-pub(super) fn empty_generation() -> Generation {
+/// Returns the first generation of a classic group that replaces an empty consumer group or streams group.
+pub(crate) fn empty_generation() -> Generation {
     Generation {
         id: 0,
         protocol_type: CONSUMER_PROTOCOL_TYPE.into(),

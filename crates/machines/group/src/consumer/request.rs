@@ -37,6 +37,10 @@ impl Topics {
         self.0.as_ref()?.by_name(name)
     }
 
+    pub(crate) fn partition_count(&self, name: &str) -> Option<i32> {
+        self.by_name(name).map(|(_, count)| count)
+    }
+
     /// Hashes the ids and partition counts of the named topics that exist, with FNV-1a. Records store the hash, so it must be the same in
     /// every build.
     pub(crate) fn hash<'a>(&self, names: impl Iterator<Item = &'a Arc<str>>) -> u64 {
@@ -109,21 +113,6 @@ pub struct HeartbeatResponse {
     pub assigned: Option<Partitions>,
 }
 
-/// The error response to a request about a consumer group or share group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
-    /// The error code.
-    pub error: GroupError,
-    /// A human-readable explanation, sent along with the error code.
-    pub message: Option<String>,
-}
-
-impl Refusal {
-    pub(crate) fn new(error: GroupError, message: String) -> Self {
-        Self { error, message: Some(message) }
-    }
-}
-
 /// An operation on a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Operation {
@@ -141,7 +130,7 @@ impl Operation {
     /// Returns the error response that matches this operation's request type.
     pub(crate) fn error_response(&self, error: GroupError) -> GroupResponse {
         match self {
-            Self::Heartbeat(_) => GroupResponse::ConsumerHeartbeat(Err(Refusal { error, message: None })),
+            Self::Heartbeat(_) => GroupResponse::ConsumerHeartbeat(Err(error.into())),
             Self::ClassicJoin(join) => {
                 GroupResponse::Join(Err(JoinErrorResponse { error, member: join.member.clone() }))
             }

@@ -62,7 +62,7 @@ impl Coordinator {
             not_found(format!("Cannot upgrade classic group {id} to consumer group because {reason}."))
         };
         let group = match (self.groups.get(id), heartbeat.epoch) {
-            _ if self.shares.contains_key(id) => {
+            _ if self.shares.contains_key(id) || self.streams.contains_key(id) => {
                 return Err(not_found(format!("Group {id} is not a consumer group.")));
             }
             (None, ..0) => return Err(not_found(format!("Group {id} not found."))),
@@ -99,7 +99,7 @@ impl Coordinator {
     }
 
     /// Drops a classic group and its timers for an upgrade. Its waiting requests fail with REBALANCE_IN_PROGRESS, so the members rejoin.
-    fn drop_classic_group(&mut self, id: &GroupId) {
+    pub(super) fn drop_classic_group(&mut self, id: &GroupId) {
         let Ok(mut handle) = self.classic_group_handle(id) else { return };
         let members: Vec<MemberId> =
             handle.group.members.keys().chain(&handle.group.pending_join).cloned().collect();
@@ -318,11 +318,7 @@ impl Coordinator {
                 }));
             }
             Some(GroupError::CoordinatorNotAvailable | GroupError::TooLarge) => {
-                let deadline = if reason == RemovalReason::SessionTimeout {
-                    MemberTimeoutKind::Session
-                } else {
-                    MemberTimeoutKind::Rebalance
-                };
+                let deadline = MemberTimeoutKind::of(reason);
                 self.context
                     .set_timer(Timer::Evict(id.clone(), member.clone(), deadline), WRITE_RETRY_BACKOFF_MS);
             }

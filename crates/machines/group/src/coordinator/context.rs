@@ -13,7 +13,10 @@ use super::{
     output::{GroupResponse, JoinErrorResponse, Output},
     timers::{Timer, Timers},
 };
-use crate::{GroupError, GroupId, MemberId, Refusal, Request, ShareOperation, consumer::Operation};
+use crate::{
+    GroupError, GroupId, MemberId, Refusal, Request, ShareOperation, consumer::Operation,
+    streams::StreamsOperation,
+};
 
 /// The action to take when the state machine's reply to a command arrives.
 #[derive(Debug)]
@@ -34,25 +37,22 @@ pub(crate) enum PendingAction {
     Consumer(PendingConsumerRequest),
     /// The command is a request about a share group, which the state machine decides.
     Share(PendingShareRequest),
+    /// The command is a request about a streams group, which the state machine decides.
+    Streams(PendingStreamsRequest),
 }
 
-/// A share group request that is waiting for the state machine's reply.
+/// An operation that is waiting for the state machine's reply.
 #[derive(Debug)]
-pub(crate) struct PendingShareRequest {
+pub(crate) struct PendingRequest<O> {
     pub(crate) group: GroupId,
     /// The client request to respond to; None if a timer triggered the operation.
     pub(crate) token: Option<RequestToken>,
-    pub(crate) operation: Arc<ShareOperation>,
+    pub(crate) operation: Arc<O>,
 }
 
-/// A consumer group request that is waiting for the state machine's reply.
-#[derive(Debug)]
-pub(crate) struct PendingConsumerRequest {
-    pub(crate) group: GroupId,
-    /// The client request to respond to; None if a timer triggered the operation.
-    pub(crate) token: Option<RequestToken>,
-    pub(crate) operation: Arc<Operation>,
-}
+pub(crate) type PendingConsumerRequest = PendingRequest<Operation>;
+pub(crate) type PendingShareRequest = PendingRequest<ShareOperation>;
+pub(crate) type PendingStreamsRequest = PendingRequest<StreamsOperation>;
 
 #[derive(Debug)]
 pub(crate) struct StaticReplacement {
@@ -118,6 +118,12 @@ impl Context {
         }
     }
 
+    pub(crate) fn abandon_streams_request(&mut self, pending: &PendingStreamsRequest) {
+        if let Some(token) = pending.token {
+            self.respond(token, pending.operation.error_response(GroupError::NotCoordinator.into()));
+        }
+    }
+
     pub(crate) fn submit(&mut self, request: Request, pending: PendingAction) -> CommandId {
         let ticket = self.next_ticket;
         self.next_ticket.0 += 1;
@@ -160,6 +166,7 @@ impl Context {
                     self.refuse_consumer_request(&forwarded, GroupError::NotCoordinator)
                 }
                 PendingAction::Share(pending) => self.abandon_share_request(&pending),
+                PendingAction::Streams(pending) => self.abandon_streams_request(&pending),
                 // The requests that wait for these commands are parked in their groups, and are failed there.
                 PendingAction::RecordEmpty { .. }
                 | PendingAction::Assign { .. }

@@ -20,6 +20,7 @@ impl GroupState {
             Self::Stable => "Stable",
             Self::Assigning => "Assigning",
             Self::Reconciling => "Reconciling",
+            Self::NotReady => "NotReady",
         }
     }
 
@@ -32,7 +33,12 @@ impl GroupState {
             Self::Stable,
             Self::Assigning,
             Self::Reconciling,
+            Self::NotReady,
         ];
+        // Kafka's filter has this spelling, although its responses don't.
+        if name.trim().eq_ignore_ascii_case("not_ready") {
+            return Some(Self::NotReady);
+        }
         all.into_iter().find(|state| state.name().eq_ignore_ascii_case(name.trim()))
     }
 }
@@ -46,6 +52,8 @@ pub enum GroupType {
     Consumer,
     /// Members use ShareGroupHeartbeat (KIP-932).
     Share,
+    /// Members use StreamsGroupHeartbeat (KIP-1071).
+    Streams,
 }
 
 impl GroupType {
@@ -55,12 +63,13 @@ impl GroupType {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
             Self::Share => "share",
+            Self::Streams => "streams",
         }
     }
 
     /// Parses a type filter of ListGroups (KIP-848), ignoring case and surrounding whitespace.
     pub fn parse(name: &str) -> Option<Self> {
-        [Self::Classic, Self::Consumer, Self::Share]
+        [Self::Classic, Self::Consumer, Self::Share, Self::Streams]
             .into_iter()
             .find(|kind| kind.name().eq_ignore_ascii_case(name.trim()))
     }
@@ -75,7 +84,7 @@ pub struct GroupListing {
     pub protocol_type: Arc<str>,
     /// The group's state.
     pub state: GroupState,
-    /// Whether it is a classic group, a consumer group or a share group.
+    /// The group's type.
     pub group_type: GroupType,
 }
 
@@ -156,10 +165,16 @@ impl Coordinator {
             state: entry.state,
             group_type: GroupType::Share,
         });
+        let streams = self.streams.iter().map(|(id, entry)| GroupListing {
+            group: id.clone(),
+            protocol_type: GroupType::Streams.name().into(),
+            state: entry.group.as_ref().map_or(GroupState::NotReady, |group| group.state()),
+            group_type: GroupType::Streams,
+        });
         let matches_filters = |listed: &GroupListing| {
             states.is_none_or(|states| states.contains(&listed.state))
                 && types.is_none_or(|types| types.contains(&listed.group_type))
         };
-        classic.chain(consumers).chain(shares).filter(matches_filters).collect()
+        classic.chain(consumers).chain(shares).chain(streams).filter(matches_filters).collect()
     }
 }

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use klamm_model::TopicName;
 
 use crate::{
-    ConsumerHeartbeat, GroupId, InstanceId, MemberId, NewOffset, Reply, ShareOperation, Transaction,
+    ConsumerHeartbeat, GroupId, InstanceId, MemberId, NewOffset, Reply, ShareOperation, StreamsHeartbeat,
+    Transaction,
 };
 
 /// Identifies a client request until it receives its one response. The task that drives the coordinator chooses the tokens, and never
@@ -160,6 +161,8 @@ pub enum Event {
     ConsumerHeartbeat(RequestToken, ConsumerHeartbeat),
     /// A request about a share group's members or start offsets.
     Share(RequestToken, GroupId, ShareOperation),
+    /// A StreamsGroupHeartbeat request, with which a member joins, stays in or leaves a streams group.
+    StreamsHeartbeat(RequestToken, Box<StreamsHeartbeat>),
     /// A LeaveGroup request.
     Leave(RequestToken, Leave),
     /// An OffsetCommit or TxnOffsetCommit request.

@@ -25,10 +25,12 @@ pub enum GroupState {
     CompletingRebalance,
     /// Members have their assignments.
     Stable,
-    /// A consumer group has changed, and its target assignments have not been recomputed yet.
+    /// A consumer group or streams group has changed, and its target assignments have not been recomputed yet.
     Assigning,
-    /// The members of a consumer group are converging on their target assignments.
+    /// The members of a consumer group or streams group are converging on their target assignments.
     Reconciling,
+    /// A streams group has no tasks, because topics of its topology are missing or have wrong partition counts.
+    NotReady,
 }
 
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use super::{
     output::{GroupResponse, JoinResponse, JoinedMember},
     timers::Timer,
 };
-use crate::{GroupError, MemberId, consumer::Operation};
+use crate::{GroupError, MemberId, consumer::Operation, streams::StreamsOperation};
 
 impl Coordinator {
     pub(crate) fn join(&mut self, token: RequestToken, mut join: Join) {
@@ -29,6 +29,13 @@ impl Coordinator {
         join.protocols.retain(|protocol| seen.insert(Arc::clone(&protocol.name)));
         if self.consumers.contains_key(&join.group) {
             return self.forward_to_machine(&join.group.clone(), token, Operation::ClassicJoin(join));
+        }
+        if self.streams.contains_key(&join.group) {
+            return self.submit_streams_request(
+                &join.group.clone(),
+                Some(token),
+                StreamsOperation::ClassicJoin(join),
+            );
         }
         if join.member.is_empty() {
             self.groups.entry(join.group.clone()).or_default();

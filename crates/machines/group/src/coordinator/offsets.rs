@@ -14,7 +14,7 @@ use klamm_model::{Bug, planted};
 
 use crate::{
     CONSUMER_PROTOCOL_TYPE, Committer, ConsumerCommitter, ConsumerGroup, ExpiryScope, GroupError, GroupId,
-    Request,
+    Request, StreamsGroup,
 };
 
 /// The maximum number of groups that one command checks for expired offsets.
@@ -65,12 +65,25 @@ impl ConsumerGroup {
     }
 }
 
+impl StreamsGroup {
+    fn expiry_scope(&self) -> ExpiryScope {
+        match self.member_count() {
+            0 => ExpiryScope::Empty,
+            _ => ExpiryScope::Subscribed(Arc::new(self.input_topics().map(ToString::to_string).collect())),
+        }
+    }
+
+    fn uses_topic(&self, topic: &str) -> bool {
+        self.member_count() > 0 && self.reader_of(topic).is_some()
+    }
+}
+
 impl Coordinator {
     pub(crate) fn commit(&mut self, token: RequestToken, commit: Commit) {
         let classic = self.groups.get(&commit.group);
-        let is_consumer = self.consumers.contains_key(&commit.group);
+        let has_member_epochs = self.has_member_epochs(&commit.group);
         let committer = match classic {
-            None if is_consumer => Ok(Committer::Consumer(ConsumerCommitter {
+            None if has_member_epochs => Ok(Committer::Consumer(ConsumerCommitter {
                 member: commit.member.clone(),
                 instance: commit.instance.clone(),
                 epoch: commit.generation,
@@ -104,7 +117,7 @@ impl Coordinator {
             keeps_write_order,
             offsets,
         };
-        if is_consumer {
+        if has_member_epochs {
             self.context.submit(request, PendingAction::Offsets(token, results));
             return;
         }
@@ -127,7 +140,7 @@ impl Coordinator {
     pub(crate) fn delete_offsets(&mut self, token: RequestToken, delete: DeleteOffsets) {
         let (classic, consumers) = (self.groups.get(&delete.group), self.consumers.get(&delete.group));
         let refused = match classic {
-            None if consumers.is_some() => None,
+            None if self.has_member_epochs(&delete.group) => None,
             None => Some(GroupError::GroupIdNotFound),
             Some(group)
                 if !group.is(GroupState::Empty)
@@ -145,6 +158,9 @@ impl Coordinator {
             Some(entry) => {
                 entry.group.as_ref().is_none_or(|group| group.subscribed.contains_key(topic.as_str()))
             }
+            None if let Some(entry) = self.streams.get(&delete.group) => {
+                entry.group.as_ref().is_none_or(|group| group.uses_topic(topic.as_str()))
+            }
             None => classic.is_some_and(|group| group.uses_topic(topic.as_str())),
         };
         let result = |used: bool| if used { Err(GroupError::GroupSubscribedToTopic) } else { Ok(()) };
@@ -157,9 +173,10 @@ impl Coordinator {
     /// Deletes an empty group. The coordinator keeps the group until the state machine has deleted it, because a full disk may refuse the
     /// write.
     pub(crate) fn delete_group(&mut self, token: RequestToken, id: GroupId) {
+        let has_other_type = self.has_member_epochs(&id) || self.shares.contains_key(&id);
         let refused = match self.groups.get_mut(&id) {
-            // For consumer groups and share groups, the state machine checks that there are no members.
-            None if self.consumers.contains_key(&id) || self.shares.contains_key(&id) => None,
+            // For all but classic groups, the state machine checks that there are no members.
+            None if has_other_type => None,
             None => Some(GroupError::GroupIdNotFound),
             Some(group) if !group.is(GroupState::Empty) => Some(GroupError::NonEmptyGroup),
             Some(group) => {
@@ -181,11 +198,15 @@ impl Coordinator {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let classic = self.groups.range::<GroupId, _>((from.clone(), Bound::Unbounded));
         let classic = classic.filter_map(|(id, group)| Some((id.clone(), group.expiry_scope()?)));
+        let streams = self.streams.range::<GroupId, _>((from.clone(), Bound::Unbounded));
+        let streams =
+            streams.filter_map(|(id, entry)| Some((id.clone(), entry.group.as_ref()?.expiry_scope())));
         let consumers = self.consumers.range::<GroupId, _>((from, Bound::Unbounded));
         let consumers =
             consumers.filter_map(|(id, entry)| Some((id.clone(), entry.group.as_ref()?.expiry_scope())));
         let mut groups: Vec<_> =
             classic.take(GROUPS_PER_EXPIRY_MAX).chain(consumers.take(GROUPS_PER_EXPIRY_MAX)).collect();
+        groups.extend(streams.take(GROUPS_PER_EXPIRY_MAX));
         groups.sort_by(|a, b| a.0.cmp(&b.0));
         groups.truncate(GROUPS_PER_EXPIRY_MAX);
         self.expiry_cursor = groups.last().map(|(id, _)| id.clone());

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::{
     Command, CommandId, GroupError, HeartbeatResponse, InstanceId, MemberId, Notice, Refusal, RequestToken,
+    StreamsResponse,
 };
 
 /// A member in the leader's JoinGroup response.
@@ -74,6 +75,8 @@ pub enum GroupResponse {
     ConsumerHeartbeat(Result<HeartbeatResponse, Refusal>),
     /// The response to [`crate::Event::Share`]. The progress is meaningful only for a heartbeat.
     Share(Result<HeartbeatResponse, Refusal>),
+    /// The response to [`crate::Event::StreamsHeartbeat`].
+    StreamsHeartbeat(Result<StreamsResponse, Refusal>),
     /// The response to [`crate::Event::Leave`], with one result for each member, in request order.
     Leave(Result<Vec<LeaveResult>, GroupError>),
     /// The response to [`crate::Event::Commit`] and [`crate::Event::DeleteOffsets`], with one result for each offset, in request order.

@@ -1,7 +1,7 @@
 //! The coordinator's role in share groups: it forwards requests about their members and offsets to the state machine, and runs the members'
 //! session timers. Acquisitions and acknowledgements bypass the coordinator.
 //!
-//! Invariant: an id in `shares` is in neither `groups` nor `consumers`. It is added to `shares` when a request that may create the group is
+//! Invariant: an id in `shares` is in no other map of the coordinator. It is added to `shares` when a request that may create the group is
 //! submitted. It is removed when the reply to the last such request, or to a later request, shows that the group does not exist.
 
 use std::sync::Arc;
@@ -40,7 +40,7 @@ impl Coordinator {
 
     pub(super) fn share(&mut self, token: Option<RequestToken>, id: GroupId, operation: ShareOperation) {
         if let Some(token) = token
-            && (self.groups.contains_key(&id) || self.consumers.contains_key(&id))
+            && (self.groups.contains_key(&id) || self.has_member_epochs(&id))
         {
             return self.context.respond(token, GroupResponse::Share(Err(not_a_share_group(&id))));
         }

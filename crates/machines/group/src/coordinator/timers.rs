@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{GroupId, MemberId};
+use crate::{GroupId, MemberId, RemovalReason};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
@@ -17,7 +17,7 @@ pub(crate) enum Timer {
     RecordEmpty(GroupId),
     /// The next scan for expired offsets.
     Expire,
-    /// A deadline of a consumer group member, which is evicted if it misses the deadline.
+    /// A deadline of a member of a consumer group or streams group, which is evicted if it misses the deadline.
     Evict(GroupId, MemberId, MemberTimeoutKind),
     /// The session timeout of a share group member.
     ShareSession(GroupId, MemberId),
@@ -27,8 +27,15 @@ pub(crate) enum Timer {
 pub(crate) enum MemberTimeoutKind {
     /// The deadline for the member's next heartbeat.
     Session,
-    /// The deadline for revoking partitions or, for a classic member, for its JoinGroup or SyncGroup request.
+    /// The deadline for revoking partitions or tasks or, for a classic member, for its JoinGroup or SyncGroup request.
     Rebalance,
+}
+
+impl MemberTimeoutKind {
+    /// Returns the kind of deadline that a member missed if it is removed for this reason.
+    pub(crate) fn of(reason: RemovalReason) -> Self {
+        if reason == RemovalReason::SessionTimeout { Self::Session } else { Self::Rebalance }
+    }
 }
 
 #[derive(Debug, Default)]

@@ -10,7 +10,12 @@ use crate::{GroupError, GroupId, Notice, Output, Reply};
 fn reply_to_result(reply: Option<&Reply>) -> Result<(), GroupError> {
     match reply {
         Some(
-            Reply::Done | Reply::Expired(_) | Reply::Consumer(_) | Reply::Share(_) | Reply::Delivered(_),
+            Reply::Done
+            | Reply::Expired(_)
+            | Reply::Consumer(_)
+            | Reply::Share(_)
+            | Reply::Streams(_)
+            | Reply::Delivered(_),
         ) => Ok(()),
         Some(Reply::Refused(error)) => Err(*error),
         Some(Reply::Full) => Err(GroupError::CoordinatorNotAvailable),
@@ -50,7 +55,7 @@ impl Coordinator {
             PendingAction::DeleteGroup(token, group) => {
                 // Another client may have deleted the group first.
                 let exists = self.groups.contains_key(&group)
-                    || self.consumers.contains_key(&group)
+                    || self.has_member_epochs(&group)
                     || self.shares.contains_key(&group);
                 let result = if exists { result } else { Err(GroupError::GroupIdNotFound) };
                 if result.is_ok() {
@@ -67,6 +72,10 @@ impl Coordinator {
                 Some(Reply::Share(reply)) => self.on_share_reply(ticket, pending, *reply),
                 _ => self.context.abandon_share_request(&pending),
             },
+            PendingAction::Streams(pending) => match reply {
+                Some(Reply::Streams(reply)) => self.on_streams_reply(ticket, pending, *reply),
+                _ => self.context.abandon_streams_request(&pending),
+            },
             PendingAction::Expire => {
                 if let Some(Reply::Expired(gone)) = reply {
                     gone.iter().for_each(|group| self.drop_if_deleted(group, ticket));
@@ -79,14 +88,16 @@ impl Coordinator {
         }
     }
 
-    /// Drops a classic or consumer group that did not exist after the command `ticket`, unless it was joined or written since.
+    /// Drops a classic, consumer or streams group that did not exist after the command `ticket`, unless it was joined or written since.
     fn drop_if_deleted(&mut self, id: &GroupId, ticket: CommandId) {
         let gone = |group: &super::ClassicGroup| group.has_no_members() && group.last_write < ticket;
         if self.groups.get(id).is_some_and(gone)
             || self.consumers.get(id).is_some_and(|entry| entry.upgrade_ticket < ticket)
+            || self.streams.get(id).is_some_and(|entry| entry.last_join < ticket)
         {
             self.groups.remove(id);
             self.consumers.remove(id);
+            self.streams.remove(id);
             self.context.emit(Output::Notice(Notice::Dead { group: id.clone() }));
         }
     }

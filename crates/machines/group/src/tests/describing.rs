@@ -48,7 +48,7 @@ fn list_filters_by_state_and_type() {
     assert_eq!(list(&story, None, Some(&[])), [""; 0]);
     let parsed = [" preparingrebalance", "STABLE ", "dead"].map(GroupState::parse);
     assert_eq!(parsed, [Some(GroupState::PreparingRebalance), Some(GroupState::Stable), None]);
-    assert_eq!(["Classic", "streams"].map(GroupType::parse), [Some(GroupType::Classic), None]);
+    assert_eq!(["Classic", "connect"].map(GroupType::parse), [Some(GroupType::Classic), None]);
     story.end();
 }
 

@@ -15,12 +15,13 @@
 //!   topic.
 //! - `state_summary`, `list` and `offsets` print the current state, and `notices` prints the notices since it was last used.
 //!
-//! The `consumers` module adds the actions of consumer groups and share groups.
+//! The `consumers` module adds the actions of consumer groups and share groups, and `streams` those of streams groups.
 //!
 //! The state machine runs alongside the coordinator, and every record is round-tripped through its codec. Each request must get exactly one
 //! response.
 
 mod consumers;
+pub(super) mod streams;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -94,7 +95,7 @@ pub(super) struct Story {
     space_error: Option<SpaceError>,
     /// Whether the disk's reserve is used up too, so that all records are refused.
     is_reserve_used: bool,
-    log: Vec<String>,
+    pub(super) log: Vec<String>,
     notices: Vec<String>,
     /// Whether every join generates a unique member id, as in production. Otherwise the ids of refused joins are reused, which keeps
     /// scripts readable.
@@ -199,13 +200,18 @@ impl Story {
             assert_eq!(decoded, record);
             self.machine
                 .replay(&decoded, ReplayContext { slot: Slot(0), epoch: self.epoch, time_ms: wall_ms });
-            if let (
-                GroupRecord::ConsumerChanged { group, .. } | GroupRecord::Downgraded { group, .. },
-                Reply::Consumer(reply),
-            ) = (&decoded, &decision.reply)
+            let after = match &decision.reply {
+                Reply::Consumer(reply) => Some(&reply.after),
+                Reply::Streams(reply) => Some(&reply.after),
+                _ => None,
+            };
+            if let Some(after) = after
+                && let GroupRecord::ConsumerChanged { group, .. }
+                | GroupRecord::StreamsChanged { group, .. }
+                | GroupRecord::Downgraded { group, .. } = &decoded
             {
                 assert_eq!(
-                    reply.after.as_ref(),
+                    after.as_ref(),
                     self.machine.get(group.as_str()),
                     "a reply has the replayed group"
                 );
@@ -269,7 +275,13 @@ impl Story {
                 (actor.id, actor.generation) = (actor_name.clone(), progress.epoch);
                 consumers::show_progress(&progress)
             }
-            GroupResponse::ConsumerHeartbeat(Err(refusal)) | GroupResponse::Share(Err(refusal)) => {
+            GroupResponse::StreamsHeartbeat(Ok(response)) => {
+                (actor.id, actor.generation) = (actor_name.clone(), response.epoch);
+                streams::show_response(&response)
+            }
+            GroupResponse::StreamsHeartbeat(Err(refusal))
+            | GroupResponse::ConsumerHeartbeat(Err(refusal))
+            | GroupResponse::Share(Err(refusal)) => {
                 format!("{:?}", refusal.error)
             }
             GroupResponse::Leave(result) => format!("left {}", show_results(result)),
@@ -382,6 +394,7 @@ impl Story {
             }
             "beats" => Event::Heartbeat(token, Heartbeat { group, member, instance, generation }),
             "polls" => Event::ConsumerHeartbeat(token, action.consumer_heartbeat()),
+            "streams" => Event::StreamsHeartbeat(token, Box::new(action.streams_heartbeat())),
             "shares" => Event::Share(token, group, action.share_heartbeat()),
             "leaves" => {
                 Event::Leave(token, Leave { group, members: vec![LeavingMember { member, instance }] })

@@ -3,7 +3,7 @@
 use klamm_group::GroupError;
 use klamm_protocol::ErrorCode;
 
-/// The reason why a consumer group or share group heartbeat is invalid. Where Kafka has the same rule, the message is Kafka's.
+/// The reason why the heartbeat of a consumer, share or streams group is invalid. Where Kafka has the same rule, the message is Kafka's.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidHeartbeat {
     #[error("{0} can't be empty.")]
@@ -24,6 +24,16 @@ pub(crate) enum InvalidHeartbeat {
     NoInstanceId,
     #[error("MemberEpoch is invalid.")]
     MemberEpoch,
+}
+
+impl InvalidHeartbeat {
+    /// Checks that each of the named fields is null, or has more than whitespace.
+    pub(crate) fn check_not_blank<const N: usize>(
+        fields: [(&'static str, Option<&str>); N],
+    ) -> Result<(), Self> {
+        let blank = fields.into_iter().find(|(_, text)| text.is_some_and(|text| text.trim().is_empty()));
+        blank.map_or(Ok(()), |(field, _)| Err(Self::EmptyField(field)))
+    }
 }
 
 /// Returns Kafka's error code of the same name. A record that is too large to write maps to UNKNOWN_SERVER_ERROR, as in Kafka's
@@ -50,6 +60,8 @@ pub(crate) fn wire_code(error: GroupError) -> ErrorCode {
         GroupError::StaleMemberEpoch => ErrorCode::STALE_MEMBER_EPOCH,
         GroupError::UnreleasedInstanceId => ErrorCode::UNRELEASED_INSTANCE_ID,
         GroupError::UnsupportedVersion => ErrorCode::UNSUPPORTED_VERSION,
+        GroupError::InvalidRequest => ErrorCode::INVALID_REQUEST,
+        GroupError::StreamsInvalidTopology => ErrorCode::STREAMS_INVALID_TOPOLOGY,
         GroupError::GroupSubscribedToTopic => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
     }
 }

@@ -124,7 +124,7 @@ fn fetch_group<'a>(
             });
         }
     };
-    if let Some(group) = image.groups.get(&requested.group_id).and_then(|group| group.consumer())
+    if let Some(group) = image.groups.get(&requested.group_id)
         && (requested.member_id.is_some() || requested.member_epoch >= 0)
         && let Err(error) =
             group.check_fetch(requested.member_id.as_deref().unwrap_or_default(), requested.member_epoch)

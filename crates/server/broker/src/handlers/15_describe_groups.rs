@@ -75,7 +75,7 @@ fn missing_group<'a>(
     let is_error = incoming.version >= GROUP_NOT_FOUND_ERROR_SINCE;
     let image = incoming.broker.coordinator_shard(&group_id).map(|groups| groups.image());
     let is_other_type = image.is_ok_and(|image| {
-        image.groups.get(&group_id).is_some_and(|group| group.consumer().is_some())
+        image.groups.get(&group_id).is_some_and(|group| !group.is_classic())
             || image.groups.share_group(&group_id).is_some()
     });
     let problem = if is_other_type { "is not a classic group" } else { "not found" };

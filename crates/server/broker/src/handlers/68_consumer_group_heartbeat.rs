@@ -135,15 +135,12 @@ fn authorize(incoming: &Incoming, request: &ConsumerGroupHeartbeatRequest<'_>) -
 fn validate(request: &ConsumerGroupHeartbeatRequest<'_>, version: i16) -> Result<(), InvalidHeartbeat> {
     let epoch = request.member_epoch;
     let needs_id = version >= 1 || epoch > 0 || epoch == LEAVE_EPOCH;
-    let texts = [
+    InvalidHeartbeat::check_not_blank([
         ("MemberId", Some(&*request.member_id).filter(|_| needs_id)),
         ("GroupId", Some(&*request.group_id)),
         ("InstanceId", request.instance_id.as_deref()),
         ("RackId", request.rack_id.as_deref()),
-    ];
-    if let Some((field, _)) = texts.iter().find(|(_, text)| text.is_some_and(|text| text.trim().is_empty())) {
-        return Err(InvalidHeartbeat::EmptyField(field));
-    }
+    ])?;
     let (names, owned) = (&request.subscribed_topic_names, &request.topic_partitions);
     if names.as_ref().is_some_and(|names| names.len() > TOPICS_MAX) {
         return Err(InvalidHeartbeat::TooManyTopics(TOPICS_MAX));

@@ -73,9 +73,13 @@ macro_rules! with_apis {
             ShareGroupDescribe = share_group_describe, ShareGroupDescribeRequest, overlaps: false;
             ShareFetch = share_fetch, ShareFetchRequest, overlaps: false;
             ShareAcknowledge = share_acknowledge, ShareAcknowledgeRequest, overlaps: false;
+            StreamsGroupHeartbeat = streams_group_heartbeat, StreamsGroupHeartbeatRequest, overlaps: false;
+            StreamsGroupDescribe = streams_group_describe, StreamsGroupDescribeRequest, overlaps: false;
             DescribeShareGroupOffsets = describe_share_group_offsets, DescribeShareGroupOffsetsRequest, overlaps: false;
             AlterShareGroupOffsets = alter_share_group_offsets, AlterShareGroupOffsetsRequest, overlaps: false;
             DeleteShareGroupOffsets = delete_share_group_offsets, DeleteShareGroupOffsetsRequest, overlaps: false;
+            StreamsGroupTopologyDescriptionUpdate = streams_group_topology_description_update,
+                StreamsGroupTopologyDescriptionUpdateRequest, overlaps: false;
         }
     };
 }

@@ -1,0 +1,172 @@
+//! Creates the missing repartition topics and changelogs of a streams group.
+//!
+//! The broker sends itself a CreateTopics request in the name of the member whose heartbeat found them missing. So the member's ACLs and
+//! mutation quota apply, and the audit log names it. The heartbeat does not wait; later heartbeats report a failure.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use klamm_group::InternalTopic;
+use klamm_protocol::{
+    ApiKey, CreateTopicsRequest, CreateTopicsResponse, Decode as _, Decoder, ErrorCode,
+    create_topics::{CreatableTopic, CreatableTopicConfig},
+    decode_response_header, encode_request_frame,
+};
+use parking_lot::Mutex;
+
+use crate::{ResponseAction, Session, request::context::Incoming};
+
+/// The maximum number of groups whose topics this broker creates at a time. Other groups start with a later heartbeat.
+const CONCURRENT_CREATIONS_MAX: usize = 32;
+/// The maximum number of groups whose last failure is kept. A failure takes at most a few KiB.
+const KEPT_FAILURES_MAX: usize = 1_000;
+/// The maximum number of partitions that one group's missing topics may have together. Kafka's controller has the same limit.
+const PARTITIONS_PER_CREATION_MAX: i64 = 10_000;
+/// The number of topics that a failure lists by name.
+const LISTED_TOPICS_MAX: usize = 3;
+/// A failed creation is retried after this number of heartbeat intervals.
+const RETRY_HEARTBEAT_INTERVALS: u32 = 2;
+
+const CREATE_TOPICS_VERSION: i16 = 7;
+const LENGTH_PREFIX_BYTES: usize = 4;
+
+type MissingTopics = BTreeMap<Arc<str>, InternalTopic>;
+
+/// The reason that internal topics are still missing. The messages are Kafka's.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum CreationError {
+    #[error("Unauthorized to CREATE on topics {}.", .0.join(", "))]
+    Unauthorized(Vec<Arc<str>>),
+    #[error("Creation failed: {}{}.", .listed.join(", "), if *.unlisted > 0 { format!(" and {unlisted} more") } else { String::new() })]
+    Failed { listed: Vec<String>, unlisted: usize },
+}
+
+impl CreationError {
+    /// Summarizes the failed topics, each with its reason. Returns None if there are none.
+    fn of_topics<'a>(mut failures: impl Iterator<Item = (&'a str, &'a str)>) -> Option<Self> {
+        let first = failures.by_ref().take(LISTED_TOPICS_MAX);
+        let listed: Vec<_> = first.map(|(topic, reason)| format!("{topic} ({reason:.500})")).collect();
+        (!listed.is_empty()).then(|| Self::Failed { listed, unlisted: failures.count() })
+    }
+
+    fn of_all_topics(topics: &MissingTopics, reason: &str) -> Option<Self> {
+        Self::of_topics(topics.keys().map(|name| (&**name, reason)))
+    }
+}
+
+/// The groups whose topics are being created, and the recent failures. Both are keyed by a hash, because a group's id can be long.
+#[derive(Default)]
+struct Attempts {
+    running: BTreeSet<u64>,
+    /// Each failure, with the time of the next attempt.
+    failures: BTreeMap<u64, (Duration, CreationError)>,
+}
+
+/// Runs at most one creation at a time for each group, and backs off after a failure.
+#[derive(Default)]
+pub(crate) struct InternalTopicCreator(Mutex<Attempts>);
+
+impl InternalTopicCreator {
+    /// Starts to create a group's missing topics, unless that is in progress or has just failed. Returns the last failure.
+    pub(crate) fn start(
+        &self,
+        incoming: &Incoming,
+        group: &str,
+        topics: MissingTopics,
+        heartbeat_interval: Duration,
+    ) -> Option<CreationError> {
+        let denied: Vec<_> = topics.keys().filter(|name| !incoming.may_create(name)).cloned().collect();
+        if !denied.is_empty() {
+            return Some(CreationError::Unauthorized(denied));
+        }
+        if topics.values().map(|topic| i64::from(topic.partitions)).sum::<i64>() > PARTITIONS_PER_CREATION_MAX
+        {
+            return CreationError::of_all_topics(
+                &topics,
+                "Excessively large number of partitions per request.",
+            );
+        }
+        let (broker, key) =
+            (Arc::clone(&incoming.broker), BuildHasherDefault::<DefaultHasher>::new().hash_one(group));
+        let mut attempts = self.0.lock();
+        let (retry_at, failure) = attempts.failures.get(&key).cloned().unzip();
+        let is_due = retry_at.is_none_or(|retry_at| retry_at <= broker.env.clock.monotonic());
+        if is_due && attempts.running.len() < CONCURRENT_CREATIONS_MAX && attempts.running.insert(key) {
+            let (endpoint, client_id) = (incoming.endpoint.clone(), Arc::clone(&incoming.client.name));
+            let session =
+                Session::open(Arc::clone(&broker), endpoint.listener, endpoint.local, incoming.peer)
+                    .with_principal(incoming.principal.clone());
+            tokio::spawn(async move {
+                let failure = create(session, &client_id, &topics).await;
+                let retry_at = broker.env.clock.monotonic() + heartbeat_interval * RETRY_HEARTBEAT_INTERVALS;
+                broker.internal_topics.finish(key, failure.map(|failure| (retry_at, failure)));
+            });
+        }
+        failure
+    }
+
+    fn finish(&self, key: u64, failure: Option<(Duration, CreationError)>) {
+        let Attempts { running, failures } = &mut *self.0.lock();
+        running.remove(&key);
+        failures.remove(&key);
+        failures.extend(failure.map(|failure| (key, failure)));
+        if failures.len() > KEPT_FAILURES_MAX
+            && let Some((&oldest, _)) = failures.iter().min_by_key(|(_, (retry_at, _))| *retry_at)
+        {
+            failures.remove(&oldest);
+        }
+    }
+}
+
+/// Sends the CreateTopics request, and returns its failure.
+async fn create(mut session: Session, client_id: &str, topics: &MissingTopics) -> Option<CreationError> {
+    let frame = match encode_request_frame(CREATE_TOPICS_VERSION, 0, Some(client_id), &create_request(topics))
+    {
+        Ok(parts) => Bytes::from(parts.concat()).slice(LENGTH_PREFIX_BYTES..),
+        Err(error) => return CreationError::of_all_topics(topics, &error.to_string()),
+    };
+    let frame = match session.call(frame).1.await {
+        ResponseAction::Frame(parts) => Bytes::from(parts.concat()).slice(LENGTH_PREFIX_BYTES..),
+        ResponseAction::Close(reason) => return CreationError::of_all_topics(topics, &reason),
+        ResponseAction::Nothing => {
+            return CreationError::of_all_topics(topics, "the controller did not respond");
+        }
+    };
+    let mut decoder = Decoder::new(&frame);
+    let header = decode_response_header(&mut decoder, ApiKey::CreateTopics, CREATE_TOPICS_VERSION);
+    let results = match header.and_then(|_| CreateTopicsResponse::decode(&mut decoder, CREATE_TOPICS_VERSION))
+    {
+        Ok(response) => response.topics,
+        Err(error) => return CreationError::of_all_topics(topics, &error.to_string()),
+    };
+    // An existing topic is no failure: this broker's copy of the metadata can be behind the controller's.
+    let failed = results
+        .iter()
+        .filter(|topic| ![ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS].contains(&topic.error_code));
+    CreationError::of_topics(
+        failed.map(|topic| (&*topic.name, topic.error_message.as_deref().unwrap_or(topic.error_code.text()))),
+    )
+}
+
+fn create_request(topics: &MissingTopics) -> CreateTopicsRequest<'_> {
+    let topics = topics.iter().map(|(name, topic)| CreatableTopic {
+        name: (&**name).into(),
+        num_partitions: topic.partitions,
+        replication_factor: if topic.replication_factor == 0 { -1 } else { topic.replication_factor },
+        assignments: Vec::new(),
+        configs: topic
+            .configs
+            .iter()
+            .map(|(name, value)| CreatableTopicConfig {
+                name: (&**name).into(),
+                value: Some((&**value).into()),
+            })
+            .collect(),
+    });
+    CreateTopicsRequest { topics: topics.collect(), ..Default::default() }
+}
