@@ -28,6 +28,7 @@ mod days;
 pub mod disk;
 mod env;
 mod ephemeral;
+mod group_base;
 mod guide;
 mod host;
 mod log;

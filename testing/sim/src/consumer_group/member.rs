@@ -81,7 +81,7 @@ impl<'a> Member<'a> {
             let mut client = self.guide.coordinator(GROUP).await;
             if let Err(lost) = self.use_connection(&mut client).await {
                 self.guide.log.note(&self.guide.name, format_args!("lost its connection: {lost}"));
-                self.group.lost(&lost);
+                self.group.base.lost(&lost);
             }
             self.sends_all = true;
             self.group.steady.borrow_mut().remove(&self.id());
@@ -93,7 +93,7 @@ impl<'a> Member<'a> {
     async fn use_connection(&mut self, client: &mut Client) -> Result<(), Lost> {
         while !self.group.is_over.get() && self.heartbeat(client).await? {
             self.guide.pause(HEARTBEAT_MS_MAX).await;
-            if self.group.phase() == Phase::Producing && !self.act(client).await? {
+            if self.group.base.phase() == Phase::Producing && !self.act(client).await? {
                 break;
             }
         }
@@ -115,7 +115,7 @@ impl<'a> Member<'a> {
                 self.guide.pause(STALL_MS_MAX).await;
             }
             5..12 => self.subscribe(),
-            12..24 => return self.group.fetch_offsets(client).await,
+            12..24 => return self.group.base.fetch_offsets(client).await,
             24..70 => {
                 let indexes = self.indexes(&self.owned);
                 if !indexes.is_empty() {
@@ -130,7 +130,7 @@ impl<'a> Member<'a> {
 
     /// Whether it succeeded.
     async fn heartbeat(&mut self, client: &mut Client) -> Result<bool, Lost> {
-        let (phase, now, sent_epoch) = (self.group.phase(), self.guide.log.millis(), self.epoch);
+        let (phase, now, sent_epoch) = (self.group.base.phase(), self.guide.log.millis(), self.epoch);
         let has_faults = phase == Phase::Producing;
         let mut revoked = BTreeSet::new();
         if self.revoke_at.take_if(|at| *at <= now || !has_faults).is_some() {
@@ -142,7 +142,7 @@ impl<'a> Member<'a> {
         let request = self.request();
         client.send(self.version, &request).await?;
         if has_faults && !revoked.is_empty() && self.guide.dice.one_in(20) {
-            self.group.model.borrow_mut().crash_wish = Some("a revocation is confirmed");
+            self.group.base.model.borrow_mut().crash_wish = Some("a revocation is confirmed");
         }
         let answer = client.receive().await?;
         let response = answer.decode::<ConsumerGroupHeartbeatRequest<'_>>()?;
@@ -208,7 +208,7 @@ impl<'a> Member<'a> {
             self.revoke_at = Some(self.guide.log.millis() + self.guide.dice.within(0..delay_max));
         }
         let (group, member) = (GROUP.to_owned(), self.id());
-        self.group.tell(Event::Consumer(ConsumerEvent::HeartbeatOk { group, member, epoch, assigned }));
+        self.group.base.tell(Event::Consumer(ConsumerEvent::HeartbeatOk { group, member, epoch, assigned }));
     }
 
     fn failed(&mut self, error: ErrorCode) {
@@ -218,7 +218,7 @@ impl<'a> Member<'a> {
             self.drop_membership();
         } else if error != ErrorCode::UNRELEASED_INSTANCE_ID || self.instance.is_none() {
             // A static member waits until the session of the process before it has ended.
-            self.group.expect_retriable("a heartbeat", error);
+            self.group.base.expect_retriable("a heartbeat", error);
         }
     }
 
@@ -235,9 +235,10 @@ impl<'a> Member<'a> {
 
     /// Whether the commit was accepted. After any error, the next heartbeat shows what is wrong.
     async fn commit(&self, client: &mut Client, epoch: i32, index: i32) -> Result<bool, Lost> {
-        let error = self.group.commit(client, &self.id(), self.instance.as_deref(), epoch, index).await?;
+        let error =
+            self.group.base.commit(client, &self.id(), self.instance.as_deref(), epoch, index).await?;
         if error.is_err() && error != ErrorCode::STALE_MEMBER_EPOCH && !self.is_fenced(error) {
-            self.group.expect_retriable("a commit", error);
+            self.group.base.expect_retriable("a commit", error);
         }
         Ok(error.is_ok())
     }
@@ -252,7 +253,7 @@ impl<'a> Member<'a> {
         let Some(index) = self.indexes(revoked).pop() else { return Ok(()) };
         if self.commit(client, epoch, index).await? {
             let (id, now) = (self.id(), self.epoch);
-            self.group.refuse(format!(
+            self.group.base.refuse(format!(
                 "{id}, in epoch {now}, committed revoked partition {index} with epoch {epoch}"
             ));
         }
@@ -268,7 +269,7 @@ impl<'a> Member<'a> {
         let answer = client.ask(self.version, &request).await?;
         let error = answer.decode::<ConsumerGroupHeartbeatRequest<'_>>()?.error_code;
         if error.is_err() && !self.is_fenced(error) {
-            self.group.expect_retriable("leaving", error);
+            self.group.base.expect_retriable("leaving", error);
         }
         self.guide.pause(STALL_MS_MAX / 2).await;
         Ok(())
@@ -293,7 +294,7 @@ impl<'a> Member<'a> {
         let mut topics: BTreeSet<String> =
             (0..TOPIC_NAMES).filter(|_| dice.one_in(2)).map(|number| format!("t{number}")).collect();
         if topics.is_empty() || dice.one_in(2) {
-            topics.insert(self.group.topic.clone());
+            topics.insert(self.group.base.topic.clone());
         }
         self.topics = topics.into_iter().collect();
         self.sends_topics = true;
@@ -314,7 +315,7 @@ impl<'a> Member<'a> {
 
     fn tell_invoke(&self, epoch: i32) {
         let (group, member, owned) = (GROUP.to_owned(), self.id(), self.parts(&self.owned));
-        self.group.tell(Event::Consumer(ConsumerEvent::HeartbeatInvoke { group, member, epoch, owned }));
+        self.group.base.tell(Event::Consumer(ConsumerEvent::HeartbeatInvoke { group, member, epoch, owned }));
     }
 
     fn count(&self, what: &str) {
