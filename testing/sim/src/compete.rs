@@ -1,13 +1,13 @@
 //! `sim objects`, `sim cluster`, `sim disks`, `sim factors`, `sim machines`, `sim upgrades`, `sim consumer-groups`, `sim share-groups`,
-//! `sim registry` and `sim zones`: seeds of several brokers.
+//! `sim streams-groups`, `sim registry` and `sim zones`: seeds of several brokers.
 
 use std::ops::Range;
 
 use clap::Args;
 use klamm_sim::{
-    Outcome,
+    GroupProtocol, Outcome,
     cluster::{self, Kept},
-    objects, run_consumer_groups, run_registry, run_share_groups,
+    objects, run_group, run_registry, run_share_groups,
 };
 
 use crate::{many, seeds, tell};
@@ -27,8 +27,8 @@ pub(crate) enum World {
     Machines,
     /// Whole brokers of mixed format levels.
     Upgrades,
-    /// Whole brokers with a consumer group of KIP-848.
-    ConsumerGroups,
+    /// Whole brokers with a consumer group or a streams group.
+    Group(GroupProtocol),
     /// Whole brokers with a share group of KIP-932.
     ShareGroups,
     /// Whole brokers with clients of the schema registry.
@@ -47,7 +47,8 @@ impl World {
             Self::Factors => "factors",
             Self::Machines => "machines",
             Self::Upgrades => "upgrades",
-            Self::ConsumerGroups => "consumer-groups",
+            Self::Group(GroupProtocol::Consumer) => "consumer-groups",
+            Self::Group(GroupProtocol::Streams) => "streams-groups",
             Self::ShareGroups => "share-groups",
             Self::Registry => "registry",
             Self::Zones => "zones",
@@ -63,10 +64,10 @@ impl World {
             Self::Machines => cluster::run_machines(seed),
             Self::Upgrades => cluster::run_upgrades(seed),
             Self::Zones => cluster::run_zones(seed),
-            Self::ConsumerGroups => match seed % 3 {
-                0 => run_consumer_groups(seed),
-                1 => cluster::run_consumer_groups(seed, Kept::InOneStore),
-                _ => cluster::run_consumer_groups(seed, Kept::OnTheirDisks),
+            Self::Group(protocol) => match seed % 3 {
+                0 => run_group(seed, protocol),
+                1 => cluster::run_group(seed, Kept::InOneStore, protocol),
+                _ => cluster::run_group(seed, Kept::OnTheirDisks, protocol),
             },
             Self::ShareGroups => match seed % 3 {
                 0 => run_share_groups(seed),

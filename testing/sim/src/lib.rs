@@ -10,6 +10,8 @@
 //! - `producer`, `plain`, `ephemeral`, `reader` and `member` are the clients. They use `client`, which has
 //!   the real codec.
 //! - `consumer_group` is a group of KIP-848. Only the runs of `sim consumer-groups` have it.
+//! - `streams_group` is a group of KIP-1071, for `sim streams-groups`. `group_protocol` selects one of these two, and
+//!   `group_base` commits the offsets of both.
 //! - `share_group` is a queue with a share group of KIP-932. Only the runs of `sim share-groups` have it.
 //! - `registry` is clients of the schema registry. Only the runs of `sim registry` have them.
 //! - `chaos` is the faults. `promises` is what must happen within a time. `klamm-checker` judges during the
@@ -29,6 +31,7 @@ pub mod disk;
 mod env;
 mod ephemeral;
 mod group_base;
+mod group_protocol;
 mod guide;
 mod host;
 mod log;
@@ -46,9 +49,11 @@ mod rng;
 mod run;
 mod share_group;
 mod stores;
+mod streams_group;
 
 pub use days::{days, rot};
+pub use group_protocol::GroupProtocol;
 pub use log::{Log, Time};
 pub use promises::NOT_CONVERGED;
 pub use rng::Dice;
-pub use run::{Counts, LAST_RESTART, Outcome, run, run_consumer_groups, run_registry, run_share_groups};
+pub use run::{Counts, LAST_RESTART, Outcome, run, run_group, run_registry, run_share_groups};

@@ -8,7 +8,7 @@ mod planted;
 use std::{collections::BTreeMap, ops::Range, process::ExitCode};
 
 use clap::{Args, Parser, Subcommand};
-use klamm_sim::{Outcome, days, rot, run};
+use klamm_sim::{GroupProtocol, Outcome, days, rot, run};
 
 use self::compete::World;
 
@@ -98,6 +98,8 @@ enum Command {
     Upgrades(compete::Seeds),
     /// Runs a consumer group of KIP-848 under faults. Seeds take turns: one broker, a cluster over an object store, one on disks.
     ConsumerGroups(compete::Seeds),
+    /// Runs a streams group of KIP-1071 under faults. Seeds take turns as in `consumer-groups`.
+    StreamsGroups(compete::Seeds),
     /// Runs a queue with a share group of KIP-932 under faults. Seeds take turns as in `consumer-groups`.
     ShareGroups(compete::Seeds),
     /// Runs clients of the schema registry under faults. Seeds take turns as in `consumer-groups`.
@@ -145,7 +147,8 @@ fn main() -> ExitCode {
         (Some(Command::Factors(seeds)), _) => seeds.run(World::Factors),
         (Some(Command::Machines(seeds)), _) => seeds.run(World::Machines),
         (Some(Command::Upgrades(seeds)), _) => seeds.run(World::Upgrades),
-        (Some(Command::ConsumerGroups(seeds)), _) => seeds.run(World::ConsumerGroups),
+        (Some(Command::ConsumerGroups(seeds)), _) => seeds.run(World::Group(GroupProtocol::Consumer)),
+        (Some(Command::StreamsGroups(seeds)), _) => seeds.run(World::Group(GroupProtocol::Streams)),
         (Some(Command::ShareGroups(seeds)), _) => seeds.run(World::ShareGroups),
         (Some(Command::Registry(seeds)), _) => seeds.run(World::Registry),
         (Some(Command::Zones(seeds)), _) => seeds.run(World::Zones),

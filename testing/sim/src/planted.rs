@@ -3,7 +3,7 @@
 use std::{num::NonZero, thread::available_parallelism};
 
 use klamm_model::{Bug, plant as put};
-use klamm_sim::NOT_CONVERGED;
+use klamm_sim::{GroupProtocol, NOT_CONVERGED};
 
 use crate::{
     compete::World,
@@ -15,7 +15,8 @@ const CLUSTER: [&str; 1] = [World::Cluster.command()];
 const DISKS: [&str; 1] = [World::Disks.command()];
 const MACHINES: [&str; 1] = [World::Machines.command()];
 const ZONES: [&str; 1] = [World::Zones.command()];
-const CONSUMER_GROUPS: [&str; 1] = [World::ConsumerGroups.command()];
+const CONSUMER_GROUPS: [&str; 1] = [World::Group(GroupProtocol::Consumer).command()];
+const STREAMS_GROUPS: [&str; 1] = [World::Group(GroupProtocol::Streams).command()];
 const SHARE_GROUPS: [&str; 1] = [World::ShareGroups.command()];
 
 fn is_of_cluster(command: &[&str]) -> bool {
@@ -39,7 +40,7 @@ pub(crate) fn find(
     }
     let jobs = jobs.unwrap_or_else(|| available_parallelism().map_or(1, NonZero::get)).max(1) as u64;
     let mut missed = Vec::new();
-    let worlds: [(&[&str], &[Bug]); 9] = [
+    let worlds: [(&[&str], &[Bug]); 10] = [
         (&[], &Bug::SINGLE_BROKER),
         (&OBJECTS, &Bug::OBJECTS),
         (&CLUSTER, &Bug::CLUSTER),
@@ -48,6 +49,7 @@ pub(crate) fn find(
         (&MACHINES, &Bug::MACHINES),
         (&ZONES, &Bug::ZONES),
         (&CONSUMER_GROUPS, &Bug::CONSUMER_GROUPS),
+        (&STREAMS_GROUPS, &[Bug::AssignTaskBeforeRevoke]),
         (&SHARE_GROUPS, &Bug::SHARE_GROUPS),
     ];
 

@@ -10,9 +10,8 @@ use std::{
 use klamm_checker::Event;
 
 use crate::{
-    Dice, Log, Time,
+    Dice, GroupProtocol, Log, Time,
     chaos::{Chaos, Target},
-    consumer_group,
     disk::SimDisk,
     env::{SimNet, WALL_START_MS},
     ephemeral::Ephemeral,
@@ -89,9 +88,9 @@ pub fn run(seed: u64, minutes: Option<u64>) -> Outcome {
     run_with(seed, Options { minutes, scenario: Scenario::Usual })
 }
 
-/// Runs a seed with one broker, whose clients include a consumer group of KIP-848.
-pub fn run_consumer_groups(seed: u64) -> Outcome {
-    run_with(seed, Options { minutes: None, scenario: Scenario::ConsumerGroups })
+/// Runs a seed with one broker, whose clients include a consumer group or a streams group.
+pub fn run_group(seed: u64, protocol: GroupProtocol) -> Outcome {
+    run_with(seed, Options { minutes: None, scenario: Scenario::Group(protocol) })
 }
 
 /// Runs a seed with one broker, whose clients include a share group of KIP-932.
@@ -108,7 +107,7 @@ pub fn run_registry(seed: u64) -> Outcome {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scenario {
     Usual,
-    ConsumerGroups,
+    Group(GroupProtocol),
     ShareGroups,
     Registry,
 }
@@ -248,7 +247,7 @@ impl World {
             .with_remote(remote.clone());
         match scenario {
             Scenario::Usual | Scenario::Registry => {}
-            Scenario::ConsumerGroups => consumer_group::configure(&mut host.config),
+            Scenario::Group(protocol) => protocol.configure(&mut host.config),
             Scenario::ShareGroups => share_group::configure(&mut host.config),
         }
         if scenario != Scenario::Usual {
@@ -317,11 +316,11 @@ impl World {
                 Ok(())
             });
         }
-        if scenario == Scenario::ConsumerGroups {
+        if let Scenario::Group(protocol) = scenario {
             let (name, _, model, net, log, dice) = client("consumers");
             let guide = Guide { name: name.clone(), brokers: 1, net, log, dice, found: None, streak: 0 };
             sim.client(name, async move {
-                consumer_group::run(guide, model).await;
+                protocol.run(guide, model).await;
                 Ok(())
             });
         }

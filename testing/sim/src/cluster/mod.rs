@@ -39,6 +39,5 @@ mod writer;
 mod zones;
 
 pub use world::{
-    Kept, run, run_consumer_groups, run_factors, run_machines, run_registry, run_share_groups, run_upgrades,
-    run_zones,
+    Kept, run, run_factors, run_group, run_machines, run_registry, run_share_groups, run_upgrades, run_zones,
 };

@@ -28,7 +28,7 @@ use super::{
     zones,
 };
 use crate::{
-    Dice, Log, Time, consumer_group,
+    Dice, GroupProtocol, Log, Time,
     disk::SimDisk,
     env::SimNet,
     guide::{self, Guide},
@@ -63,7 +63,7 @@ pub enum Kept {
 enum Scenario {
     Usual,
     Upgrades,
-    ConsumerGroups,
+    Group(GroupProtocol),
     ShareGroups,
     Registry,
     Factors,
@@ -83,9 +83,9 @@ pub fn run(seed: u64, kept: Kept) -> Outcome {
     run_with(seed, kept, Scenario::Usual)
 }
 
-/// Runs a seed whose only clients are a consumer group of KIP-848.
-pub fn run_consumer_groups(seed: u64, kept: Kept) -> Outcome {
-    run_with(seed, kept, Scenario::ConsumerGroups)
+/// Runs a seed whose only clients are a consumer group or a streams group.
+pub fn run_group(seed: u64, kept: Kept, protocol: GroupProtocol) -> Outcome {
+    run_with(seed, kept, Scenario::Group(protocol))
 }
 
 /// Runs a seed whose only clients are a queue's producers and its share group of KIP-932.
@@ -154,7 +154,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         Scenario::Factors => 5,
         Scenario::Zones => *dice.pick(&[3, 4, 4, 5]),
         Scenario::OneFullDisk | Scenario::FullDisks | Scenario::Damage { .. } | Scenario::WrongClock => 3,
-        Scenario::Usual | Scenario::ConsumerGroups | Scenario::ShareGroups => brokers,
+        Scenario::Usual | Scenario::Group(_) | Scenario::ShareGroups => brokers,
     };
     let calm_at = dice.within(10_000..40_000);
     log.note("world", format_args!("{brokers} brokers, calm at {calm_at}"));
@@ -181,7 +181,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
             }
             // Erasure moves values into files of their own, and has new disks begin with a snapshot.
             Scenario::Damage { .. } => host.config.klamm_erase_interval_ms = 2500,
-            Scenario::ConsumerGroups => consumer_group::configure(&mut host.config),
+            Scenario::Group(protocol) => protocol.configure(&mut host.config),
             Scenario::ShareGroups => share_group::configure(&mut host.config),
             Scenario::Zones => zones::configure(&mut host.config, seed, number),
         }
@@ -200,7 +200,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         | Scenario::OneFullDisk
         | Scenario::Damage { .. }
         | Scenario::WrongClock => clients.start(&mut dice, &mut sim),
-        Scenario::ConsumerGroups => clients.start_consumer_group(&mut dice, &mut sim),
+        Scenario::Group(protocol) => clients.start_group(protocol, &mut dice, &mut sim),
         Scenario::ShareGroups => clients.start_share_group(&mut sim),
         Scenario::Registry => clients.start_registry(&mut sim),
         Scenario::Factors => clients.start_with_factors(&mut dice, &mut sim, &history, loses_disks),
@@ -608,8 +608,13 @@ impl Clients {
         hosts
     }
 
-    /// Starts a consumer group on topics without records; gives its host.
-    fn start_consumer_group(&self, dice: &mut Dice, sim: &mut turmoil::Sim<'_>) -> Vec<String> {
+    /// Starts a consumer group or a streams group on topics without records; gives its host.
+    fn start_group(
+        &self,
+        protocol: GroupProtocol,
+        dice: &mut Dice,
+        sim: &mut turmoil::Sim<'_>,
+    ) -> Vec<String> {
         let topics = dice.within(1..4) as usize;
         for number in 0..topics {
             let partitions = dice.within(1..9) as u32;
@@ -621,7 +626,7 @@ impl Clients {
             for topic in 0..topics {
                 admin::create(&mut guide, &model, topic).await;
             }
-            join!(consumer_group::run(guide, model.clone()), end_producing(&model, &log, until_ms));
+            join!(protocol.run(guide, model.clone()), end_producing(&model, &log, until_ms));
             Ok(())
         });
         vec!["consumers".to_owned()]
