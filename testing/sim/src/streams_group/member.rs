@@ -222,6 +222,8 @@ impl<'a> Member<'a> {
         }
         self.owned.active.extend(&tasks.active);
         self.owned.standby.extend(&tasks.standby);
+        // A promotion replaces the standby at once, and needs no revocation.
+        self.owned.standby.retain(|task| !tasks.active.contains(task));
         self.sends_owned = tasks != self.assigned;
         self.assigned = tasks;
         if self.owned != self.assigned && self.revoke_at.is_none() {
