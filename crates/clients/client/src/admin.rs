@@ -9,6 +9,7 @@ mod places;
 mod reassignments;
 mod security;
 mod share_offsets;
+mod streams;
 mod topics;
 mod transactions;
 
@@ -20,5 +21,6 @@ pub use lag::{GroupOffset, Lag, OffsetReset};
 pub use places::Place;
 pub use security::ListedUser;
 pub use share_offsets::ShareOffset;
+pub use streams::{StreamsMember, StreamsTask, StreamsTopology, Subtopology};
 pub use topics::NewTopic;
 pub use transactions::{ListedTransaction, OpenTransaction, TransactionDescription};

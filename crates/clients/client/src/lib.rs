@@ -72,7 +72,8 @@ mod versions;
 pub use admin::{
     BrokerFeature, ConfigChange, ConfigEntry, ConfigOwner, FeatureLevels, GroupDescription, GroupDetails,
     GroupMember, GroupOffset, GroupType, Lag, ListedGroup, ListedTransaction, ListedUser, MemberDetails,
-    NewTopic, OffsetReset, OpenTransaction, Place, ShareOffset, TransactionDescription,
+    NewTopic, OffsetReset, OpenTransaction, Place, ShareOffset, StreamsMember, StreamsTask, StreamsTopology,
+    Subtopology, TransactionDescription,
 };
 pub use client::{Client, Options};
 #[doc(hidden)]

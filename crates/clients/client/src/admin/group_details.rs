@@ -3,8 +3,10 @@
 use klamm_protocol::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribeGroupsRequest,
     DescribeGroupsResponse, ErrorCode, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+    StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
 
+use super::streams::{StreamsMember, StreamsTopology};
 use crate::{
     Client, Error, GroupType, Result, TopicPartition,
     membership::{PROTOCOL_TYPE, decode_assignment},
@@ -49,7 +51,10 @@ pub struct MemberDetails {
     /// The host from which the member connects.
     pub host: String,
     /// The partitions that are assigned to the member; empty if it is not a consumer, such as a Kafka Connect worker.
+    /// In a streams group, they are the input of the member's active tasks.
     pub assigned: Vec<TopicPartition>,
+    /// The member's process and tasks; None unless the group is a streams group.
+    pub streams: Option<StreamsMember>,
 }
 
 /// The description of a group: the fields of [`GroupDescription`], plus its type and epoch.
@@ -66,6 +71,8 @@ pub struct GroupDetails {
     pub assignor: String,
     /// The group's members.
     pub members: Vec<MemberDetails>,
+    /// The topology of a streams group; None for other groups.
+    pub topology: Option<StreamsTopology>,
 }
 
 impl Client {
@@ -93,6 +100,10 @@ impl Client {
             described => return described.map(Some),
         }
         match self.describe_share_group(group).await {
+            Err(error) if is_other_group_type(&error) => {}
+            described => return described.map(Some),
+        }
+        match self.describe_streams_group(group).await {
             Err(error) if is_other_group_type(&error) => Ok(None),
             described => described.map(Some),
         }
@@ -127,6 +138,7 @@ impl Client {
                 } else {
                     Vec::new()
                 },
+                streams: None,
             });
         }
         Ok(Some(GroupDetails {
@@ -135,6 +147,7 @@ impl Client {
             epoch: None,
             assignor: found.protocol_data.to_string(),
             members,
+            topology: None,
         }))
     }
 
@@ -157,6 +170,7 @@ impl Client {
             assigned: (member.assignment.topic_partitions.iter())
                 .flat_map(|topic| topic_partitions(&topic.topic_name, &topic.partitions))
                 .collect(),
+            streams: None,
         });
         Ok(GroupDetails {
             group_type: GroupType::Consumer,
@@ -164,6 +178,7 @@ impl Client {
             epoch: Some(found.group_epoch),
             assignor: found.assignor_name.to_string(),
             members: members.collect(),
+            topology: None,
         })
     }
 
@@ -186,6 +201,7 @@ impl Client {
             assigned: (member.assignment.topic_partitions.iter())
                 .flat_map(|topic| topic_partitions(&topic.topic_name, &topic.partitions))
                 .collect(),
+            streams: None,
         });
         Ok(GroupDetails {
             group_type: GroupType::Share,
@@ -193,8 +209,55 @@ impl Client {
             epoch: Some(found.group_epoch),
             assignor: found.assignor_name.to_string(),
             members: members.collect(),
+            topology: None,
         })
     }
+
+    #[klamm_env::boxed]
+    async fn describe_streams_group(&self, group: &str) -> Result<GroupDetails> {
+        let request = StreamsGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
+        let code = |response: &StreamsGroupDescribeResponse<'_>| {
+            response.groups.first().map_or(ErrorCode::NONE, |group| group.error_code)
+        };
+        let raw_response = self.send_to_coordinator(group, &request, i16::MAX, code).await?;
+        let mut details = streams_group_details(group, &raw_response.get()?)?;
+        if !details.members.is_empty()
+            && let Some(topology) = &details.topology
+        {
+            let topics = topology.topics();
+            let metadata = self.refresh(Some(&topics), false).await?;
+            let partition_count =
+                |name: &str| metadata.topics.get(name).map_or(0, |topic| topic.partitions.len());
+            for member in &mut details.members {
+                let Some(streams) = &member.streams else { continue };
+                member.assigned = topology.input_partitions(&streams.active_tasks, partition_count);
+            }
+        }
+        Ok(details)
+    }
+}
+
+/// Converts the description of a streams group. The members have no partitions yet, because the response has only their tasks.
+fn streams_group_details(group: &str, response: &StreamsGroupDescribeResponse<'_>) -> Result<GroupDetails> {
+    let found = response.groups.first().ok_or_else(|| group_omitted_error(group))?;
+    Error::check(found.error_code, found.error_message.as_deref(), || describe_error_context(group))?;
+    let members = found.members.iter().map(|member| MemberDetails {
+        id: member.member_id.to_string(),
+        instance: member.instance_id.as_deref().map(str::to_owned),
+        epoch: Some(member.member_epoch),
+        client: member.client_id.to_string(),
+        host: strip_leading_slash(&member.client_host),
+        assigned: Vec::new(),
+        streams: Some(StreamsMember::from_wire(member)),
+    });
+    Ok(GroupDetails {
+        group_type: GroupType::Streams,
+        state: found.group_state.to_string(),
+        epoch: Some(found.group_epoch),
+        assignor: found.assignor_name.as_deref().unwrap_or_default().to_owned(),
+        members: members.collect(),
+        topology: found.topology.as_ref().map(StreamsTopology::from_wire),
+    })
 }
 
 /// Whether a request for one type of group failed because the group has another type, or because the cluster does not support that type.

@@ -1,4 +1,4 @@
-//! Lists and deletes groups, and manages the committed offsets of classic and consumer groups.
+//! Lists and deletes groups, and manages the committed offsets of classic, consumer and streams groups.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -20,6 +20,8 @@ pub enum GroupType {
     Consumer,
     /// A share group (KIP-932).
     Share,
+    /// The group of a Kafka Streams application that uses the streams protocol (KIP-1071).
+    Streams,
 }
 
 impl GroupType {
@@ -29,12 +31,13 @@ impl GroupType {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
             Self::Share => "share",
+            Self::Streams => "streams",
         }
     }
 
     /// Parses the name of a type, ignoring case.
     pub fn named(name: &str) -> Option<Self> {
-        [Self::Classic, Self::Consumer, Self::Share]
+        [Self::Classic, Self::Consumer, Self::Share, Self::Streams]
             .into_iter()
             .find(|one| one.name().eq_ignore_ascii_case(name))
     }
@@ -60,7 +63,7 @@ pub struct ListedGroup {
 }
 
 impl ListedGroup {
-    /// Returns the group's type, or None for a type that this client does not know, such as `streams`.
+    /// Returns the group's type, or None for a type that this client does not know.
     pub fn group_type(&self) -> Option<GroupType> {
         if self.kind.is_empty() { Some(GroupType::Classic) } else { GroupType::named(&self.kind) }
     }

@@ -58,7 +58,7 @@ impl OffsetReset {
 }
 
 impl Client {
-    /// Returns the lag of a classic or consumer group. With `only_committed`, the lag is measured to the last stable offset.
+    /// Returns the lag of a classic, consumer or streams group. With `only_committed`, the lag is measured to the last stable offset.
     pub async fn lag(&self, group: &str, only_committed: bool) -> Result<Vec<Lag>> {
         let committed = self.committed(group, None).await?;
         self.with_end_offsets(committed, only_committed).await
