@@ -1,7 +1,8 @@
-//! `klamm group`: lists, describes, resets and deletes classic, consumer and share groups. For a share group, the start offsets take the
-//! place of committed offsets.
+//! `klamm group`: lists, describes, resets and deletes classic, consumer, share and streams groups. For a share group, the start offsets
+//! take the place of committed offsets.
 
 mod config;
+mod streams;
 
 use clap::{Args, Subcommand};
 use klamm_client::{Client, ErrorCode, GroupDetails, GroupType};
@@ -26,13 +27,13 @@ Examples:
   klamm group list --type share
   klamm group list -o json | jq -r '.[].group'")]
     List {
-        /// Only groups of this type: classic, consumer or share
+        /// Only groups of this type: classic, consumer, share or streams
         #[arg(long = "type", value_name = "TYPE", value_parser = parse_group_type)]
         group_type: Option<GroupType>,
         #[command(flatten)]
         list: OutputArgs,
     },
-    /// Show a group's state, its members and their assignments
+    /// Show a group's state, its members and their assignments, and the topology of a streams group
     #[command(after_help = "\
 Examples:
   klamm group describe billing")]
@@ -160,6 +161,10 @@ async fn existing_group(client: &Client, group: &str) -> Result<GroupDetails, Cl
 
 async fn describe(client: &Client, args: &GroupArgs) -> Result<(), CliError> {
     let described = existing_group(client, &args.group).await?;
+    if described.group_type == GroupType::Streams {
+        let offsets = client.group_offsets(&args.group, false).await?;
+        return streams::describe(&args.group, &described, &offsets, args.list.output);
+    }
     let mut members = OutputTable::new(&["member", "client", "host", "partitions", "instance"]);
     for member in &described.members {
         let partitions: Vec<_> = member.assigned.iter().map(ToString::to_string).collect();

@@ -13,7 +13,7 @@ pub(crate) enum InvalidValue {
     ConfigSize { key: String },
     #[error("expected a number of partitions after the name, such as {topic}:3")]
     PartitionCount { topic: String },
-    #[error("expected classic, consumer or share")]
+    #[error("expected classic, consumer, share or streams")]
     GroupType,
 
     #[error("expected bytes per second, such as 500kB/s or 10MB/s")]

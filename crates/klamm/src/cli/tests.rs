@@ -61,7 +61,10 @@ async fn rejects_invalid_command_lines() {
     assert!(exit_message("klamm consume t -p 1 --group g").contains("cannot be used with"));
     assert!(exit_message("klamm consume t --share-group g --instance-id a").contains("cannot be used with"));
     assert!(exit_message("klamm consume t --group g --max-records 1").contains("cannot be used with"));
-    assert!(exit_message("klamm group list --type queue").contains("expected classic, consumer or share"));
+    assert!(
+        exit_message("klamm group list --type queue")
+            .contains("expected classic, consumer, share or streams")
+    );
     assert!(exit_message("klamm topic").starts_with("klamm: a command is missing\n\nCreate, list,"));
     assert!(exit_message("klamm sreve").starts_with("klamm: unrecognized subcommand"));
 }

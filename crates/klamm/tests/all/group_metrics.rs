@@ -1,13 +1,17 @@
-//! `/metrics` has series for classic, consumer and share groups.
+//! `/metrics` has series for classic, consumer, share and streams groups.
 
 use klamm_testing::TempDir;
 
 use crate::{
     common::stores::Broker,
     members::{Worker, join_consumer_group},
+    streams_member::StreamsMember,
 };
 
 const SERIES: &str = r#"kafka_consumergroup_members{consumergroup="billing"} 1
+kafka_consumergroup_members{consumergroup="counts"} 1
+kafka_consumergroup_lag{consumergroup="counts",topic="clicks",partition="0"} 3
+klamm_group_state{group="counts",type="streams",state="Stable"} 1
 klamm_group_state{group="billing",type="consumer",state="Stable"} 1
 klamm_group_state{group="reports",type="classic",state="Empty"} 1
 klamm_group_state{group="workers",type="share",state="Stable"} 1
@@ -31,6 +35,7 @@ fn groups_of_all_types_have_series() {
         "seq 4 | klamm produce jobs -q && klamm group reset reports --topic jobs --to earliest --execute",
     );
     join_consumer_group(&broker, "billing", "jobs");
+    StreamsMember::running(&broker);
 
     let text = broker.run("curl -s --noproxy '*' $HTTP/metrics");
     for series in SERIES.lines() {

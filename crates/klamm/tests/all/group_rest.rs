@@ -1,4 +1,4 @@
-//! `/api/v1/groups` with share groups, groups of the consumer protocol, and groups whose members are not consumers.
+//! `/api/v1/groups` with share groups, streams groups, groups of the consumer protocol, and groups whose members are not consumers.
 
 use klamm::protocol::{
     Blob, JoinGroupRequest, SyncGroupRequest, join_group::JoinGroupRequestProtocol,
@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::{
     common::stores::Broker,
     members::{MEMBER, Worker, join_consumer_group},
+    streams_member::StreamsMember,
     wire::send_request,
 };
 
@@ -123,4 +124,40 @@ fn assignments_of_other_protocol_types_are_not_decoded() {
     assert!(send_request(&broker, 2, &sync).unwrap().error_code.is_ok(), "{joined:?}");
     assert_eq!(get(&broker, "/workers")["members"][0]["partitions"], json!([]));
     assert!(broker.run("klamm group describe workers -o json").contains(&member_id));
+}
+
+#[test]
+fn a_streams_group_shows_its_tasks_and_topology() {
+    let folder = TempDir::new();
+    let broker = start(&folder);
+    StreamsMember::running(&broker);
+
+    let listed = json!([{"name": "counts", "state": "Stable", "kind": "streams", "members": 1, "lag": 3}]);
+    assert_eq!(get(&broker, "?kind=streams&details=true")["groups"], listed);
+    let group = get(&broker, "/counts");
+    let streams = json!({
+        "process": "first", "endpoint": "localhost:7070", "topology_epoch": 0,
+        "active": ["0_0", "0_1", "1_0", "1_1"], "standby": [], "warmup": [],
+    });
+    assert_eq!(group["members"][0]["streams"], streams);
+    // The task 0_1 has no partition in `views`.
+    let partitions = ["clicks[0]", "clicks[1]", "counts-repartition[0]", "counts-repartition[1]", "views[0]"];
+    assert_eq!(group["members"][0]["partitions"], json!(partitions));
+    let stateful = json!({
+        "id": "1", "sources": [], "repartition_sources": ["counts-repartition"], "repartition_sinks": [], "changelogs": ["counts-changelog"],
+    });
+    assert_eq!(group["topology"]["subtopologies"][1], stateful);
+    assert_eq!(get(&broker, "/counts/diagnosis")["findings"], json!([]));
+}
+
+#[test]
+fn the_diagnosis_names_the_missing_source_topic_of_a_streams_group() {
+    let folder = TempDir::new();
+    let broker = start(&folder);
+    broker.run("klamm topic create clicks -p 2 && klamm group list");
+    StreamsMember::join(&broker);
+
+    let diagnosis = get(&broker, "/counts/diagnosis");
+    assert_eq!(diagnosis["findings"][0]["cause"], "not_ready", "{diagnosis}");
+    assert_eq!(diagnosis["findings"][0]["evidence"][1], "Source topic views does not exist.");
 }

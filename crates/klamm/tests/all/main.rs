@@ -25,6 +25,8 @@ mod shards;
 mod share_storage;
 mod signals;
 mod stores;
+mod streams_cli;
+mod streams_member;
 mod upgrading;
 mod wire;
 

@@ -1,4 +1,4 @@
-//! Share groups, consumer groups and group configurations are restored, and no release drops them silently.
+//! Share, consumer and streams groups and group configurations are restored, and no release drops them silently.
 
 use std::{fs, io::Write as _, net::TcpStream, slice};
 
@@ -17,6 +17,7 @@ use super::{
 use crate::{
     common::stores::Broker,
     members::{MEMBER, Worker, join_consumer_group},
+    streams_member::StreamsMember,
 };
 
 /// The resource type of a group in DescribeConfigs and IncrementalAlterConfigs.
@@ -155,4 +156,20 @@ fn a_consumer_group_keeps_its_offsets_and_its_configuration() {
     let old = fixture.broker("old", LEVEL_1);
     assert_noted(&fixture.restore(&old, ""), "the configuration of group \"billing\" is not restored");
     assert_eq!(committed(slice::from_ref(&old), "billing").0, 7);
+}
+
+#[test]
+fn a_streams_group_keeps_its_offsets_and_its_configuration() {
+    let (fixture, key) = (BackupFixture::new(), "streams.num.standby.replicas");
+    let source = fixture.broker("source", "");
+    StreamsMember::running(&source);
+    configure(&source, "counts", key, "1");
+    assert_eq!(fixture.back_up(&source)["groups"], 1);
+
+    let target = in_memory();
+    fixture.restore(&target, "");
+    StreamsMember::join(&target).wait_for_tasks();
+    let group = target.run("klamm group describe counts -o json");
+    assert!(group.contains(r#""kind": "streams""#) && group.contains(r#""committed": 7"#), "{group}");
+    assert_eq!(configured(&target, "counts", key), "1");
 }

@@ -82,7 +82,7 @@ pub struct TopicMetrics {
     pub partitions: Vec<PartitionMetrics>,
 }
 
-/// The metrics of a classic group or a consumer group that this broker coordinates.
+/// The metrics of a classic, consumer or streams group that this broker coordinates.
 #[derive(Debug, Clone)]
 pub struct GroupMetrics {
     /// The group id.
@@ -98,6 +98,9 @@ pub struct GroupMetrics {
 }
 
 fn type_and_state(group: &Group) -> (GroupType, GroupState) {
+    if let Some(streams) = group.streams() {
+        return (GroupType::Streams, streams.state());
+    }
     match group.consumer() {
         Some(consumer) => (GroupType::Consumer, consumer.state()),
         None if group.has_members() => (GroupType::Classic, GroupState::Stable),

@@ -1,8 +1,9 @@
-//! `/api/v1/groups`: classic, consumer and share groups. For a share group, start offsets take the place of committed offsets.
+//! `/api/v1/groups`: classic, consumer, share and streams groups. For a share group, start offsets take the place of committed offsets.
 
 pub(super) mod diagnosis;
 mod facts;
 mod findings;
+mod streams;
 mod summaries;
 
 use axum::{Extension, Json, http::StatusCode};
@@ -11,6 +12,7 @@ use klamm_client::{At, Client, GroupDetails, GroupOffset, GroupType, MemberDetai
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+use self::streams::{StreamsMember, StreamsTopology};
 use super::{
     Body, Path, Query,
     page::{Order, Page},
@@ -31,7 +33,7 @@ pub(super) struct Selection {
     /// The maximum number of groups; 100 by default.
     #[param(minimum = 1, maximum = 1000)]
     limit: Option<usize>,
-    /// Only groups of this kind: `classic`, `consumer` or `share`.
+    /// Only groups of this kind: `classic`, `consumer`, `share` or `streams`.
     kind: Option<String>,
     /// Only groups whose name contains this text, ignoring case.
     search: Option<String>,
@@ -86,7 +88,7 @@ struct Listed {
     name: String,
     /// The group's state, such as `Stable`.
     state: String,
-    /// The group's kind: `classic`, `consumer` or `share`.
+    /// The group's kind: `classic`, `consumer`, `share` or `streams`.
     kind: String,
     /// With `details`: the number of members. Omitted if the user may not describe the group.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -104,7 +106,7 @@ pub(super) struct Group {
     name: String,
     /// The group's state, such as `Stable`.
     state: String,
-    /// The group's kind: `classic`, `consumer` or `share`.
+    /// The group's kind: `classic`, `consumer`, `share` or `streams`.
     kind: String,
     /// The group epoch. Null for a classic group.
     epoch: Option<i32>,
@@ -114,6 +116,9 @@ pub(super) struct Group {
     members: Vec<Member>,
     /// The group's offset and lag in each partition.
     offsets: Vec<Offset>,
+    /// The topology of a streams group. Omitted for other groups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topology: Option<StreamsTopology>,
 }
 
 /// A member of a group.
@@ -127,8 +132,11 @@ struct Member {
     client: String,
     /// The host from which the member connects.
     host: String,
-    /// The assigned partitions, such as `orders[0]`.
+    /// The assigned partitions, such as `orders[0]`. In a streams group, they are the input of the active tasks.
     partitions: Vec<String>,
+    /// The process and the tasks of a member of a streams group. Omitted in other groups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    streams: Option<StreamsMember>,
 }
 
 /// A group's offsets.
@@ -244,7 +252,7 @@ pub(super) async fn list(
         Some(kind) => {
             let Some(group_type) = GroupType::named(&kind) else {
                 return Err(Problem::bad_request(format!(
-                    "kind is {kind:?}; expected classic, consumer or share"
+                    "kind is {kind:?}; expected classic, consumer, share or streams"
                 )));
             };
             client.groups_of_type(group_type).await?
@@ -313,6 +321,7 @@ pub(super) async fn show(
         client: member.client,
         host: member.host,
         partitions: member.assigned.iter().map(ToString::to_string).collect(),
+        streams: member.streams.map(StreamsMember::from),
     };
     Ok(Json(Group {
         name,
@@ -322,6 +331,7 @@ pub(super) async fn show(
         assignor: details.assignor,
         members: details.members.into_iter().map(member).collect(),
         offsets,
+        topology: details.topology.map(StreamsTopology::from),
     }))
 }
 

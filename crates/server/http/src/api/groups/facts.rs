@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_broker::{Operation, Resource};
-use klamm_client::{At, Client, GroupDetails, GroupType, TopicPartition};
+use klamm_client::{At, Client, GroupDetails, GroupType, StreamsTopology, TopicPartition};
 use klamm_security::{ANY, Quota, QuotaOwner};
 
 use super::summaries::fetch_group_offsets;
@@ -23,6 +23,8 @@ pub(super) struct GroupFacts {
     /// The open transactions in those topics, by producer id.
     pub(super) transactions: BTreeMap<i64, OpenTransactionFacts>,
     pub(super) quotas: Vec<(QuotaOwner, Vec<(Quota, f64)>)>,
+    /// The topics in the topology of a streams group.
+    pub(super) topology_topics: Vec<TopologyTopic>,
     /// A note for each check that was skipped, with the reason.
     pub(super) unchecked: Vec<String>,
 }
@@ -32,6 +34,15 @@ pub(super) struct Member {
     pub(super) client: String,
     pub(super) host: String,
     pub(super) epoch: Option<i32>,
+}
+
+/// A topic in the topology of a streams group.
+pub(super) struct TopologyTopic {
+    pub(super) name: String,
+    /// True for a repartition or changelog topic, which the broker creates.
+    pub(super) is_internal: bool,
+    /// The number of partitions, which is 0 if the topic does not exist.
+    pub(super) partitions: usize,
 }
 
 /// A group's assignment, committed offset and lag in one partition.
@@ -91,6 +102,9 @@ pub(super) async fn gather_facts(
     if !caller.may(Operation::Describe, Resource::Topic(ANY)) {
         facts.unchecked.push("Topics that you may not describe, if the group reads any.".to_owned());
     }
+    if let Some(topology) = &group.topology {
+        facts.topology_topics = Box::pin(topology_topics(client, topology)).await?;
+    }
     Box::pin(add_partitions(client, used, &mut facts)).await?;
     Box::pin(add_transactions(caller, client, &mut facts)).await?;
     if caller.may(Operation::DescribeConfigs, Resource::Cluster) {
@@ -99,6 +113,19 @@ pub(super) async fn gather_facts(
         facts.unchecked.push("Quotas: that needs DescribeConfigs on the cluster.".to_owned());
     }
     Ok(facts)
+}
+
+async fn topology_topics(client: &Client, topology: &StreamsTopology) -> Result<Vec<TopologyTopic>, Problem> {
+    let names = topology.topics();
+    let metadata = client.refresh(Some(&names), false).await?;
+    let sources: BTreeSet<&String> =
+        topology.subtopologies.values().flat_map(|one| &one.source_topics).collect();
+    let topics = names.iter().map(|name| TopologyTopic {
+        name: name.clone(),
+        is_internal: !sources.contains(name),
+        partitions: metadata.topics.get(name).map_or(0, |topic| topic.partitions.len()),
+    });
+    Ok(topics.collect())
 }
 
 async fn add_partitions(

@@ -7,7 +7,7 @@ use klamm_security::{Named, Quota, QuotaOwner};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::facts::{GroupFacts, Member, OpenTransactionFacts, PartitionFacts};
+use super::facts::{GroupFacts, Member, OpenTransactionFacts, PartitionFacts, TopologyTopic};
 
 /// The maximum number of evidence lines in a finding. One more line reports how many were omitted.
 const EVIDENCE_LINES_MAX: usize = 20;
@@ -46,6 +46,7 @@ enum Cause {
     UnassignedPartition,
     OffsetOutOfRange,
     Quota,
+    NotReady,
 }
 
 /// An open transaction.
@@ -83,6 +84,7 @@ pub(super) fn from_facts(facts: &GroupFacts) -> Vec<Finding> {
     all.extend(facts.transactions.iter().filter_map(|(producer, one)| transaction(facts, *producer, one)));
     all.extend(
         [
+            not_ready_finding,
             rebalance_finding,
             no_members_finding,
             unassigned_partition_finding,
@@ -157,6 +159,37 @@ fn transaction(facts: &GroupFacts, producer: i64, open: &OpenTransactionFacts) -
     })
 }
 
+fn is_not_ready(facts: &GroupFacts) -> bool {
+    facts.state == "NotReady"
+}
+
+/// Reports a streams group whose topics do not fit its topology. Only heartbeats carry the coordinator's reason, so this lists the topics.
+fn not_ready_finding(facts: &GroupFacts) -> Option<Finding> {
+    if !is_not_ready(facts) {
+        return None;
+    }
+    let mut topics: Vec<&TopologyTopic> = facts.topology_topics.iter().collect();
+    // Missing source topics come first, because the broker creates no internal topic until they exist.
+    topics.sort_by_key(|topic| (topic.partitions > 0, topic.is_internal));
+    let mut evidence = vec!["Its state is NotReady, so its members get no tasks.".to_owned()];
+    for TopologyTopic { name, is_internal, partitions } in topics {
+        let role = if *is_internal { "Internal" } else { "Source" };
+        evidence.push(match *partitions {
+            0 => format!("{role} topic {name} does not exist."),
+            1 => format!("{role} topic {name} has 1 partition."),
+            count => format!("{role} topic {name} has {count} partitions."),
+        });
+    }
+    let remedy = "Create the missing source topics, and allow the application to create its internal topics. Joined topics need equal partition counts, and a changelog needs one partition for each task. The application's log has the coordinator's reason.";
+    Some(Finding::new(
+        Cause::NotReady,
+        true,
+        "A topic of the topology is missing or has the wrong partition count",
+        evidence,
+        remedy,
+    ))
+}
+
 fn is_rebalancing(facts: &GroupFacts) -> bool {
     matches!(&*facts.state, "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling")
 }
@@ -196,7 +229,7 @@ fn no_members_finding(facts: &GroupFacts) -> Option<Finding> {
 }
 
 fn unassigned_partition_finding(facts: &GroupFacts) -> Option<Finding> {
-    if facts.members.is_empty() || is_rebalancing(facts) {
+    if facts.members.is_empty() || is_rebalancing(facts) || is_not_ready(facts) {
         return None;
     }
     let remedy =
