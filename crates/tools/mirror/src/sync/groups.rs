@@ -5,6 +5,7 @@
 //! deletes no offsets, because the source's offsets of a group that has moved here expire; it reports them.
 
 mod committed;
+mod configs;
 mod marks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +16,7 @@ use klamm_model::{FormatLevel, Offset};
 
 use self::{
     committed::Offsets,
+    configs::MirroredGroup,
     marks::{MARK_KEY_PREFIX, Positions, group_of, mark_changes, marks_by_topic},
 };
 use super::{RoundOutcome, RoundPurpose, SYNC_CONCURRENCY, SyncRound, SyncState, summarize_names};
@@ -223,7 +225,9 @@ impl SyncRound<'_> {
                 outcome.errors.push(format!("the copied offsets can't be recorded: {error}"));
             }
         }
+        let configured = mirrored_streams_groups(&compared);
         self.commit_groups(compared, sync_state, outcome).await;
+        Box::pin(self.sync_group_configs(&configured, unread, outcome)).await;
         if !denied.is_empty() {
             let groups = summarize_names(&denied);
             outcome
@@ -363,6 +367,17 @@ impl SyncRound<'_> {
 /// Returns a consumer group of which only the id is known.
 fn unlisted_group(id: &str) -> ListedGroup {
     ListedGroup { id: id.to_owned(), state: String::new(), kind: String::new(), protocol: String::new() }
+}
+
+/// Returns the streams groups that have offsets in mirrored topics at the source.
+fn mirrored_streams_groups(compared: &[(&ListedGroup, GroupComparison)]) -> Vec<MirroredGroup> {
+    compared
+        .iter()
+        .filter(|(group, comparison)| {
+            group.group_type() == Some(GroupType::Streams) && !comparison.topics.is_empty()
+        })
+        .map(|(group, comparison)| MirroredGroup { id: group.id.clone(), topics: comparison.topics.clone() })
+        .collect()
 }
 
 fn is_share_group(group: &ListedGroup) -> bool {
