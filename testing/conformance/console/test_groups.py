@@ -6,6 +6,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from harness import MARKUP, WAIT_SECONDS, eventually, segment
 from playwright.sync_api import expect
+from streams_member import StreamsMember
 
 
 def fill(broker, topic, counts):
@@ -263,3 +264,19 @@ def test_a_user_without_rights_sees_why(secured, visit):
     abort = {"topic": "gs-orders", "partition": 0, "producer": found["transaction"]["producer"], "offset": 2}
     assert secured.request("POST", "/api/v1/transactions/abort", abort, login=login)[0] == 403
     hanging.commit_transaction(WAIT_SECONDS)
+
+
+def test_a_streams_group_shows_why_it_is_not_ready_and_then_its_tasks(broker, visit):
+    broker.call("PATCH", "/api/v1/groups/gk-counts/configs", {"streams.initial.rebalance.delay.ms": "0"})
+    member = StreamsMember(broker.address, "gk-counts", "gk-clicks")
+    eventually(member.heartbeat, 0)
+    console = visit(broker, "groups/gk-counts/diagnosis")
+    console.sees("Source topic gk-clicks does not exist.")
+    console.page.get_by_role("link", name="Show topology").click()
+    eventually(lambda: console.rows("Subtopologies"), [["0", "gk-clicks", "none", "gk-counts-changelog"]])
+
+    fill(broker, "gk-clicks", [0, 0])
+    console.page.get_by_role("link", name="Tasks", exact=True).click()
+    eventually(lambda: (member.heartbeat(), [row[2:] for row in console.rows("Tasks")]), (0, [["0_0, 0_1", "none", "none"]]))
+    console.sees("process-only")
+    console.audit("group-tasks")

@@ -22,6 +22,24 @@ export interface Member {
   host: string;
   /** Such as `orders[0]`. */
   partitions: string[];
+  streams?: StreamsMember;
+}
+
+/** The process and the tasks of a member of a streams group. */
+export interface StreamsMember {
+  process: string;
+  endpoint: string | null;
+  active: string[];
+  standby: string[];
+  warmup: string[];
+}
+
+export interface Subtopology {
+  id: string;
+  sources: string[];
+  repartition_sources: string[];
+  repartition_sinks: string[];
+  changelogs: string[];
 }
 
 export interface Offset {
@@ -40,6 +58,8 @@ export interface Group {
   assignor: string;
   members: Member[];
   offsets: Offset[];
+  /** Only a streams group has a topology. */
+  topology?: { epoch: number; subtopologies: Subtopology[] };
 }
 
 export interface Move {
@@ -57,7 +77,7 @@ export interface Transaction {
 }
 
 export interface Finding {
-  cause: "offline_partition" | "open_transaction" | "rebalance" | "no_members" | "unassigned_partition" | "offset_out_of_range" | "quota";
+  cause: "offline_partition" | "open_transaction" | "rebalance" | "no_members" | "unassigned_partition" | "offset_out_of_range" | "quota" | "not_ready";
   observed: boolean;
   summary: string;
   evidence: string[];

@@ -22,6 +22,7 @@ function Remedy({ finding: { cause, topic, partition, transaction }, name, onCha
   const { may_describe_cluster } = useSession();
   if (cause === "quota") return may_describe_cluster ? <a class="button" href={href(["access", "quotas"])}>Show quotas</a> : null;
   if (cause === "rebalance") return <a class="button" href={href(["groups", name, "members"])}>Show members</a>;
+  if (cause === "not_ready") return <a class="button" href={href(["groups", name, "topology"])}>Show topology</a>;
   if (cause === "offline_partition") return may_describe_cluster ? <a class="button" href={href(["brokers"])}>Show brokers</a> : null;
   if (topic === null || partition === null) return null;
   if (transaction) {

@@ -14,10 +14,12 @@ import { DiagnosisTab } from "./diagnosis";
 import { type Change, ChangeDialog } from "./dialogs";
 import { type Sample, topicsOf, totalLag, withSample } from "./model";
 import { State } from "./state";
+import { TasksTab, TopologyTab } from "./streams";
 import { LagTab, MembersTab } from "./tabs";
 
 const REFRESH_MS = 2000;
-const TABS = [["", "Lag"], ["members", "Members"], ["diagnosis", "Why is this consumer stuck?"]] as const;
+const TABS = [["", "Lag"], ["members", "Members"], ["tasks", "Tasks"], ["topology", "Topology"], ["diagnosis", "Why is this consumer stuck?"]] as const;
+const STREAMS_TABS = ["tasks", "topology"];
 
 function Summary({ group }: { group: Group }): VNode {
   return (
@@ -41,7 +43,8 @@ export function GroupPage({ name, tab }: { name: string; tab: string }): VNode {
   const [changes, setChanges] = useState(0);
   useEffect(() => group && setSamples((before) => withSample(before, group, Date.now())), [group]);
 
-  const current = TABS.find(([each]) => each === tab)?.[0] ?? "";
+  const tabs = TABS.filter(([each]) => group?.kind === "streams" || !STREAMS_TABS.includes(each));
+  const current = tabs.find(([each]) => each === tab)?.[0] ?? "";
   const url = (each: string): string => href(each ? ["groups", name, each] : ["groups", name]);
   const badges = group && <><State state={group.state} /><Badge tone="info">{group.kind}</Badge></>;
   const actions = group && (
@@ -55,17 +58,21 @@ export function GroupPage({ name, tab }: { name: string; tab: string }): VNode {
     setChanges(changes + 1);
     query.reload();
   };
+  const content = (loaded: Group): VNode => {
+    if (current === "members") return <MembersTab group={loaded} />;
+    if (current === "tasks") return <TasksTab group={loaded} />;
+    if (current === "topology") return <TopologyTab group={loaded} />;
+    return <LagTab group={loaded} samples={samples} onChange={setChange} />;
+  };
   return (
     <Page title={name} parent={["Groups", href(["groups"])]} badges={badges} actions={actions}>
       {group && <Summary group={group} />}
-      <Tabs label="Views of the group" tabs={TABS.map(([each, text]) => [text, url(each), each === current])} />
+      <Tabs label="Views of the group" tabs={tabs.map(([each, text]) => [text, url(each), each === current])} />
       {/* The diagnosis also works while the group's lag can't be had, as with an offline partition. */}
       {current === "diagnosis" ? (
         <DiagnosisTab key={changes} name={name} onChange={setChange} />
       ) : (
-        <Loaded query={{ ...query, data: group }}>
-          {(loaded) => (current === "members" ? <MembersTab group={loaded} /> : <LagTab group={loaded} samples={samples} onChange={setChange} />)}
-        </Loaded>
+        <Loaded query={{ ...query, data: group }}>{content}</Loaded>
       )}
       {status === 503 && current !== "diagnosis" && (
         <Notice>A partition of the group may be offline. <a href={url("diagnosis")}>The diagnosis</a> can tell which.</Notice>

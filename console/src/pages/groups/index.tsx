@@ -1,4 +1,4 @@
-// Groups: `#/groups`, and `#/groups/NAME[/members|diagnosis]`.
+// Groups: `#/groups`, and `#/groups/NAME[/members|tasks|topology|diagnosis]`.
 import "./groups.css";
 import type { VNode } from "preact";
 import { GroupPage } from "./group";

@@ -15,7 +15,7 @@ import { State } from "./state";
 
 const PAGE_SIZE = 50;
 const REFRESH_MS = 5000;
-const KINDS: [string, string][] = [["", "All"], ["classic", "Classic"], ["consumer", "Consumer"], ["share", "Share"]];
+const KINDS: [string, string][] = [["", "All"], ["classic", "Classic"], ["consumer", "Consumer"], ["share", "Share"], ["streams", "Streams"]];
 
 const COLUMNS: Column<ListedGroup>[] = [
   {

@@ -14,7 +14,7 @@ import { type PartitionRow, type Sample, assignments, lagSeries, partitionRows, 
 
 const CHART_SPAN_MS = 60_000;
 
-function TopicLink({ topic }: { topic: string }): VNode {
+export function TopicLink({ topic }: { topic: string }): VNode {
   return <a href={href(["topics", topic])}><Text value={topic} /></a>;
 }
 
