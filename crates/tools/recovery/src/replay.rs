@@ -83,6 +83,7 @@ fn group_with_conflicting_type<'r>(groups: &Groups, record: &'r GroupRecord) -> 
         }
         GroupRecord::Completed { group, .. }
         | GroupRecord::ConsumerChanged { group, .. }
+        | GroupRecord::StreamsChanged { group, .. }
         | GroupRecord::Downgraded { group, .. }
         | GroupRecord::Committed { group, .. }
         | GroupRecord::CommittedInTransaction { group, .. } => {

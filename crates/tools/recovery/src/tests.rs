@@ -4,6 +4,7 @@
 mod interrupted;
 mod reconciled;
 mod share_groups;
+mod streams_groups;
 
 use klamm_cluster::{Cluster, Command, NewTopic};
 use klamm_machine::Machine;

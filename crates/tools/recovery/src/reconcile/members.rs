@@ -1,5 +1,5 @@
-//! Removes the members of consumer groups and share groups in shards that have lost entries. Membership records are deltas, so after a hole
-//! in the journal a partition may be assigned to no member or to two, and a share group may lack a member's topic.
+//! Removes the members of consumer, share and streams groups in shards that have lost entries. Membership records are deltas, so after a
+//! hole in the journal a partition or task may be assigned to no member or to two, and a share group may lack a member's topic.
 
 use klamm_broker::GroupOrTransaction;
 use klamm_group::GroupRecord;
@@ -11,8 +11,16 @@ pub(super) fn remove_group_members(shards: &mut RecoveredShards, owner: &RepairO
         let groups = state.machine.groups.clone();
         let mut removals = Vec::new();
         for (id, group) in groups.iter().filter(|(_, group)| group.has_members()) {
-            let Some(change) = group.consumer().map(|group| group.remove_all()) else { continue };
-            removals.push((id, GroupRecord::ConsumerChanged { group: id.clone(), change }));
+            let record = match (group.consumer(), group.streams()) {
+                (Some(consumer), _) => {
+                    GroupRecord::ConsumerChanged { group: id.clone(), change: consumer.remove_all() }
+                }
+                (_, Some(streams)) => {
+                    GroupRecord::StreamsChanged { group: id.clone(), change: streams.remove_all() }
+                }
+                (None, None) => continue,
+            };
+            removals.push((id, record));
         }
         for (id, group) in groups.share_groups().filter(|(_, group)| group.members().next().is_some()) {
             removals.push((id, GroupRecord::ShareChanged { group: id.clone(), change: group.remove_all() }));

@@ -64,7 +64,7 @@ pub(super) fn billing_at(offset: Offset) -> ShardState<Coordinators> {
     state
 }
 
-fn offset_of(shards: &RecoveredShards, group: &str) -> Option<Offset> {
+pub(super) fn offset_of(shards: &RecoveredShards, group: &str) -> Option<Offset> {
     shards.groups[&GROUPS]
         .machine
         .groups
