@@ -49,7 +49,7 @@ pub(crate) fn find(
         (&MACHINES, &Bug::MACHINES),
         (&ZONES, &Bug::ZONES),
         (&CONSUMER_GROUPS, &Bug::CONSUMER_GROUPS),
-        (&STREAMS_GROUPS, &[Bug::AssignTaskBeforeRevoke]),
+        (&STREAMS_GROUPS, &Bug::STREAMS_GROUPS),
         (&SHARE_GROUPS, &Bug::SHARE_GROUPS),
     ];
 

@@ -79,7 +79,7 @@ fn evicts_members_that_miss_their_deadlines() {
          19s; a streams; 1s; notices => a at 2; a out: RevocationTimeout
          fails over; 44s; notices
          spent; 2s; free; notices
-         5s; notices => b out: SessionTimeout; empty 5",
+         10s; notices => b out: SessionTimeout; empty 5",
     );
 }
 

@@ -183,6 +183,9 @@ fn fate(name: &str, value: &str) -> Fate {
         "authorizer.class.name" if security::is_acl_authorizer(value) => {
             return fate("authorization", "acls");
         }
+        "group.streams.assignors" if value != "sticky" => {
+            return Fate::Ignored("Klamm can't load Java classes, so streams groups use its sticky assignor");
+        }
         "log.dirs" | "log.dir" => value.split(',').next().unwrap_or_default().trim().to_owned(),
         _ => equivalents::convert_value(name, value),
     };

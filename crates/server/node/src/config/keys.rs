@@ -83,8 +83,6 @@ const ASSIGNORS: Kind = Kind::Words(&[
     "org.apache.kafka.coordinator.group.assignor.UniformAssignor",
     "org.apache.kafka.coordinator.group.assignor.RangeAssignor",
 ]);
-const TASK_ASSIGNORS: Kind =
-    Kind::Words(&["sticky", "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor"]);
 
 keys! {
     /// Where Kafka clients connect: HOST:PORT, or several as NAME://HOST:PORT,… Port 0 chooses a free port.
@@ -521,7 +519,7 @@ keys! {
     /// The client tags that the members of a streams group should have by default, separated by commas.
     group_streams_rack_aware_assignment_tags: String, "group.streams.rack.aware.assignment.tags" = "", Kind::Text;
     /// The task assignors that a streams group may choose. Klamm has only the sticky assignor.
-    group_streams_assignors: String, "group.streams.assignors" = "sticky", TASK_ASSIGNORS;
+    group_streams_assignors: String, "group.streams.assignors" = "sticky", Kind::Words(&["sticky"]);
     /// Without streams, streams groups are refused. classic and consumer are required; share has no effect.
     group_coordinator_rebalance_protocols: String, "group.coordinator.rebalance.protocols" = "classic,consumer,streams",
         Kind::Words(&["classic", "consumer", "share", "streams"]);

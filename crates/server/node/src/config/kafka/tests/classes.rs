@@ -60,15 +60,11 @@ fn keys_of_streams_groups_apply_unless_klamm_lacks_the_behavior() {
     let config = load("KAFKA_GROUP_COORDINATOR_REBALANCE_PROTOCOLS=CLASSIC,consumer KAFKA_GROUP_STREAMS_NUM_STANDBY_REPLICAS=1").unwrap();
     assert_eq!(config.group_coordinator_rebalance_protocols, "classic,consumer");
     assert_eq!(config.group_streams_num_standby_replicas, 1);
-    for (key, value) in
-        [("group.coordinator.rebalance.protocols", "classic"), ("group.streams.assignors", "a.B")]
-    {
-        assert_eq!(blocking(&format!("{key}={value}")), [key]);
+    let key = "group.coordinator.rebalance.protocols";
+    assert_eq!(blocking(&format!("{key}=classic")), [key]);
+    for key in ["group.streams.assignors", "group.streams.topology.description.plugin.class"] {
+        assert!(matches!(translate(&format!("{key}=a.B"))[0].fate, Fate::Ignored(_)), "{key}");
     }
-    assert!(matches!(
-        translate("group.streams.topology.description.plugin.class=a.B")[0].fate,
-        Fate::Ignored(_)
-    ));
 }
 
 #[test]
