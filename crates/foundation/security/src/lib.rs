@@ -7,6 +7,7 @@
 //! - [`msk`] signs the tokens for a login at Amazon MSK.
 //! - [`Quotas`] stores the rate limits of users, clients and addresses.
 //! - [`PrincipalMapper`] maps the subject of a client's certificate to a principal name (KIP-371).
+//! - [`KerberosRules`] maps a Kerberos principal to a short name.
 
 mod acl;
 mod codes;
@@ -27,7 +28,7 @@ pub use acl::{Acl, AclFilter, Acls, PrincipalAndHost, Verdict};
 pub use codes::{Operation, Pattern, Permission, ResourceType};
 pub use credential::{Credential, Mechanism};
 pub use delegation::DelegationToken;
-pub use names::{InvalidMappingRule, PrincipalMapper};
+pub use names::{InvalidMappingRule, KerberosRules, PrincipalMapper, UnmappedPrincipal};
 pub use notation::resource;
 pub use quota::{EffectiveQuota, Named, Quota, QuotaOwner, Quotas, Rate};
 pub use roles::{GROUP_PREFIX, InvalidName, Membership, ROLE_PREFIX, Roles, Subject, role_principal};

@@ -1,9 +1,11 @@
 //! Maps the subject of a client's certificate to a principal name, by Kafka's `ssl.principal.mapping.rules` (KIP-371).
 
+mod kerberos;
 mod rewrite;
 #[cfg(test)]
 mod tests;
 
+pub use kerberos::{KerberosRules, UnmappedPrincipal};
 use klamm_regex::InvalidPattern;
 use rewrite::Rewrite;
 
@@ -26,6 +28,16 @@ enum CaseConversion {
     Upper,
 }
 
+impl CaseConversion {
+    fn apply(self, name: String) -> String {
+        match self {
+            Self::Keep => name,
+            Self::Lower => name.to_lowercase(),
+            Self::Upper => name.to_uppercase(),
+        }
+    }
+}
+
 /// A mapping rule that is invalid or not supported.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{rule:?} is not a valid rule: {problem}")]
@@ -40,6 +52,12 @@ enum RuleError {
         "expected DEFAULT or RULE:PATTERN/REPLACEMENT/ with an optional L or U, and commas between rules"
     )]
     Syntax,
+    #[error(
+        "expected DEFAULT or RULE:[COUNT:FORMAT](FILTER)s/PATTERN/REPLACEMENT/, and commas only between rules"
+    )]
+    KerberosSyntax,
+    #[error("each $ in the format needs a number from 0 to {0}")]
+    NoComponent(usize),
     #[error(transparent)]
     Untranslatable(#[from] InvalidPattern),
     #[error("the pattern is invalid: {0}")]
@@ -72,11 +90,7 @@ impl PrincipalMapper {
         for rule in &self.0 {
             let Rule::Rewrite(rewrite, case) = rule else { return Some(subject.to_owned()) };
             if let Some(name) = rewrite.apply(subject).ok()? {
-                return Some(match case {
-                    CaseConversion::Keep => name,
-                    CaseConversion::Lower => name.to_lowercase(),
-                    CaseConversion::Upper => name.to_uppercase(),
-                });
+                return Some(case.apply(name));
             }
         }
         self.0.is_empty().then(|| subject.to_owned())

@@ -33,16 +33,29 @@ impl Rewrite {
 
     /// Returns the rewritten subject, or `None` if the pattern does not match the whole subject.
     pub(super) fn apply(&self, subject: &str) -> Result<Option<String>, BacktrackLimitExceeded> {
-        if !self.anchored.is_match(subject).map_err(|_| BacktrackLimitExceeded)? {
-            return Ok(None);
-        }
+        self.matches(subject)?.then(|| self.replace(subject, usize::MAX)).transpose()
+    }
+
+    /// Whether the pattern matches the whole subject.
+    pub(super) fn matches(&self, subject: &str) -> Result<bool, BacktrackLimitExceeded> {
+        self.anchored.is_match(subject).map_err(|_| BacktrackLimitExceeded)
+    }
+
+    /// Replaces the first `matches_max` matches of the pattern.
+    pub(super) fn replace(
+        &self,
+        subject: &str,
+        mut matches_max: usize,
+    ) -> Result<String, BacktrackLimitExceeded> {
         // Unlike `replace_all`, Java also replaces an empty match that follows another match.
         let (mut name, mut copied, mut from) = (String::new(), 0, 0);
         while from <= subject.len()
+            && matches_max > 0
             && let Some(groups) =
                 self.pattern.captures_from_pos(subject, from).map_err(|_| BacktrackLimitExceeded)?
             && let Some(found) = groups.get(0)
         {
+            matches_max -= 1;
             name += &subject[copied..found.start()];
             for piece in &self.replacement {
                 match *piece {
@@ -57,7 +70,7 @@ impl Rewrite {
                 from += subject[from..].chars().next().map_or(1, char::len_utf8);
             }
         }
-        Ok(Some(name + &subject[copied..]))
+        Ok(name + &subject[copied..])
     }
 }
 
