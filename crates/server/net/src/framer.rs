@@ -31,6 +31,8 @@ pub(crate) struct FrameBudget {
     pub(crate) bytes: usize,
     /// The longest valid frame, in bytes. A longer one is an error.
     pub(crate) frame_bytes_max: usize,
+    /// Whether a frame of length 0 is valid.
+    pub(crate) allows_empty: bool,
 }
 
 /// A frame length that is not positive, or above the limit.
@@ -145,10 +147,11 @@ impl Framer {
                 let length = i32::from_be_bytes(*prefix);
                 let bad = BadLength { length, frame_bytes_max: budget.frame_bytes_max };
                 let length = usize::try_from(length).map_err(|_| bad)?;
-                if length == 0 || length > budget.frame_bytes_max {
+                if (length == 0 && !budget.allows_empty) || length > budget.frame_bytes_max {
                     return Err(bad);
                 }
-                if length > budget.bytes {
+                // The caller of a pipelined start can't take a complete frame, so an empty one stays buffered.
+                if length > budget.bytes || (length == 0 && pipelined) {
                     return Ok(None);
                 }
                 piece.advance(LENGTH_PREFIX_BYTES);

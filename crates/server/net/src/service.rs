@@ -55,6 +55,11 @@ pub trait Session: Send + 'static {
         false
     }
 
+    /// Whether the next frame may be empty, as a bare SASL token may be.
+    fn allows_empty_frame(&self) -> bool {
+        false
+    }
+
     /// Returns the longest frame that the session currently accepts, in bytes. [`Limits::frame_bytes_max`](crate::Limits) applies as well.
     fn frame_bytes_max(&self) -> usize {
         usize::MAX

@@ -39,7 +39,7 @@ impl<S: Session> ConnectionDriver<S> {
         };
         let bytes = if self.shared().memory.is_exhausted() { bytes.min(SMALL_FRAME_BYTES) } else { bytes };
         let frame_bytes_max = limits.frame_bytes_max.min(self.session.frame_bytes_max());
-        FrameBudget { open, bytes, frame_bytes_max }
+        FrameBudget { open, bytes, frame_bytes_max, allows_empty: self.session.allows_empty_frame() }
     }
 
     /// Charges the frames of in-flight calls and the partial frame's buffer to the memory pool. Returns the time at which the partial frame

@@ -87,6 +87,6 @@ pub fn frames(
     frame_bytes_max: usize,
     on_frame: &mut dyn FnMut(&[u8]),
 ) -> bool {
-    let budget = FrameBudget { open: true, bytes: usize::MAX, frame_bytes_max };
+    let budget = FrameBudget { open: true, bytes: usize::MAX, frame_bytes_max, allows_empty: false };
     SimulatedReader::new(stream).read_all(reads, budget, on_frame).is_ok()
 }

@@ -5,7 +5,8 @@ use proptest::prelude::*;
 
 use super::{pieces::SimulatedReader, *};
 
-const OPEN: FrameBudget = FrameBudget { open: true, bytes: usize::MAX, frame_bytes_max: 1 << 24 };
+const OPEN: FrameBudget =
+    FrameBudget { open: true, bytes: usize::MAX, frame_bytes_max: 1 << 24, allows_empty: false };
 
 fn stream_of(frames: &[Vec<u8>]) -> Vec<u8> {
     let mut stream = Vec::new();
@@ -47,6 +48,12 @@ fn other_protocols_are_recognised() {
     assert!(message(b"GET ").ends_with("; the client seems to speak another protocol, such as HTTP"));
     assert!(message(&[0x16, 3, 1, 2]).ends_with("; the client seems to speak TLS"));
     assert_eq!(message(&[0xff; 4]), "frame length -1 is not within 1 and 1048576");
+}
+
+#[test]
+fn an_empty_frame_is_valid_if_the_session_allows_it() {
+    let budget = FrameBudget { allows_empty: true, ..OPEN };
+    assert!(Framer::default().next_frame(&mut &[0_u8; 4][..], budget).unwrap().unwrap().is_empty());
 }
 
 #[test]
