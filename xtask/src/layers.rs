@@ -58,6 +58,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-group",
             "klamm-cluster",
             "klamm-bearer",
+            "klamm-kerberos",
             "klamm-security",
             "klamm-tls",
             "klamm-protocol",
@@ -207,6 +208,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-access-api",
             "klamm-backup-api",
             "klamm-bearer",
+            "klamm-kerberos",
             "klamm-security",
             "klamm-filter",
             "klamm-regex",
@@ -230,7 +232,15 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     // Talks to any broker over the wire, so it knows nothing of this one.
     (
         "klamm-client",
-        &["klamm-tls", "klamm-security", "klamm-filter", "klamm-records", "klamm-protocol", "klamm-env"],
+        &[
+            "klamm-tls",
+            "klamm-kerberos",
+            "klamm-security",
+            "klamm-filter",
+            "klamm-records",
+            "klamm-protocol",
+            "klamm-env",
+        ],
     ),
     // The runtime of machines over a store. Speaks no protocol.
     (
@@ -274,6 +284,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-text-files", &[]),
     // Tokens of identity providers.
     ("klamm-bearer", &[]),
+    // SASL GSSAPI, over the system's Kerberos library.
+    ("klamm-kerberos", &["klamm-security"]),
     // Authentication and authorization.
     ("klamm-security", &["klamm-regex"]),
     // Which records a reader wants.

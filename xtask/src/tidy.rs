@@ -11,6 +11,9 @@ pub const LINES_MAX: usize = 700;
 /// A file with more lines is listed.
 pub const LINES_MANY: usize = 400;
 
+/// The only crate whose lints let a module allow unsafe code. That module is `src/ffi.rs` (`docs/adr/0077`).
+pub const FFI_CRATE: &str = "crates/foundation/kerberos";
+
 /// The macros that mark unfinished code.
 const UNFINISHED: &[&str] = &["todo!", "unimplemented!", "dbg!"];
 /// The items of `std::net` that are plain values, and do no I/O.
@@ -46,6 +49,9 @@ pub fn check(path: &str, text: &str) -> Vec<String> {
     let lines = text.lines().count();
     if lines > LINES_MAX {
         wrong.push(format!("{path}: {lines} lines; split it ({LINES_MAX} at most)"));
+    }
+    if path.strip_prefix(FFI_CRATE).is_some_and(|file| file != "/src/ffi.rs") && text.contains("unsafe") {
+        wrong.push(format!("{path}: only src/ffi.rs may have unsafe code"));
     }
     let is_build_script = path.ends_with("/build.rs") && !path.contains("/src/");
     if path.starts_with("crates/")

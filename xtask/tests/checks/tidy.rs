@@ -6,7 +6,7 @@ use std::{fs, path::PathBuf};
 use xtask::{
     layers::Graph,
     root,
-    tidy::{LINES_MANY, check, inherits_lints, sources},
+    tidy::{FFI_CRATE, LINES_MANY, check, inherits_lints, sources},
 };
 
 /// Has made-up faults.
@@ -37,12 +37,17 @@ fn members_are_tidy() {
 }
 
 #[test]
-fn unsafe_code_is_forbidden_everywhere() {
+fn unsafe_code_is_forbidden_outside_the_ffi_crate() {
     let workspace = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     assert!(workspace.contains("unsafe_code = \"forbid\""));
     for folder in members() {
         let manifest = folder.join("Cargo.toml");
         let text = fs::read_to_string(&manifest).unwrap();
+        if folder.ends_with(FFI_CRATE) {
+            assert!(text.contains("unsafe_code = \"deny\""));
+            assert!(text.contains("undocumented_unsafe_blocks = \"deny\""));
+            continue;
+        }
         assert!(inherits_lints(&text), "{}: write [lints] workspace = true", manifest.display());
     }
 }
@@ -64,6 +69,8 @@ fn each_rule_finds_its_fault() {
         ("crates/x/tests/a.rs", "use std::fs;", None),
         ("crates/x/build.rs", "use std::fs;", None),
         ("crates/foundation/env/src/a.rs", "use std::fs;", None),
+        ("crates/foundation/kerberos/src/ffi.rs", "#![allow(unsafe_code)]", None),
+        ("crates/foundation/kerberos/src/a.rs", "#![allow(unsafe_code)]", Some("only src/ffi.rs")),
         ("tool/src/a.rs", "use std::fs;", None),
         ("tool/src/a.rs", "fn f() { dbg!(1) }", Some("was left")),
     ] {

@@ -83,7 +83,7 @@ impl Client {
         }
     }
 
-    /// Makes the client log in with tokens (OAUTHBEARER) in place of [`Options::login`]. The returned client has its own connections.
+    /// Makes the client log in with OAUTHBEARER or GSSAPI in place of [`Options::login`]. The returned client has its own connections.
     pub fn with_token(self, source: TokenSource) -> Self {
         Self { token: Some(source), connections: Arc::default(), ..self }
     }

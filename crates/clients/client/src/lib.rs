@@ -84,6 +84,7 @@ pub use extension::JsonRequest;
 pub use fetcher::{Fetched, Fetcher, Isolation};
 pub use group::{GroupConsumer, GroupEvent, GroupMetadata, GroupOptions, GroupProtocol};
 pub use klamm_filter::{Filter, FilterError};
+pub use klamm_kerberos::{CredentialSource, Initiator};
 pub use klamm_protocol::{ApiKey, ErrorCode};
 pub use klamm_records::{Codec, Compression};
 #[cfg(feature = "tls")]

@@ -1,8 +1,9 @@
-//! A client's credentials: a password, or bearer tokens. `connection::sasl` logs in with them.
+//! A client's credentials: a password, bearer tokens or Kerberos. `connection::sasl` logs in with them.
 
 use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
 
 use futures_util::future::{BoxFuture, FutureExt as _};
+use klamm_kerberos::Initiator;
 use klamm_security::Mechanism;
 
 use crate::{Error, Result};
@@ -30,10 +31,21 @@ type TokenResult = std::result::Result<String, String>;
 /// A token callback. Its argument is the address of the broker that will receive the token.
 type TokenCallback = dyn Fn(&str) -> BoxFuture<'static, TokenResult> + Send + Sync;
 
-/// A source of tokens for OAUTHBEARER: see [`Client::with_token`](crate::Client::with_token).
+/// The decision whether a broker may receive a Kerberos ticket.
+type Permission = std::result::Result<(), Box<dyn std::error::Error + Send + Sync>>;
+type BrokerCheck = dyn Fn(&str) -> Permission + Send + Sync;
+
+/// The issuer of a source's tokens, which determines the SASL mechanism.
+#[derive(Clone)]
+pub(crate) enum Issuer {
+    Bearer(Arc<TokenCallback>),
+    Kerberos(Initiator, Arc<BrokerCheck>),
+}
+
+/// A source of tokens for OAUTHBEARER or GSSAPI: see [`Client::with_token`](crate::Client::with_token).
 #[derive(Clone)]
 pub struct TokenSource {
-    callback: Arc<TokenCallback>,
+    pub(crate) issuer: Issuer,
     /// The SASL extensions in their wire form, each with its terminator.
     pub(crate) extensions: Arc<str>,
 }
@@ -68,7 +80,23 @@ impl TokenSource {
         F: Fn(&str) -> T + Send + Sync + 'static,
         T: Future<Output = std::result::Result<String, String>> + Send + 'static,
     {
-        Self { callback: Arc::new(move |address: &str| callback(address).boxed()), extensions: "".into() }
+        let issuer = Issuer::Bearer(Arc::new(move |address: &str| callback(address).boxed()));
+        Self { issuer, extensions: "".into() }
+    }
+
+    /// Creates a source that logs in with Kerberos (GSSAPI). It needs MIT's library at run time. It has no bearer token, so [`Self::token`]
+    /// fails, and it sends no extensions.
+    pub fn kerberos(initiator: Initiator) -> Self {
+        Self::kerberos_per_broker(initiator, |_| Ok(()))
+    }
+
+    /// Like [`Self::kerberos`], but `check` receives the `host:port` of each broker, and can withhold the ticket. Not a stable interface.
+    #[doc(hidden)]
+    pub fn kerberos_per_broker(
+        initiator: Initiator,
+        check: impl Fn(&str) -> Permission + Send + Sync + 'static,
+    ) -> Self {
+        Self { issuer: Issuer::Kerberos(initiator, Arc::new(check)), extensions: "".into() }
     }
 
     /// Sends these SASL extensions (KIP-342) with each token. Returns None if a name is `auth` or has other characters than letters, or if
@@ -94,7 +122,12 @@ impl TokenSource {
 
     /// Returns the token for a login at `address`.
     pub(crate) async fn token_for(&self, address: &str) -> Result<String> {
-        let issued = (self.callback)(address);
+        let Issuer::Bearer(callback) = &self.issuer else {
+            return Err(Error::Other(
+                "only Kafka listeners accept Kerberos; use a password or a token".to_owned(),
+            ));
+        };
+        let issued = callback(address);
         let token = issued.await.map_err(|reason| Error::Other(format!("can't get a token: {reason}")))?;
         let token = token.trim();
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {

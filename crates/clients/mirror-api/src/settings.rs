@@ -114,9 +114,10 @@ pub struct Tls {
 #[serde(deny_unknown_fields)]
 #[schema(as = MirrorSasl)]
 pub struct Sasl {
-    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER` or `AWS_MSK_IAM`.
+    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `GSSAPI`, `OAUTHBEARER` or `AWS_MSK_IAM`.
     pub mechanism: String,
     /// The user name, the OAuth client id, or the AWS access key id. It is empty for a fixed token, and for the brokers' AWS credentials.
+    /// For `GSSAPI`, it is empty or the brokers' `klamm.mirror.kerberos.principal`.
     #[serde(default)]
     pub user: String,
     /// The password, the fixed token, the OAuth client secret, or the AWS secret access key.
@@ -134,6 +135,16 @@ pub struct Sasl {
 }
 
 impl Sasl {
+    /// Returns the settings of a login with the brokers' Kerberos credentials. If `principal` is not empty, they must be that principal's.
+    pub fn kerberos(principal: String) -> Self {
+        Self { mechanism: "GSSAPI".to_owned(), user: principal, ..Self::default() }
+    }
+
+    /// Returns whether the mechanism is `GSSAPI`.
+    pub fn is_kerberos(&self) -> bool {
+        self.mechanism.eq_ignore_ascii_case("GSSAPI")
+    }
+
     /// Returns whether the mechanism is [`AWS_MSK_IAM`].
     pub fn is_aws_iam(&self) -> bool {
         self.mechanism.eq_ignore_ascii_case(AWS_MSK_IAM)

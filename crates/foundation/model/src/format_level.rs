@@ -52,7 +52,7 @@ impl FormatLevel {
     pub const MIRROR_THROTTLE_TIME: Self = Self(3);
     /// The record and the call that end a console session on all brokers (`docs/adr/0055`).
     pub const SHARED_SESSIONS: Self = Self(3);
-    /// The settings of a mirror whose tokens are renewed: a token endpoint, AWS IAM, and SASL extensions (`docs/adr/0064`).
+    /// The settings of a mirror whose tokens are renewed: a token endpoint, AWS IAM, Kerberos, and SASL extensions (`docs/adr/0064`).
     pub const MIRROR_TOKENS: Self = Self(3);
     /// The entry of a group's configuration that names the owner of its dead letters.
     pub const DEAD_LETTER_OWNERS: Self = Self(3);

@@ -7,7 +7,7 @@ use klamm::{
     Env,
     config::{
         decode,
-        kafka::{ClientFile, TokenLogin},
+        kafka::{ClientFile, KerberosLogin, TokenLogin},
     },
 };
 use klamm_mirror_api::{AWS_MSK_IAM, Sasl, Secret, Source, Tls, TokenEndpoint};
@@ -22,8 +22,16 @@ const KEY_PASSWORD_PROPERTY: &str = "ssl.key.password";
 const KEYSTORE_PASSWORD_PROPERTY: &str = "ssl.keystore.password";
 const TRUSTSTORE_PASSWORD_PROPERTY: &str = "ssl.truststore.password";
 
-/// Reads the file. Returns the settings without addresses, and the file's `bootstrap.servers`.
-pub(super) async fn read(env: &Env, path: &Path) -> Result<(Source, Option<String>), CliError> {
+/// The contents of a `client.properties` file.
+pub(super) struct ClientSettings {
+    /// The TLS and SASL settings, without addresses and without a Kerberos login.
+    pub(super) source: Source,
+    pub(super) servers: Option<String>,
+    pub(super) kerberos: Option<KerberosLogin>,
+}
+
+/// Reads the file, and the stores that it names.
+pub(super) async fn read(env: &Env, path: &Path) -> Result<ClientSettings, CliError> {
     let text = decode(path, &bytes(env, path).await?)?;
     let file = ClientFile::read(path, &text).map_err(CliError::failed)?;
     file.notes.iter().for_each(|note| print_stderr(format_args!("note: {note}")));
@@ -32,7 +40,11 @@ pub(super) async fn read(env: &Env, path: &Path) -> Result<(Source, Option<Strin
         false => None,
     };
     let sasl = sasl(&file);
-    Ok((Source { bootstrap: Vec::new(), tls, sasl }, file.get("bootstrap.servers").map(str::to_owned)))
+    Ok(ClientSettings {
+        source: Source { bootstrap: Vec::new(), tls, sasl },
+        servers: file.get("bootstrap.servers").map(str::to_owned),
+        kerberos: file.kerberos_login,
+    })
 }
 
 fn sasl(file: &ClientFile) -> Option<Sasl> {

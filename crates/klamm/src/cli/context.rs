@@ -53,6 +53,7 @@ pub(super) struct Context {
     #[serde(rename = "as")]
     pub(super) login: Option<String>,
     pub(super) token_file: Option<PathBuf>,
+    pub(super) kerberos: Option<String>,
     pub(super) tls: bool,
     pub(super) tls_ca: Option<PathBuf>,
     pub(super) tls_cert: Option<PathBuf>,

@@ -10,12 +10,13 @@ use std::{
 
 use clap::Args;
 use klamm::Env;
-use klamm_client::{Client, Login, Options, TokenSource};
+use klamm_client::{Client, CredentialSource, Initiator, Login, Options, TokenSource};
 use klamm_security::Mechanism;
 use klamm_tls::{Connector, Identity, KeyPair, Trust};
 
 use super::{
-    CliError, client_file,
+    CliError,
+    client_file::{self, ClientSettings},
     context::{self, Context},
     text,
     tls_files::COMMAND_PASSWORDS,
@@ -50,6 +51,9 @@ pub(crate) struct ConnectionArgs {
     /// Log in with the OAUTHBEARER token in this file, which is read again for each login
     #[arg(long, value_name = "FILE", global = true, conflicts_with = "login")]
     token_file: Option<PathBuf>,
+    /// Log in with the Kerberos ticket from kinit; SERVICE is the brokers' service name, usually kafka
+    #[arg(long, value_name = "SERVICE", global = true, conflicts_with_all = ["login", "token_file"])]
+    kerberos: Option<String>,
     /// Connect with TLS
     #[arg(long, global = true)]
     tls: bool,
@@ -92,7 +96,7 @@ impl ConnectionArgs {
         self.bootstrap.is_some() || self.context.is_some() || self.command_config.is_some()
     }
 
-    /// Resolves the client's options, and the token source if there is a token file. A token replaces the user and password.
+    /// Resolves the client's options, and the token source for a token file or Kerberos, which replaces the user and password.
     pub(super) async fn settings(&self) -> Result<(Options, Option<TokenSource>), CliError> {
         if let Some(settings) = self.cache.0.get() {
             return Ok(settings.clone());
@@ -104,31 +108,43 @@ impl ConnectionArgs {
     async fn read_settings(&self) -> Result<(Options, Option<TokenSource>), CliError> {
         let env = Env::os();
         if let Some(file) = &self.command_config {
-            return Ok((Box::pin(self.options_from_file(&env, file)).await?, None));
+            return Box::pin(self.settings_from_file(&env, file)).await;
         }
         let remote = self.merged_with_context(&env).await?;
         let options = Options {
             bootstrap: remote.addresses()?,
             tls: remote.connector(&env).await?,
-            login: if remote.token_file.is_some() { None } else { remote.login()? },
+            login: if remote.has_token_source() { None } else { remote.login()? },
             ..Options::default()
         };
-        Ok((options, remote.token_file.map(|file| file_token_source(env, file))))
+        let kerberos = remote.kerberos.map(|service| {
+            TokenSource::kerberos(Initiator::new(service, None, CredentialSource::DefaultCache))
+        });
+        Ok((options, kerberos.or(remote.token_file.map(|file| file_token_source(env, file)))))
+    }
+
+    fn has_token_source(&self) -> bool {
+        self.token_file.is_some() || self.kerberos.is_some()
     }
 
     /// Reads the options from the file of `--command-config`. The current context and the variables for credentials and TLS do not apply.
-    async fn options_from_file(&self, env: &Env, file: &Path) -> Result<Options, CliError> {
+    async fn settings_from_file(
+        &self,
+        env: &Env,
+        file: &Path,
+    ) -> Result<(Options, Option<TokenSource>), CliError> {
         let files = [&self.token_file, &self.tls_ca, &self.tls_cert];
         if self.context.is_some()
             || self.login.is_some()
+            || self.kerberos.is_some()
             || self.tls
             || files.iter().any(|file| file.is_some())
         {
             return Err(CliError::failed(
-                "--command-config replaces --context, --as, --token-file and the --tls flags; leave them out",
+                "--command-config replaces --context, --as, --token-file, --kerberos and the --tls flags; leave them out",
             ));
         }
-        let (settings, servers) = client_file::read(env, file).await?;
+        let ClientSettings { source: settings, servers, kerberos } = client_file::read(env, file).await?;
         let failed = |reason: &str| CliError::failed(format!("{}: {reason}", file.display()));
         let bootstrap = match servers.filter(|servers| self.bootstrap.is_none() && !servers.is_empty()) {
             Some(servers) => {
@@ -157,7 +173,11 @@ impl ConnectionArgs {
             Connector::new(trust, identity)
                 .map_err(|error| failed(&format!("can't use its certificates: {error}")))
         });
-        Ok(Options { bootstrap, tls: tls.transpose()?, login: login.transpose()?, ..Options::default() })
+        let options =
+            Options { bootstrap, tls: tls.transpose()?, login: login.transpose()?, ..Options::default() };
+        let kerberos =
+            kerberos.map(|login| Initiator::new(login.service_name, login.principal, login.source));
+        Ok((options, kerberos.map(TokenSource::kerberos)))
     }
 
     /// Fills the unset flags from the context. A bootstrap address without a named context bypasses the current context entirely, so that
@@ -168,13 +188,15 @@ impl ConnectionArgs {
             return Ok(self.clone());
         }
         let Some(context) = context::find(env, name.as_deref()).await? else { return Ok(self.clone()) };
+        let has_own_login = self.login.is_some() || self.has_token_source();
         Ok(Self {
             context: None,
             command_config: None,
             cache: SettingsCache::default(),
             bootstrap: self.bootstrap.clone().or(context.bootstrap),
             login: self.login.clone().or(context.login),
-            token_file: self.token_file.clone().or(context.token_file.filter(|_| self.login.is_none())),
+            token_file: self.token_file.clone().or(context.token_file.filter(|_| !has_own_login)),
+            kerberos: self.kerberos.clone().or(context.kerberos.filter(|_| !has_own_login)),
             tls: self.tls || context.tls,
             tls_ca: self.tls_ca.clone().or(context.tls_ca),
             tls_cert: self.tls_cert.clone().or(context.tls_cert),
@@ -200,7 +222,8 @@ impl ConnectionArgs {
                 .login
                 .clone()
                 .or_else(|| std::env::var(USER_VARIABLE).ok())
-                .filter(|_| self.token_file.is_none()),
+                .filter(|_| !self.has_token_source()),
+            kerberos: self.kerberos.clone(),
             token_file: absolute(&self.token_file)?,
             tls: self.tls,
             tls_ca: absolute(&self.tls_ca)?,

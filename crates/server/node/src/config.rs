@@ -208,6 +208,9 @@ impl Config {
         for listener in self.listeners()? {
             let listener_config = self.of_listener(&listener.name);
             listener_config.principal_mapper()?;
+            if listener_config.sasl_enabled_mechanisms.contains("GSSAPI") {
+                listener_config.kerberos_rules()?;
+            }
             listener_config.plain_users()?;
             listener_config.cipher_suites()?;
         }

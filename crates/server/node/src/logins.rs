@@ -1,11 +1,14 @@
-//! The credentials that each listener accepts in addition to the cluster's users: PLAIN users from the configuration, and tokens from an
-//! issuer.
+//! The credentials that each listener accepts in addition to the cluster's users: PLAIN users from the configuration, tokens from an
+//! issuer, and Kerberos tickets.
+
+pub(crate) mod kerberos;
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use klamm_broker::{PlainUsers, TokenValidator};
 use klamm_cluster::Cluster;
 use klamm_env::Env;
+use klamm_kerberos::Acceptor;
 
 use crate::{
     config::{Config, ConfigError, Door, LISTENER_KEYS, kafka::jaas},
@@ -33,10 +36,11 @@ impl<T: Clone> PerListener<T> {
 
 type TokenValidatorsByListener = PerListener<Arc<dyn TokenValidator>>;
 
-/// The PLAIN users and token validators that the configuration adds to the cluster's users.
+/// The PLAIN users, token validators and keytabs that the configuration adds to the cluster's users.
 pub(crate) struct CredentialVerifiers {
     pub(crate) users: PerListener<PlainUsers>,
     pub(crate) tokens: TokenValidatorsByListener,
+    pub(crate) kerberos: PerListener<Acceptor>,
 }
 
 /// Returns the name and effective configuration of each listener that offers `mechanism`.
@@ -51,36 +55,44 @@ fn listeners_offering<'a>(
     all.filter(|(_, effective_config)| effective_config.sasl_enabled_mechanisms.contains(mechanism)).collect()
 }
 
+/// The sections of a JAAS file, by name.
+type JaasSections = BTreeMap<String, Vec<jaas::Entry>>;
+
+/// Reads the file `sasl.jaas.location`. Without one, there are no sections.
+pub(crate) async fn read_jaas_file(env: &Env, config: &Config) -> Result<JaasSections, ConfigError> {
+    if config.sasl_jaas_location.is_empty() {
+        return Ok(JaasSections::new());
+    }
+    let bytes = env
+        .disk
+        .read_input(Path::new(&config.sasl_jaas_location))
+        .await
+        .map(crate::byte_order_mark::without_mark)
+        .map_err(|error| jaas_error(config, &format!("a JAAS file: {error}")))?;
+    jaas::sections(&String::from_utf8_lossy(&bytes)).map_err(|error| jaas_error(config, &error.to_string()))
+}
+
+fn jaas_error(config: &Config, expected: &str) -> ConfigError {
+    config.bad_value_error("sasl.jaas.location", &config.sasl_jaas_location, expected)
+}
+
+/// Returns the name of the JAAS section that applies to one listener only.
+fn own_section(listener: &str) -> String {
+    format!("{}.{JAAS_SERVER_SECTION}", listener.to_ascii_lowercase())
+}
+
 /// Returns each listener's PLAIN users, with Kafka's precedence: `sasl.plain.users`, else the listener's section of the JAAS file, else the
 /// section for all listeners.
 ///
 /// # Errors
-/// If the file can't be read, needs something that Klamm does not support, or has no section for a listener that needs one.
-pub(crate) async fn plain_users(
-    env: &Env,
+/// If the file needs something that Klamm does not support, or has no section for a listener that needs one.
+pub(crate) fn plain_users(
     config: &Config,
     listener_configs: &[&Door],
+    sections: &JaasSections,
 ) -> Result<PerListener<PlainUsers>, ConfigError> {
-    const KEY: &str = "sasl.jaas.location";
     let path = &config.sasl_jaas_location;
-    let bad_value = |expected: String| ConfigError::BadValue {
-        key: KEY,
-        value: path.clone(),
-        expected,
-        source: config.sources.of(KEY).clone(),
-    };
-    let mut sections = BTreeMap::new();
-    if !path.is_empty() {
-        let bytes = env
-            .disk
-            .read_input(Path::new(path))
-            .await
-            .map(crate::byte_order_mark::without_mark)
-            .map_err(|error| bad_value(format!("a JAAS file: {error}")))?;
-        sections =
-            jaas::sections(&String::from_utf8_lossy(&bytes)).map_err(|error| bad_value(error.to_string()))?;
-    }
-    let own_section = |listener: &str| format!("{}.{JAAS_SERVER_SECTION}", listener.to_ascii_lowercase());
+    let bad_value = |expected: String| jaas_error(config, &expected);
     let users_in = |section: &str| {
         let users = sections.get(section).map(|entries| jaas::plain_users(entries, true));
         users.transpose().map_err(|error| bad_value(error.to_string()))

@@ -1,7 +1,8 @@
 //! Provides the tokens with which mirrors log in at their sources: from an OAuth token endpoint, or signed for Amazon MSK (`docs/adr/0064`).
 //!
 //! Invariant: a mirror's settings are untrusted. The broker calls only the token endpoints that its configuration lists, and signs with
-//! its own AWS credentials only for the hosts that its configuration lists. Both are checked at every login.
+//! its own AWS credentials only for the hosts that its configuration lists. Both are checked at every login. The same holds for
+//! Kerberos, where only the configuration chooses the keytab, the principal and the service name (`docs/adr/0077`).
 
 mod client_credentials;
 
@@ -9,6 +10,7 @@ use std::{future::ready, net::IpAddr, sync::Arc};
 
 use klamm_client::TokenSource;
 use klamm_env::Env;
+use klamm_kerberos::{CredentialSource, Initiator};
 use klamm_mirror::{Sasl, Tls, TokenEndpoint, TokenProvider};
 use klamm_security::msk::{AwsKeys, sign_token};
 
@@ -29,6 +31,12 @@ enum NotAllowed {
     Host(String),
     #[error("the broker uses its AWS credentials only over TLS, and only with the system's CA certificates")]
     UnverifiedHost,
+    #[error("the host is not in klamm.mirror.allowed.kerberos.hosts; add it on every broker")]
+    KerberosHost,
+    #[error(
+        "the mirror names another principal than klamm.mirror.kerberos.principal; set that key on every broker"
+    )]
+    KerberosPrincipal,
 }
 
 /// The broker's implementation of [`TokenProvider`].
@@ -37,15 +45,27 @@ pub(crate) struct MirrorTokens {
     allowed_token_urls: String,
     allowed_aws_hosts: Arc<str>,
     aws_identity: Arc<stores::AwsIdentity>,
+    allowed_kerberos_hosts: Arc<str>,
+    kerberos_principal: String,
+    kerberos: Initiator,
 }
 
 impl MirrorTokens {
     pub(crate) fn new(env: &Env, config: &Config) -> Self {
+        let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        let keytab = non_empty(&config.klamm_mirror_kerberos_keytab);
         Self {
             env: env.clone(),
             allowed_token_urls: config.klamm_mirror_allowed_token_urls.clone(),
             allowed_aws_hosts: config.klamm_mirror_allowed_aws_hosts.as_str().into(),
             aws_identity: Arc::new(stores::AwsIdentity::new(stores::environment())),
+            allowed_kerberos_hosts: config.klamm_mirror_allowed_kerberos_hosts.as_str().into(),
+            kerberos_principal: config.klamm_mirror_kerberos_principal.clone(),
+            kerberos: Initiator::new(
+                config.klamm_mirror_kerberos_service_name.clone(),
+                non_empty(&config.klamm_mirror_kerberos_principal),
+                keytab.map_or(CredentialSource::DefaultCache, CredentialSource::Keytab),
+            ),
         }
     }
 }
@@ -59,6 +79,18 @@ impl TokenProvider for MirrorTokens {
         TokenSource::from_fn(move || {
             let grant = Arc::clone(&grant);
             async move { grant.token().await.map_err(|error| error.to_string()) }
+        })
+    }
+
+    fn kerberos(&self, sasl: &Sasl) -> TokenSource {
+        let allowed_hosts = Arc::clone(&self.allowed_kerberos_hosts);
+        let is_own_principal = sasl.user.is_empty() || sasl.user == self.kerberos_principal;
+        TokenSource::kerberos_per_broker(self.kerberos.clone(), move |address| {
+            match (is_listed(&allowed_hosts, address), is_own_principal) {
+                (false, _) => Err(NotAllowed::KerberosHost.into()),
+                (_, false) => Err(NotAllowed::KerberosPrincipal.into()),
+                _ => Ok(()),
+            }
         })
     }
 
@@ -88,18 +120,22 @@ impl TokenProvider for MirrorTokens {
     }
 }
 
-/// Checks that `address` may receive a token of the broker's own identity. An entry of `allowed_hosts` is a host, with or without a port.
-/// With a leading dot, it stands for the subdomains.
-fn check_aws_host(allowed_hosts: &str, address: &str, is_host_verified: bool) -> Result<(), NotAllowed> {
+/// Whether `address` is in a list of hosts, each with or without a port. With a leading dot, an entry stands for the subdomains.
+fn is_listed(allowed_hosts: &str, address: &str) -> bool {
     let address = address.to_ascii_lowercase();
     let host = address.rsplit_once(':').map_or("", |(host, _)| host);
-    let is_listed = allowed_hosts.to_ascii_lowercase().split(',').map(str::trim).any(|entry| {
+    allowed_hosts.to_ascii_lowercase().split(',').map(str::trim).any(|entry| {
         let matches = |name: &str| name == entry || (entry.starts_with('.') && name.ends_with(entry));
         entry.len() > 1 && (matches(host) || matches(&address))
-    });
-    if !is_listed {
-        return Err(NotAllowed::Host(address));
+    })
+}
+
+/// Checks that `address` may receive a token of the broker's own AWS identity.
+fn check_aws_host(allowed_hosts: &str, address: &str, is_host_verified: bool) -> Result<(), NotAllowed> {
+    if !is_listed(allowed_hosts, address) {
+        return Err(NotAllowed::Host(address.to_ascii_lowercase()));
     }
+    let host = address.rsplit_once(':').map_or("", |(host, _)| host);
     let is_loopback = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     if is_host_verified || is_loopback { Ok(()) } else { Err(NotAllowed::UnverifiedHost) }
 }

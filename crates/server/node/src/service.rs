@@ -61,6 +61,10 @@ impl Session for KafkaSession {
         self.0.is_before_login()
     }
 
+    fn allows_empty_frame(&self) -> bool {
+        self.0.allows_empty_frame()
+    }
+
     fn frame_bytes_max(&self) -> usize {
         self.0.frame_bytes_max()
     }

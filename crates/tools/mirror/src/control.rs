@@ -223,7 +223,7 @@ impl MirrorController {
                 .format_level()
                 .require(
                     FormatLevel::MIRROR_TOKENS,
-                    "a mirror with a token endpoint, SASL extensions or AWS IAM",
+                    "a mirror with a token endpoint, SASL extensions, Kerberos or AWS IAM",
                 )
                 .map_err(|error| conflict(error.to_string()))?;
         }

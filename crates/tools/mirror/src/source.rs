@@ -21,12 +21,16 @@ pub(crate) enum InvalidSource {
     NoAddress,
     #[error("each address of the source must be HOST:PORT")]
     MalformedAddress,
-    #[error("the SASL mechanism must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM")]
+    #[error(
+        "the SASL mechanism must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, GSSAPI, OAUTHBEARER or AWS_MSK_IAM"
+    )]
     UnknownMechanism,
     #[error("the login at the source has no user")]
     NoUser,
     #[error("the login at the source has no password")]
     NoPassword,
+    #[error("the mechanism GSSAPI takes no password; the brokers use klamm.mirror.kerberos.keytab")]
+    PasswordWithKerberos,
     #[error("a token endpoint and SASL extensions need the mechanism OAUTHBEARER")]
     RequiresOAuthBearer,
     #[error("an AWS region needs the mechanism AWS_MSK_IAM")]
@@ -57,6 +61,9 @@ pub(crate) struct ClusterIdMismatch {
 pub trait TokenProvider: Send + Sync {
     /// Returns the tokens that `endpoint` issues for the client id and the secret in `sasl`.
     fn client_credentials(&self, sasl: &Sasl, endpoint: &TokenEndpoint) -> TokenSource;
+
+    /// Returns the Kerberos identity that the operator has configured for mirrors.
+    fn kerberos(&self, sasl: &Sasl) -> TokenSource;
 
     /// Returns tokens for Amazon MSK. They are signed with the access key in `sasl`, or without one with the broker's own credentials.
     fn aws_iam(&self, sasl: &Sasl, region: &str, tls: Option<&Tls>) -> TokenSource;
@@ -136,6 +143,8 @@ fn token_source(
     }
     let token_source = match &sasl.token_endpoint {
         _ if sasl.aws_region.is_some() => return Err(InvalidSource::RequiresAwsIam),
+        _ if sasl.is_kerberos() && sasl.password.0.is_empty() => tokens.kerberos(sasl),
+        _ if sasl.is_kerberos() => return Err(InvalidSource::PasswordWithKerberos),
         _ if !is_bearer => return Ok(None),
         Some(endpoint) => {
             check_user_and_password(sasl)?;
@@ -172,7 +181,7 @@ fn aws_region<'a>(source: &'a Source, sasl: &'a Sasl) -> Option<&'a str> {
 
 /// Returns whether the settings of the login need `FormatLevel::MIRROR_TOKENS`.
 pub(crate) fn needs_token_format(sasl: &Sasl) -> bool {
-    sasl.is_aws_iam() || sasl.token_endpoint.is_some() || !sasl.extensions.is_empty()
+    sasl.is_aws_iam() || sasl.is_kerberos() || sasl.token_endpoint.is_some() || !sasl.extensions.is_empty()
 }
 
 fn tls_connector(tls: &Tls) -> Result<Connector, InvalidSource> {

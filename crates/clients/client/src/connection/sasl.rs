@@ -8,6 +8,7 @@ use std::{
 };
 
 use klamm_env::Env;
+use klamm_kerberos::{Initiator, KerberosError};
 use klamm_protocol::{ErrorCode, SaslAuthenticateRequest, SaslHandshakeRequest};
 use klamm_security::{Mechanism, plain, scram};
 use tokio::{
@@ -16,7 +17,7 @@ use tokio::{
 };
 
 use super::Connection;
-use crate::{Error, Login, Result, TokenSource};
+use crate::{Error, Login, Result, TokenSource, login::Issuer};
 
 /// The credentials with which a client authenticates.
 pub(super) enum Credentials {
@@ -94,6 +95,12 @@ async fn log_in(
             let exchange = SaslExchange { connection, error_context, wait_max };
             exchange.authenticate_with_password(login, env.entropy.bytes16()).await?
         }
+        Credentials::Token(TokenSource { issuer: Issuer::Kerberos(initiator, check), .. }) => {
+            let error_context = format!("logging in at {} with Kerberos", connection.address);
+            check(&connection.address).map_err(|error| Error::Other(format!("{error_context}: {error}")))?;
+            let exchange = SaslExchange { connection, error_context, wait_max };
+            Box::pin(exchange.with_kerberos(initiator)).await?
+        }
         Credentials::Token(source) => {
             let error_context = format!("logging in at {} with a token", connection.address);
             let exchange = SaslExchange { connection, error_context, wait_max };
@@ -127,6 +134,20 @@ impl SaslExchange<'_> {
         let (signature, lifetime_ms) = self.send(last).await?;
         proving.finish(&signature).map_err(refused)?;
         Ok(lifetime_ms)
+    }
+
+    /// Authenticates with GSSAPI (RFC 4752). Returns the session's lifetime in milliseconds; 0 for no limit.
+    async fn with_kerberos(&self, initiator: &Initiator) -> Result<i64> {
+        let failed = |error: KerberosError| Error::Other(format!("{}: {error}", self.error_context));
+        let address = self.connection.address.as_str();
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+        self.handshake("GSSAPI").await?;
+        let (pending, ticket) = initiator.start(host, self.wait_max).await.map_err(failed)?;
+        let (proof, _) = self.send(ticket).await?;
+        let pending = pending.verify(proof, self.wait_max).await.map_err(failed)?;
+        let (offer, _) = self.send(Vec::new()).await?;
+        let choice = pending.finish(&offer).map_err(failed)?;
+        Ok(self.send(choice).await?.1)
     }
 
     /// Authenticates with OAUTHBEARER (RFC 7628). Returns the session's lifetime in milliseconds; 0 for no limit.

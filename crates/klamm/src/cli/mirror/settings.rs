@@ -76,6 +76,10 @@ pub(super) struct SettingsArgs {
     /// Log in at the source with the OAUTHBEARER token in this file, which is read once
     #[arg(long, value_name = "FILE", conflicts_with_all = ["from_user", "from_password_file", "from_mechanism"])]
     from_token_file: Option<PathBuf>,
+    /// Log in at the source with Kerberos, with the brokers' klamm.mirror.kerberos.keytab
+    #[arg(long, conflicts_with_all = ["from_user", "from_password_file", "from_mechanism", "from_token_file",
+        "from_aws_iam", "from_config"])]
+    from_kerberos: bool,
     /// Log in at Amazon MSK with IAM: with the brokers' AWS credentials, or with the access key of --from-user
     #[arg(long, conflicts_with_all = ["from_mechanism", "from_token_file", "from_config"])]
     from_aws_iam: bool,
@@ -128,7 +132,16 @@ impl SettingsArgs {
 
     async fn source(&self, env: &Env) -> Result<Source, CliError> {
         let (mut source, in_file) = match &self.from_config {
-            Some(path) => client_file::read(env, path).await?,
+            Some(path) => {
+                let mut file = client_file::read(env, path).await?;
+                if let Some(login) = file.kerberos {
+                    print_stderr(format_args!(
+                        "note: the brokers' klamm.mirror.kerberos.* keys replace the file's keytab, ticket cache and service name"
+                    ));
+                    file.source.sasl = Some(Sasl::kerberos(login.principal.unwrap_or_default()));
+                }
+                (file.source, file.servers)
+            }
             None => (
                 Source { bootstrap: Vec::new(), tls: self.tls(env).await?, sasl: self.sasl(env).await? },
                 None,
@@ -173,6 +186,9 @@ impl SettingsArgs {
         let Some(user) = self.from_user.clone() else {
             if in_variable.is_some() {
                 print_stderr(format_args!("note: {PASSWORD_VARIABLE} is not used without --from-user"));
+            }
+            if self.from_kerberos {
+                return Ok(Some(Sasl::kerberos(String::new())));
             }
             if self.from_aws_iam {
                 return Ok(Some(Sasl { mechanism: AWS_MSK_IAM.to_owned(), ..Sasl::default() }));

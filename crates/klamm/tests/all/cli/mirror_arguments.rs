@@ -52,7 +52,10 @@ fn wrong_arguments_are_refused_without_their_secrets() {
     let store =
         klamm_testing::in_repository("crates/foundation/tls/fixtures/keytool.jks").display().to_string();
     for (name, text) in [
-        ("kerberos.properties", "security.protocol=SASL_SSL\nsasl.kerberos.service.name=hunter2"),
+        (
+            "kerberos.properties",
+            "security.protocol=SASL_SSL\nsasl.kerberos.service.name=hunter2\nsasl.mechanism=PLAIN",
+        ),
         (
             "token-file.properties",
             "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file:hunter2",

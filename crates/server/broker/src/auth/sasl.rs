@@ -4,6 +4,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use klamm_bearer::Bearer;
 use klamm_env::{Clock, busy};
+use klamm_kerberos::{KerberosError, ServerExchange, ServerStep};
 use klamm_model::{FormatLevel, LevelTooLow};
 use klamm_security::{Credential, Mechanism, plain, scram};
 use parking_lot::Mutex;
@@ -54,6 +55,8 @@ enum SaslExchange {
         authenticated: Option<AuthenticatedUser>,
         pending: Box<scram::AwaitingClientFinal>,
     },
+    /// The client's Kerberos ticket is valid, and the security layer is being negotiated.
+    Kerberos(ServerExchange),
     /// The broker has reported that the client's token is invalid. The client must respond once more before the login fails (RFC 7628).
     BadToken(BearerTokenError),
     /// Authentication failed. The client can't retry on this connection.
@@ -74,17 +77,34 @@ impl AuthenticatedUser {
 }
 
 /// The reason why a SASL request is rejected. The message may be sent to the client.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum SaslError {
     /// The request is not expected in the connection's current state.
+    #[error("{0}")]
     IllegalState(&'static str),
     /// The client failed to prove its identity.
+    #[error("{0}")]
     Failed(String),
+    /// The client's Kerberos login failed.
+    #[error("Authentication failed with SASL mechanism GSSAPI: {}", without_detail(.0))]
+    Kerberos(#[from] KerberosError),
 }
+
+/// Describes an error to a client. Only the log gets the library's own message, which names the broker's files and keys.
+fn without_detail(error: &KerberosError) -> String {
+    match error {
+        KerberosError::Failed { kind, .. } => kind.to_string(),
+        other => other.to_string(),
+    }
+}
+
+/// The response token, and the user if the exchange is complete.
+type Progress = (Vec<u8>, Option<AuthenticatedUser>);
 
 /// The broker's response to one SASL token.
 pub(crate) struct SaslStep {
-    pub(crate) token: Vec<u8>,
+    /// None after the last token of GSSAPI, to which a client without request headers expects no response.
+    pub(crate) token: Option<Vec<u8>>,
     /// The login's lifetime in milliseconds. 0 if the login lasts as long as the connection, or if the exchange is not complete.
     pub(crate) lifetime_ms: i64,
 }
@@ -175,25 +195,57 @@ impl Login {
         Ok(true)
     }
 
+    /// Selects GSSAPI for a new connection that starts with a Kerberos token in place of a handshake, as clients from before KIP-43 do.
+    pub(crate) fn select_kerberos_without_handshake(&self) {
+        let mut state = self.0.lock();
+        if state.principal.is_none() && matches!(state.exchange, SaslExchange::None) {
+            (state.exchange, state.is_raw) = (SaslExchange::Chosen(Sasl::Kerberos), true);
+            state.attempt = (Sasl::Kerberos.name(), None);
+        }
+    }
+
+    fn expects_ticket(&self) -> bool {
+        matches!(self.0.lock().exchange, SaslExchange::Chosen(Sasl::Kerberos))
+    }
+
     /// Processes one SASL token from the client. The outcome of a finished exchange is written to the audit log.
-    pub(crate) fn step(
+    pub(crate) async fn step(
         &self,
         broker: &Broker,
         listener: &Listener,
         address: SocketAddr,
         token: &[u8],
     ) -> Result<SaslStep, SaslError> {
-        let mut state = self.0.lock();
-        let advanced = state.advance(broker, listener, token).and_then(|(token, authenticated)| {
-            match (&state.principal, authenticated) {
-                (Some(previous), Some(authenticated)) if *previous != authenticated.principal => {
-                    Err(SaslError::Failed("re-authentication can't change the connection's user".to_owned()))
-                }
-                (_, authenticated) => Ok((token, authenticated)),
+        // SASL requests don't overlap, so the state can't change while a ticket is verified.
+        let progress = match &listener.kerberos {
+            Some(acceptor) if self.expects_ticket() => {
+                let accepted = Box::pin(acceptor.accept(token)).await;
+                accepted.map_err(SaslError::Kerberos).map(|(exchange, response)| {
+                    self.0.lock().exchange = SaslExchange::Kerberos(exchange);
+                    (response, None)
+                })
             }
+            _ => self.0.lock().advance(broker, listener, token),
+        };
+        self.record_progress(broker, listener, address, progress)
+    }
+
+    fn record_progress(
+        &self,
+        broker: &Broker,
+        listener: &Listener,
+        address: SocketAddr,
+        progress: Result<Progress, SaslError>,
+    ) -> Result<SaslStep, SaslError> {
+        let mut state = self.0.lock();
+        let advanced = progress.and_then(|(token, authenticated)| match (&state.principal, authenticated) {
+            (Some(previous), Some(authenticated)) if *previous != authenticated.principal => {
+                Err(SaslError::Failed("re-authentication can't change the connection's user".to_owned()))
+            }
+            (_, authenticated) => Ok((token, authenticated)),
         });
         match advanced {
-            Ok((token, None)) => Ok(SaslStep { token, lifetime_ms: 0 }),
+            Ok((token, None)) => Ok(SaslStep { token: Some(token), lifetime_ms: 0 }),
             Ok((token, Some(authenticated))) => {
                 let principal = authenticated.principal;
                 broker.log_login(&principal, address, state.attempt.0);
@@ -202,11 +254,15 @@ impl Login {
                 state.expires_at = valid_for.map(|valid_for| broker.env.clock.monotonic() + valid_for);
                 (state.principal, state.is_raw) = (Some(principal), false);
                 let lifetime_ms = valid_for.map_or(0, |valid_for| valid_for.as_millis() as i64);
+                let token = (state.attempt.0 != Sasl::Kerberos.name()).then_some(token);
                 Ok(SaslStep { token, lifetime_ms })
             }
             Err(error) => {
-                if let SaslError::Failed(reason) = &error {
-                    broker.log_failed_login(state.attempt.1.as_deref(), address, reason);
+                let user = state.attempt.1.as_deref();
+                match &error {
+                    SaslError::IllegalState(_) => {}
+                    SaslError::Failed(reason) => broker.log_failed_login(user, address, reason),
+                    SaslError::Kerberos(cause) => broker.log_failed_login(user, address, &cause.to_string()),
                 }
                 state.exchange = SaslExchange::Failed;
                 Err(error)
@@ -216,13 +272,8 @@ impl Login {
 }
 
 impl LoginState {
-    /// Advances the exchange by one token. Returns the response token, and the user if the exchange is complete.
-    fn advance(
-        &mut self,
-        broker: &Broker,
-        listener: &Listener,
-        token: &[u8],
-    ) -> Result<(Vec<u8>, Option<AuthenticatedUser>), SaslError> {
+    /// Advances the exchange by one token.
+    fn advance(&mut self, broker: &Broker, listener: &Listener, token: &[u8]) -> Result<Progress, SaslError> {
         let invalid = |mechanism: &str| {
             SaslError::Failed(format!(
                 "Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
@@ -286,6 +337,17 @@ impl LoginState {
                     }
                 }
             }
+            SaslExchange::Chosen(Sasl::Kerberos) => Err(SaslError::IllegalState("GSSAPI is not configured")),
+            SaslExchange::Kerberos(exchange) => match exchange.step(token)? {
+                ServerStep::Challenge(exchange, challenge) => {
+                    self.exchange = SaslExchange::Kerberos(exchange);
+                    Ok((challenge, None))
+                }
+                // As in Kafka, the ticket's lifetime does not limit the login's.
+                ServerStep::Authenticated(user) => {
+                    Ok((Vec::new(), Some(AuthenticatedUser::without_expiry(&user))))
+                }
+            },
             SaslExchange::BadToken(error) => {
                 Err(SaslError::Failed(format!("{}: {error}", r#"{"status":"invalid_token"}"#)))
             }

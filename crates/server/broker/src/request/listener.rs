@@ -9,6 +9,7 @@ use std::{
 };
 
 use klamm_bearer::Bearer;
+use klamm_kerberos::Acceptor;
 use klamm_security::{Mechanism, PrincipalMapper};
 
 use crate::auth::plain_users::PlainUsers;
@@ -25,6 +26,8 @@ pub enum Sasl {
     Scram(Mechanism),
     /// OAUTHBEARER, in which the client presents a token from an identity provider.
     Token,
+    /// GSSAPI, in which the client presents a Kerberos ticket.
+    Kerberos,
 }
 
 /// A validator of OAUTHBEARER tokens.
@@ -43,6 +46,7 @@ impl Sasl {
             Self::Plain => "PLAIN",
             Self::Scram(mechanism) => mechanism.name(),
             Self::Token => "OAUTHBEARER",
+            Self::Kerberos => "GSSAPI",
         }
     }
 
@@ -51,6 +55,7 @@ impl Sasl {
         match name {
             "PLAIN" => Some(Self::Plain),
             "OAUTHBEARER" => Some(Self::Token),
+            "GSSAPI" => Some(Self::Kerberos),
             _ => Mechanism::named(name).map(Self::Scram),
         }
     }
@@ -86,6 +91,8 @@ pub struct Listener {
     pub mechanisms: Vec<Sasl>,
     /// The validator of OAUTHBEARER tokens, if one is configured.
     pub tokens: Option<Arc<dyn TokenValidator>>,
+    /// The verifier of Kerberos tickets, if the listener offers GSSAPI.
+    pub kerberos: Option<Acceptor>,
     /// If set, only these users can log in with PLAIN. If None, PLAIN accepts the cluster's users.
     pub plain_users: Option<PlainUsers>,
     /// The time after which a client must reauthenticate (`connections.max.reauth.ms`, KIP-368).

@@ -26,7 +26,7 @@ use crate::{
     Broker, Listener, PeerClient, Principal, ServedApi,
     auth::{
         access_api,
-        sasl::{FAILED_LOGIN_DELAY, Login, SaslError, SaslStep},
+        sasl::{FAILED_LOGIN_DELAY, Login, SaslStep},
     },
     backup,
     cluster::calls::ForwardedRequest,
@@ -301,6 +301,11 @@ impl Session {
         }
     }
 
+    /// Whether the next frame may be empty. A GSSAPI exchange without request headers has such a token.
+    pub fn allows_empty_frame(&self) -> bool {
+        self.endpoint.listener.kerberos.is_some() && self.login.is_raw()
+    }
+
     /// Returns true if the client has not authenticated yet.
     pub fn is_before_login(&self) -> bool {
         self.login.is_unauthenticated()
@@ -313,32 +318,29 @@ impl Session {
 
     /// Starts handling a request frame. Returns whether the request may run concurrently with others of the connection, and its future.
     pub fn call(&mut self, frame: Bytes) -> (bool, impl Future<Output = ResponseAction> + Send + use<>) {
-        let is_raw = self.login.is_raw();
-        if !is_raw && let Some(api) = PRIVATE_APIS.iter().find(|api| api.matches(&frame)) {
+        if self.endpoint.listener.kerberos.is_some() && klamm_kerberos::is_initial_token(&frame) {
+            self.login.select_kerberos_without_handshake();
+        }
+        if self.login.is_raw() {
+            return (false, Either::Left(self.handle_raw_sasl_token(frame)));
+        }
+        if let Some(api) = PRIVATE_APIS.iter().find(|api| api.matches(&frame)) {
             return (false, Either::Left(self.call_private_api(api, frame)));
         }
-        let (overlaps, parsed) = match is_raw {
-            true => (false, Err(self.handle_raw_sasl_token(&frame))),
-            false => match self.parse_request(frame) {
-                // Throttled requests don't overlap, so that they stay in order.
-                Ok((served, incoming)) => {
-                    // With one commit in each bundle, asynchronous commits would pile up in front of the member's heartbeats.
-                    let shares_bundle =
-                        served.key == ApiKey::OffsetCommit && !self.broker.put_interval().is_zero();
-                    ((served.overlaps || shares_bundle) && self.throttle_remaining().is_zero(), Ok(incoming))
-                }
-                Err(action) => (false, Err(action)),
-            },
+        let (overlaps, parsed) = match self.parse_request(frame) {
+            // Throttled requests don't overlap, so that they stay in order.
+            Ok((served, incoming)) => {
+                // With one commit in each bundle, asynchronous commits would pile up in front of the member's heartbeats.
+                let shares_bundle =
+                    served.key == ApiKey::OffsetCommit && !self.broker.put_interval().is_zero();
+                ((served.overlaps || shares_bundle) && self.throttle_remaining().is_zero(), Ok(incoming))
+            }
+            Err(action) => (false, Err(action)),
         };
         let handling = async move {
             match parsed {
                 Ok(ref incoming) => handle_request(incoming).instrument(request_span(incoming)).await,
-                Err(action) => {
-                    if is_raw && matches!(action, ResponseAction::Close(_)) {
-                        tokio::time::sleep(FAILED_LOGIN_DELAY).await;
-                    }
-                    action
-                }
+                Err(action) => action,
             }
         };
         (overlaps, Either::Right(handling))
@@ -361,15 +363,22 @@ impl Session {
     }
 
     /// Handles a raw SASL token, which has no Kafka request header.
-    fn handle_raw_sasl_token(&self, token: &[u8]) -> ResponseAction {
-        match self.login.step(&self.broker, &self.endpoint.listener, self.peer, token) {
-            Ok(SaslStep { token, .. }) => {
-                let length = (token.len() as u32).to_be_bytes();
-                ResponseAction::Frame(vec![Bytes::copy_from_slice(&length), token.into()])
+    fn handle_raw_sasl_token(&self, token: Bytes) -> BoxFuture<'static, ResponseAction> {
+        let (broker, login) = (Arc::clone(&self.broker), Arc::clone(&self.login));
+        let (listener, peer) = (Arc::clone(&self.endpoint.listener), self.peer);
+        Box::pin(async move {
+            match login.step(&broker, &listener, peer, &token).await {
+                Ok(SaslStep { token: None, .. }) => ResponseAction::Nothing,
+                Ok(SaslStep { token: Some(token), .. }) => {
+                    let length = (token.len() as u32).to_be_bytes();
+                    ResponseAction::Frame(vec![Bytes::copy_from_slice(&length), token.into()])
+                }
+                Err(error) => {
+                    tokio::time::sleep(FAILED_LOGIN_DELAY).await;
+                    ResponseAction::Close(error.to_string())
+                }
             }
-            Err(SaslError::IllegalState(reason)) => self.refuse(reason.to_owned()),
-            Err(SaslError::Failed(reason)) => ResponseAction::Close(reason),
-        }
+        })
     }
 
     /// Parses and checks a frame's header, and builds the request's context. If the request can't be served, the error is the action to

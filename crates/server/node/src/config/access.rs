@@ -1,9 +1,10 @@
-//! Derives the settings for token claims, single sign-on and the audit topic from the configuration.
+//! Derives the settings for token claims, Kerberos names, single sign-on and the audit topic from the configuration.
 
 use std::time::Duration;
 
 use klamm_bearer::TokenRules;
 use klamm_model::TopicName;
+use klamm_security::KerberosRules;
 use url::Url;
 
 use super::{Config, ConfigError, Door, is_loopback};
@@ -40,6 +41,18 @@ impl Config {
             groups_claim: non_empty(&self.sasl_oauthbearer_groups_claim_name),
             skew_ms: self.sasl_oauthbearer_clock_skew_seconds * 1000,
         }
+    }
+
+    /// Returns the rules that map Kerberos principals to user names.
+    pub(crate) fn kerberos_rules(&self) -> Result<KerberosRules, ConfigError> {
+        let text = &self.sasl_kerberos_principal_to_local_rules;
+        KerberosRules::parse(text).map_err(|error| {
+            self.bad_value_error(
+                "sasl.kerberos.principal.to.local.rules",
+                text,
+                &format!("valid rules: {error}"),
+            )
+        })
     }
 
     /// Returns the single sign-on settings, or `None` if single sign-on is not configured.

@@ -28,8 +28,10 @@ const KEYS_WITH_COMMA_SEPARATED_VALUES: &[&str] = &[
     "cluster.seeds",
     "http.allowed.hosts",
     "klamm.mirror.allowed.aws.hosts",
+    "klamm.mirror.allowed.kerberos.hosts",
     "klamm.mirror.allowed.token.urls",
     "listener.security.protocol.map",
+    "sasl.kerberos.principal.to.local.rules",
     "sasl.oauthbearer.expected.audience",
     "ssl.principal.mapping.rules",
 ];

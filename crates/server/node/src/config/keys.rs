@@ -129,15 +129,23 @@ keys! {
     ssl_cipher_suites: String, "ssl.cipher.suites" = "", Kind::Words(CipherSuites::NAMES);
     /// The SASL mechanisms that clients may use.
     sasl_enabled_mechanisms: String, "sasl.enabled.mechanisms" = "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN,OAUTHBEARER",
-        Kind::Words(&["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"]);
+        Kind::Words(&["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER", "GSSAPI"]);
     /// A super user, created if the cluster has no users yet: NAME:PASSWORD.
     sasl_first_user: String, "sasl.first.user" = "", Kind::Secret;
     /// Users as NAME:PASSWORD,…, created if the cluster has no users yet. They have no special permissions.
     sasl_initial_users: String, "sasl.initial.users" = "", Kind::Secret;
     /// The only PLAIN users: NAME:PASSWORD,… Empty: those in sasl.jaas.location, else the cluster's users.
     sasl_plain_users: String, "sasl.plain.users" = "", Kind::Secret;
-    /// A Kafka JAAS file, whose PlainLoginModule defines the only PLAIN users.
+    /// A Kafka JAAS file, whose PlainLoginModule defines the only PLAIN users, and Krb5LoginModule the keytab.
     sasl_jaas_location: String, "sasl.jaas.location" = "", Kind::Text;
+    /// The broker's keytab for GSSAPI. Empty: that of the Krb5LoginModule in sasl.jaas.location.
+    sasl_kerberos_keytab: String, "sasl.kerberos.keytab" = "", Kind::Text;
+    /// The broker's Kerberos principal. Empty: any in the keytab that has the service name.
+    sasl_kerberos_principal: String, "sasl.kerberos.principal" = "", Kind::Text;
+    /// The first component of the broker's Kerberos principal, if no principal is set.
+    sasl_kerberos_service_name: String, "sasl.kerberos.service.name" = "kafka", Kind::Text;
+    /// The rules that map a Kerberos principal to a user name, as in Kafka.
+    sasl_kerberos_principal_to_local_rules: String, "sasl.kerberos.principal.to.local.rules" = "DEFAULT", Kind::Text;
     /// The JWKS URL of the OAUTHBEARER token issuer: https://… or file:///…. Empty: OAUTHBEARER is disabled.
     sasl_oauthbearer_jwks_endpoint_url: String, "sasl.oauthbearer.jwks.endpoint.url" = "", Kind::Text;
     /// How often the JWKS is refreshed.
@@ -167,6 +175,14 @@ keys! {
     klamm_mirror_allowed_token_urls: String, "klamm.mirror.allowed.token.urls" = "", Kind::Text;
     /// Hosts where mirrors may use the broker's AWS credentials, comma-separated. .example.com: subdomains.
     klamm_mirror_allowed_aws_hosts: String, "klamm.mirror.allowed.aws.hosts" = "", Kind::Text;
+    /// Hosts where mirrors may log in with Kerberos, comma-separated. .example.com: subdomains.
+    klamm_mirror_allowed_kerberos_hosts: String, "klamm.mirror.allowed.kerberos.hosts" = "", Kind::Text;
+    /// The keytab with which mirrors log in at their sources. Empty: the broker's ticket cache.
+    klamm_mirror_kerberos_keytab: String, "klamm.mirror.kerberos.keytab" = "", Kind::Text;
+    /// The Kerberos principal of mirrors. Empty: the keytab's first, or the ticket cache's.
+    klamm_mirror_kerberos_principal: String, "klamm.mirror.kerberos.principal" = "", Kind::Text;
+    /// The Kerberos service name of the brokers that mirrors copy from.
+    klamm_mirror_kerberos_service_name: String, "klamm.mirror.kerberos.service.name" = "kafka", Kind::Text;
     /// The HTTP address for health, metrics and administration. Disabled if empty, or if the default is in use.
     http: String, "http" = "127.0.0.1:8080", Kind::Optional(&Kind::Address);
     /// More host names for unauthenticated HTTP requests, comma-separated. .example.com: subdomains. *: any.

@@ -7,7 +7,7 @@ use super::{Config, ConfigError, Door, Setting, Source, nearest, secrets, variab
 const LISTENER_KEY_PREFIX: &str = "listener.name.";
 
 /// The keys that a listener can override.
-pub const LISTENER_KEYS: [&str; 27] = [
+pub const LISTENER_KEYS: [&str; 31] = [
     "ssl.certificate.location",
     "ssl.key.location",
     "ssl.ca.location",
@@ -27,6 +27,10 @@ pub const LISTENER_KEYS: [&str; 27] = [
     "ssl.cipher.suites",
     "sasl.enabled.mechanisms",
     "sasl.plain.users",
+    "sasl.kerberos.keytab",
+    "sasl.kerberos.principal",
+    "sasl.kerberos.service.name",
+    "sasl.kerberos.principal.to.local.rules",
     "sasl.oauthbearer.jwks.endpoint.url",
     "sasl.oauthbearer.jwks.endpoint.refresh.ms",
     "sasl.oauthbearer.expected.issuer",

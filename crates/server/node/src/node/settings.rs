@@ -198,6 +198,7 @@ fn listener_settings(
         has_sasl: listener_config.protocol.has_sasl(),
         mechanisms: enabled.filter(|sasl| *sasl != Sasl::Token || tokens.is_some()).collect(),
         tokens,
+        kerberos: verifiers.kerberos.of(&listener_config.name),
         plain_users: verifiers.users.of(&listener_config.name),
         login_valid_for: Some(valid_for).filter(|valid_for| !valid_for.is_zero()),
         principal_mapper: config.principal_mapper()?,

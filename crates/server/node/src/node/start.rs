@@ -150,7 +150,9 @@ impl Klamm {
         let provider = config.oidc_settings(&listener_configs)?.map(|settings| {
             Arc::new(OidcProvider::new(env.clone(), config, settings)) as Arc<dyn IdentityProvider>
         });
-        let users = logins::plain_users(&env, config, &listener_configs).await?;
+        let jaas = logins::read_jaas_file(&env, config).await?;
+        let users = logins::plain_users(config, &listener_configs, &jaas)?;
+        let kerberos = Box::pin(logins::kerberos::acceptors(config, &listener_configs, &jaas)).await?;
         let stores = Arc::new(stores);
         let start = StartContext { config, stores: &stores };
         let settings = start.member_settings(&listeners, clock);
@@ -170,7 +172,7 @@ impl Klamm {
             logins::start_token_issuers(&env, config, &listener_configs, &parts.image.load())
                 .map_err(|error| StartError::Tokens(error.to_string()))?;
         let broker_config =
-            start.broker_config(id, &listener_configs, &CredentialVerifiers { users, tokens })?;
+            start.broker_config(id, &listener_configs, &CredentialVerifiers { users, tokens, kerberos })?;
         let logins = broker_config.logins.clone();
         let broker = Broker::new(broker_config, tunables, env.clone(), authorizer, parts.clone());
         if let Some(registry) = &external_registry {

@@ -5,9 +5,12 @@
 
 use std::{collections::BTreeMap, path::Path};
 
+use klamm_kerberos::CredentialSource;
+
 use super::{
     jaas::{self, BadJaas},
     properties::{self, MALFORMED_ESCAPE_MARKER},
+    sasl::kerberos::is_ticket_renewal_key,
     security::is_security_key,
 };
 use crate::config::{Setting, Source};
@@ -15,6 +18,7 @@ use crate::config::{Setting, Source};
 const SECURITY_PROTOCOL_KEY: &str = "security.protocol";
 const SASL_MECHANISM_KEY: &str = "sasl.mechanism";
 const JAAS_CONFIG_KEY: &str = "sasl.jaas.config";
+const SERVICE_NAME_KEY: &str = "sasl.kerberos.service.name";
 const LOGIN_HANDLER_KEY: &str = "sasl.login.callback.handler.class";
 const CLIENT_HANDLER_KEY: &str = "sasl.client.callback.handler.class";
 const TOKEN_ENDPOINT_KEY: &str = "sasl.oauthbearer.token.endpoint.url";
@@ -75,7 +79,7 @@ enum Rejection {
     RegistrySetting,
     #[error("is a security setting that is not supported; remove it")]
     UnsupportedSecuritySetting,
-    #[error("must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM")]
+    #[error("must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, GSSAPI, OAUTHBEARER or AWS_MSK_IAM")]
     UnsupportedMechanism,
     #[error("needs {0}")]
     MissingKey(&'static str),
@@ -83,8 +87,10 @@ enum Rejection {
     NotHttp,
     #[error("must be true or false")]
     NotBoolean,
-    #[error("needs sasl.mechanism; its default, GSSAPI, is not supported")]
-    MissingMechanism,
+    #[error("needs sasl.kerberos.service.name for GSSAPI, or another sasl.mechanism")]
+    MissingServiceName,
+    #[error("differs from serviceName in sasl.jaas.config")]
+    ConflictingServiceName,
     #[error("needs sasl.jaas.config")]
     MissingJaas,
     #[error("is not understood; expected {0}")]
@@ -118,6 +124,18 @@ pub struct OAuthLogin {
     pub extensions: BTreeMap<String, String>,
 }
 
+/// A login with Kerberos.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct KerberosLogin {
+    /// The first component of the brokers' principals.
+    pub service_name: String,
+    /// The client's principal; None for the default one of `source`.
+    pub principal: Option<String>,
+    /// The keytab or ticket cache.
+    pub source: CredentialSource,
+}
+
 /// A client's configuration. It has no `Debug`, because it contains passwords.
 #[derive(Default)]
 #[non_exhaustive]
@@ -128,6 +146,8 @@ pub struct ClientFile {
     pub login: Option<(String, String, String)>,
     /// The login with tokens. If it is set, `login` is not.
     pub token_login: Option<TokenLogin>,
+    /// The login with Kerberos. If it is set, the other two are not.
+    pub kerberos_login: Option<KerberosLogin>,
     /// Notes for the user about settings that are ignored but harmless.
     pub notes: Vec<String>,
     settings: BTreeMap<String, Setting>,
@@ -162,6 +182,7 @@ impl ClientFile {
         let has_aws_iam =
             file.get(SASL_MECHANISM_KEY) == Some("AWS_MSK_IAM") || (has_bearer && has_aws_handler);
         let has_oauth = has_bearer && !has_aws_iam;
+        let has_kerberos = has_sasl && matches!(file.get(SASL_MECHANISM_KEY), None | Some("GSSAPI"));
         let mut unused = Vec::new();
         for Setting { key, value, source } in file.settings.values() {
             let is_among =
@@ -186,6 +207,13 @@ impl ClientFile {
                     Rejection::UnknownStoreType
                 }
                 SASL_MECHANISM_KEY | JAAS_CONFIG_KEY => continue,
+                SERVICE_NAME_KEY if has_kerberos => continue,
+                _ if has_kerberos && is_ticket_renewal_key(key) => {
+                    file.notes.push(format!(
+                        "{source}: this is not used, because tickets are fetched at each login"
+                    ));
+                    continue;
+                }
                 LOGIN_HANDLER_KEY | CLIENT_HANDLER_KEY
                     if has_aws_iam && AWS_IAM_HANDLERS.contains(&value.trim()) =>
                 {
@@ -229,6 +257,8 @@ impl ClientFile {
             file.token_login = Some(TokenLogin::AwsIam);
         } else if has_oauth {
             file.token_login = Some(TokenLogin::OAuth(file.read_oauth_login()?));
+        } else if has_kerberos {
+            file.kerberos_login = Some(file.read_kerberos_login()?);
         } else if has_sasl {
             file.login = Some(file.read_login()?);
         }
@@ -251,15 +281,30 @@ impl ClientFile {
     fn read_login(&self) -> Result<(String, String, String), ClientFileError> {
         let mechanism = match self.get(SASL_MECHANISM_KEY) {
             Some(mechanism @ ("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512")) => mechanism.to_owned(),
-            Some(_) => return Err(self.rejection_error(SASL_MECHANISM_KEY, Rejection::UnsupportedMechanism)),
-            None => {
-                return Err(self.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::MissingMechanism));
-            }
+            _ => return Err(self.rejection_error(SASL_MECHANISM_KEY, Rejection::UnsupportedMechanism)),
         };
         let login = self.read_jaas(|entry| jaas::login(&entry))?;
         let (user, password) =
             login.ok_or_else(|| self.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::MissingJaas))?;
         Ok((mechanism, user, password))
+    }
+
+    /// Without `sasl.jaas.config`, the login uses the default ticket cache.
+    fn read_kerberos_login(&self) -> Result<KerberosLogin, ClientFileError> {
+        let (source, principal, in_jaas) = match self.read_jaas(|entry| entry.kerberos_options())? {
+            Some(options) => (options.source, options.principal, options.service_name),
+            None => (CredentialSource::DefaultCache, None, None),
+        };
+        let service_name = match (self.get(SERVICE_NAME_KEY).map(str::trim), in_jaas.as_deref()) {
+            (Some(one), Some(other)) if one != other => {
+                return Err(self.rejection_error(SERVICE_NAME_KEY, Rejection::ConflictingServiceName));
+            }
+            (Some(name), _) | (None, Some(name)) => name.to_owned(),
+            (None, None) => {
+                return Err(self.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::MissingServiceName));
+            }
+        };
+        Ok(KerberosLogin { service_name, principal, source })
     }
 
     fn read_oauth_login(&self) -> Result<OAuthLogin, ClientFileError> {
@@ -338,7 +383,9 @@ mod tests {
             ("security.protocol=SSL", "needs security.protocol=SASL_SSL"),
             ("security.protocol=SASL_PLAINTEXT\nssl.key.password=hunter2", "needs security.protocol=SSL"),
             ("sasl.mechanism=", "GSSAPI"),
-            ("sasl.mechanism=GSSAPI", "must be PLAIN"),
+            ("sasl.mechanism=GSSAPI", "Krb5LoginModule"),
+            ("sasl.mechanism=GSSAPI\nsasl.jaas.config=", "needs sasl.kerberos.service.name"),
+            ("sasl.mechanism=DIGEST-MD5", "must be PLAIN"),
             ("sasl.mechanism=OAUTHBEARER", "needs sasl.oauthbearer.token.endpoint.url"),
             ("sasl.jaas.config=hunter2 required;", "PlainLoginModule"),
             ("ssl.key.password=hunter2\\u1", "four hex digits"),

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use super::{Fate, Translated, properties, translate_settings};
+use super::{Fate, Translated, properties, sasl::kerberos::KRB5_CONF_PROPERTY, translate_settings};
 use crate::config::{
     Config, ConfigError, Inputs, Setting, Source, address::split_listener_list,
     environment::is_kubernetes_service_variable,
@@ -32,6 +32,7 @@ impl Container {
         // Bitnami uses `KAFKA_BROKER_ID` and some others only if their `KAFKA_CFG_…` form is absent, so those sort last and win.
         variables.sort_by_key(|&(name, _)| (name.starts_with(BITNAMI_PREFIX), name));
         all.extend(variables.into_iter().filter_map(|(name, value)| setting_of_variable(name, value)));
+        all.extend(other_krb5_conf(environment));
         // Kafka's images listen on the advertised ports by default, and Bitnami's on 9092.
         if !all.iter().any(|setting| setting.key == "listeners")
             && let Some(advertised) =
@@ -126,6 +127,20 @@ impl Container {
         });
         applied.collect()
     }
+}
+
+/// Returns the JVM option that names a `krb5.conf`, unless the Kerberos library reads the same file.
+fn other_krb5_conf(environment: &[(String, String)]) -> Option<Setting> {
+    let in_use = environment.iter().find(|(name, _)| name == "KRB5_CONFIG");
+    let in_use = in_use.map_or("/etc/krb5.conf", |(_, path)| path.as_str());
+    let mut options =
+        environment.iter().filter(|(name, _)| name.starts_with("KAFKA_") && name.ends_with("OPTS"));
+    options.find_map(|(name, value)| {
+        let (_, rest) = value.rsplit_once(KRB5_CONF_PROPERTY)?;
+        let path = rest.strip_prefix('=')?.split_whitespace().next()?.trim_matches(['"', '\'']);
+        let (key, source) = (KRB5_CONF_PROPERTY.to_owned(), Source::Environment(name.clone()));
+        (path != in_use).then(|| Setting { key, value: path.to_owned(), source })
+    })
 }
 
 /// Converts an environment variable into a Kafka setting. Returns `None` if it is not one.

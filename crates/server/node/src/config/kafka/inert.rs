@@ -5,7 +5,10 @@
 
 use klamm_broker::ConfigType::{self, Boolean, Double, Int, List, Long, String as Text};
 
-use super::{Fate, fate};
+use super::{
+    Fate, fate,
+    sasl::kerberos::{TICKET_RENEWAL_REASON, is_ticket_renewal_key},
+};
 
 /// A dynamic key of Kafka that has no effect in Klamm.
 pub(crate) struct InertKey {
@@ -67,8 +70,6 @@ pub(crate) const INERT_KEYS: &[InertKey] = &[
     key("remote.log.reader.threads", Int, "10").at_least(1),
     key("sasl.kerberos.kinit.cmd", Text, ""),
     key("sasl.kerberos.min.time.before.relogin", Long, "60000"),
-    key("sasl.kerberos.principal.to.local.rules", List, ""),
-    key("sasl.kerberos.service.name", Text, ""),
     key("sasl.kerberos.ticket.renew.jitter", Double, "0.05"),
     key("sasl.kerberos.ticket.renew.window.factor", Double, "0.8"),
     key("sasl.login.refresh.buffer.seconds", Int, "300"),
@@ -87,10 +88,6 @@ pub(crate) const INERT_KEYS: &[InertKey] = &[
     key("transaction.partition.verification.enable", Boolean, "true"),
     key("unclean.leader.election.enable", Boolean, "false"),
 ];
-
-/// Prefixes of the keys that tune how a Kafka broker renews its own Kerberos ticket. They place no requirement on clients.
-const TICKET_RENEWAL_KEY_PREFIXES: [&str; 3] =
-    ["sasl.kerberos.kinit.", "sasl.kerberos.min.time.", "sasl.kerberos.ticket."];
 
 /// The reason why a value of an [`InertKey`] is refused.
 #[derive(Debug, thiserror::Error)]
@@ -134,8 +131,8 @@ impl InertKey {
                 expected: format!("{expected}{bound}"),
             });
         }
-        if TICKET_RENEWAL_KEY_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
-            return Ok("Klamm has no Kerberos, and so no ticket to renew");
+        if is_ticket_renewal_key(name) {
+            return Ok(TICKET_RENEWAL_REASON);
         }
         match fate(name, value) {
             Fate::Ignored(reason) => Ok(reason),

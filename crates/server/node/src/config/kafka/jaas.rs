@@ -3,6 +3,8 @@
 //! The tokens are those of `java.io.StreamTokenizer`, which reads both in Java. Unlike in Java, a word may start with a digit, and a file
 //! may have single quotes. Invariant: no error quotes a token, because after a misplaced quote any token may be a password.
 
+mod kerberos;
+
 use std::{collections::BTreeMap, iter::Peekable, str::Chars};
 
 use crate::config::users::Users;
@@ -10,6 +12,7 @@ use crate::config::users::Users;
 const PLAIN_LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_LOGIN_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 const OAUTHBEARER_LOGIN_MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+const KERBEROS_LOGIN_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
 const MSK_IAM_LOGIN_MODULE: &str = "software.amazon.msk.auth.iam.IAMLoginModule";
 const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 /// Prefixes of the OAUTHBEARER options that configure the broker's own login, and not the validation of clients' tokens.
@@ -69,12 +72,12 @@ pub(crate) fn plain_users(entries: &[Entry], expands: bool) -> Result<Users, Bad
             |name: &String| BROKER_LOGIN_OPTION_PREFIXES.iter().any(|own| name.starts_with(own));
         match module.as_str() {
             PLAIN_LOGIN_MODULE => {}
-            SCRAM_LOGIN_MODULE => continue,
+            SCRAM_LOGIN_MODULE | KERBEROS_LOGIN_MODULE => continue,
             OAUTHBEARER_LOGIN_MODULE if options.keys().all(is_own_login) => continue,
             OAUTHBEARER_LOGIN_MODULE => {
                 return bad("the keys sasl.oauthbearer.* in place of options that validate tokens");
             }
-            _ => return bad("Kafka's PlainLoginModule, ScramLoginModule or OAuthBearerLoginModule"),
+            _ => return bad("PlainLoginModule, ScramLoginModule, OAuthBearerLoginModule or Krb5LoginModule"),
         }
         for (option, password) in options {
             let Some(user) = option.strip_prefix("user_") else { continue };

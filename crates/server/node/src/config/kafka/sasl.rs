@@ -4,6 +4,7 @@
 //! Klamm's, the translation sets it explicitly.
 
 mod bitnami;
+pub(super) mod kerberos;
 
 use super::{Fate, Translated, fate, jaas};
 use crate::config::{
@@ -60,6 +61,9 @@ impl<'a> SaslTranslator<'a> {
 
     /// Translates a SASL setting. Returns `None` if this module does not handle the key.
     pub(super) fn fates(&self, key: &str, value: &str) -> Option<Vec<Fate>> {
+        if let Some(fates) = self.translate_kerberos(key, value) {
+            return Some(fates);
+        }
         let fate = match key {
             JAAS_FILE => translate_jaas_file(value),
             JAAS_CONFIG_KEY => {
@@ -68,11 +72,8 @@ impl<'a> SaslTranslator<'a> {
             MECHANISMS if value.contains("GSSAPI") && self.all_listeners_set_mechanisms() => {
                 Fate::Ignored("each listener with SASL has its own")
             }
-            MECHANISMS => translate_mechanisms(key, value),
+            MECHANISMS => fate(key, value),
             "sasl.oauthbearer.expected.audience" => translate_audience(key, value),
-            _ if key.contains("sasl.kerberos.") && self.listeners_without_mechanisms().next().is_none() => {
-                Fate::Ignored("it is for GSSAPI, which sasl.enabled.mechanisms must not have")
-            }
             _ => match self.parse_scoped_key(key) {
                 Some(scoped) => self.translate_scoped(&scoped, value),
                 None => return self.translate_bitnami(key),
@@ -122,9 +123,10 @@ impl<'a> SaslTranslator<'a> {
         if self.is_bitnami() && self.get(MECHANISMS).is_none() && self.sasl_listeners().next().is_some() {
             add(MECHANISMS, bitnami::MECHANISMS, fate(MECHANISMS, bitnami::MECHANISMS));
         } else if self.listeners_without_mechanisms().next().is_some() {
-            // A container that uses Kerberos is rejected because of its JAAS settings, but a file does not show which JAAS configuration
-            // goes with it.
+            // Without Kerberos settings, a JAAS file with a keytab stops a container at its start. A properties file does not show which JAAS
+            // configuration goes with it.
             let fate = match source {
+                _ if self.has_kerberos_settings() => fate(MECHANISMS, "GSSAPI"),
                 Source::File { .. } => blocking("a list of mechanisms, because Kafka's default is Kerberos"),
                 _ => Fate::Ignored("Kafka's default is Kerberos; Klamm offers its own mechanisms"),
             };
@@ -153,7 +155,7 @@ impl<'a> SaslTranslator<'a> {
                 Fate::Ignored("Kafka's brokers read it only behind listener.name.NAME.MECHANISM")
             }
             (Some(mechanism), JAAS_CONFIG_KEY) => self.translate_jaas(listener, mechanism, value),
-            (None, MECHANISMS) => translate_mechanisms(&klamm_key, value),
+            (None, MECHANISMS) => fate(&klamm_key, value),
             (None, _) if is_overridden() => Fate::Ignored("the mechanism's own setting overrides it"),
             (Some(mechanism), REAUTH_MS_KEY) if !is_only(mechanism) => {
                 blocking("one limit for all mechanisms, in listener.name.NAME.connections.max.reauth.ms")
@@ -245,16 +247,6 @@ impl<'a> SaslTranslator<'a> {
 
 fn blocking(expected: &str) -> Fate {
     Fate::Unfit { expected: expected.to_owned() }
-}
-
-/// Translates a list of mechanisms. GSSAPI is blocking, because dropping a mechanism would lock its clients out.
-fn translate_mechanisms(key: &str, value: &str) -> Fate {
-    match value.contains("GSSAPI") {
-        true => blocking(
-            "a list without GSSAPI, because Klamm has no Kerberos; move its clients to another mechanism",
-        ),
-        false => fate(key, value),
-    }
 }
 
 fn translate_audience(key: &str, value: &str) -> Fate {

@@ -135,7 +135,7 @@ pub(super) fn fate(key: &str, value: &str) -> Fate {
         _ if key.contains(".class") => "no Java class, which Klamm can't load",
         _ if key.contains("ssl.allow.") => "no value, because any valid certificate may replace the broker's",
         _ if key.contains("ssl.protocol") => "TLS, whose versions ssl.enabled.protocols chooses",
-        _ if key.contains("sasl.kerberos.") => "SCRAM, PLAIN or OAUTHBEARER, because Klamm has no Kerberos",
+        _ if key.contains("sasl.kerberos.") => "one of the settings of docs/operate/kerberos.md instead",
         _ if key.contains("sasl.oauthbearer.allow.") => {
             "sasl.oauthbearer.expected.issuer and sasl.oauthbearer.expected.audience instead"
         }

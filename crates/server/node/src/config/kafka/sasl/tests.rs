@@ -61,9 +61,8 @@ fn keys_of_a_listener_apply_to_it_alone() {
 #[test]
 fn unsupported_sasl_settings_are_refused() {
     for line in [
-        "sasl.enabled.mechanisms=SCRAM-SHA-512,GSSAPI",
         "sasl.enabled.mechanisms=SCRAM-SHA-512,AWS_MSK_IAM",
-        "listener.name.in.sasl.enabled.mechanisms=SCRAM-SHA-512,GSSAPI",
+        "listener.name.in.sasl.enabled.mechanisms=SCRAM-SHA-512,DIGEST-MD5",
         "listener.name.in.plain.sasl.enabled.mechanisms=PLAIN",
         "listener.name.in.plain.connections.max.reauth.ms=9",
         "listener.name.in.plain.sasl.server.callback.handler.class=com.example.Handler",
@@ -104,6 +103,22 @@ fn settings_that_kafka_ignores_are_harmless() {
         ["in", "sasl_plaintext"].map(|name| format!("listener.name.{name}.sasl.enabled.mechanisms=PLAIN\n"));
     let config = load(&format!("{LISTENERS}sasl.enabled.mechanisms=GSSAPI\n{}", own.concat()), "").unwrap();
     assert_eq!(sasl_listener_values(&config, "sasl.enabled.mechanisms"), ["PLAIN", "PLAIN"]);
+}
+
+#[test]
+fn kerberos_settings_apply() {
+    let file = "listeners=SASL_PLAINTEXT://localhost:1\nsasl.kerberos.ticket.renew.jitter=0.1\n\
+        listener.name.sasl_plaintext.gssapi.sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required \
+        useKeyTab=true storeKey=true keyTab=\"/a.keytab\" principal=\"kafka/a@B\";";
+    let config = load(file, "").unwrap().of_listener("SASL_PLAINTEXT");
+    let keys = ["sasl.enabled.mechanisms", "sasl.kerberos.keytab", "sasl.kerberos.principal"];
+    assert_eq!(keys.map(|key| config.get(key).unwrap()), ["GSSAPI", "/a.keytab", "kafka/a@B"]);
+    assert!(load(&file.replace("useKeyTab", "useTicketCache"), "").unwrap_err().contains("a keyTab"));
+    let error = load(file, "KAFKA_SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES=RULE:x").unwrap_err();
+    assert!(error.contains("not a valid rule"), "{error}");
+    let option = "KAFKA_OPTS=-Djava.security.krb5.conf=/a.conf";
+    assert!(load(file, option).unwrap_err().contains("KRB5_CONFIG"));
+    load(file, &format!("{option}|KRB5_CONFIG=/a.conf")).unwrap();
 }
 
 #[test]
