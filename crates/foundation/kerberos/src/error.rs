@@ -9,7 +9,7 @@ use klamm_security::UnmappedPrincipal;
 #[non_exhaustive]
 pub enum KerberosError {
     /// The system has no usable GSSAPI library.
-    #[error("MIT's Kerberos library can't be loaded; install libgssapi-krb5-2 or krb5-libs ({0})")]
+    #[error("MIT's Kerberos library can't be loaded; install libgssapi-krb5-2 or krb5-libs ({})", loader_message(.0))]
     MissingLibrary(&'static libloading::Error),
     /// The library reported a failure.
     #[error("{kind} ({detail})")]
@@ -19,6 +19,11 @@ pub enum KerberosError {
         /// The library's own message, which may name files and principals.
         detail: String,
     },
+    /// The keytab at this path gave a client no valid ticket. The library does not report the cause of a failed renewal.
+    #[error(
+        "the keytab {0} gives no ticket; check that it is readable, that it has the principal's current key, and that the KDC is up"
+    )]
+    NoTicketFromKeytab(String),
     /// The peer's token is too large, or is not the one that the exchange expects.
     #[error("the token is not a valid Kerberos token")]
     MalformedToken,
@@ -37,6 +42,10 @@ pub enum KerberosError {
     /// The call's thread could not be started, or stopped without a result.
     #[error("the Kerberos call could not run: {0}")]
     Worker(io::Error),
+}
+
+fn loader_message(error: &libloading::Error) -> String {
+    std::error::Error::source(error).unwrap_or(error).to_string()
 }
 
 impl KerberosError {

@@ -7,6 +7,7 @@
 use std::{
     ffi::{CStr, CString, c_char, c_int, c_void},
     marker::PhantomData,
+    ops::Range,
     ptr::{null, null_mut},
     sync::LazyLock,
 };
@@ -24,6 +25,8 @@ const LIBRARY: &str = match (cfg!(target_os = "macos"), cfg!(target_arch = "aarc
 
 const GSS_S_COMPLETE: u32 = 0;
 const GSS_S_CONTINUE_NEEDED: u32 = 1;
+/// The library replaces a minor status of 0 with a number from this range, whose message is "Success".
+const PLACEHOLDER_MINORS: Range<u32> = 100_001..101_000;
 const GSS_C_GSS_CODE: c_int = 1;
 const GSS_C_MECH_CODE: c_int = 2;
 const GSS_C_INDEFINITE: u32 = u32::MAX;
@@ -146,7 +149,11 @@ fn call(expected: u32, function: impl FnOnce(&Api, &mut u32) -> u32) -> Result<(
         return Ok(());
     }
     // The library keeps the detailed message in this thread's storage.
-    let (status, kind) = if minor == 0 { (major, GSS_C_GSS_CODE) } else { (minor, GSS_C_MECH_CODE) };
+    let (status, kind) = if minor == 0 || PLACEHOLDER_MINORS.contains(&minor) {
+        (major, GSS_C_GSS_CODE)
+    } else {
+        (minor, GSS_C_MECH_CODE)
+    };
     let mut message = Output::default();
     // SAFETY: All pointers are valid, and the function accepts any status.
     unsafe { (api.gss_display_status)(&mut 0, status, kind, api.mechanism, &mut 0, &mut message) };

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    KerberosError,
+    FailureKind, KerberosError,
     ffi::{Context, Credential, Name, Usage},
     token::{NO_SECURITY_LAYER, check_size},
     workers::Workers,
@@ -80,7 +80,15 @@ impl Initiator {
             let (context, token) = Context::default().initiate(&credential, &server, None)?;
             Ok((AwaitingProof { context, credential, server, workers }, token))
         };
-        self.workers.run(wait_max, start).await
+        self.workers.run(wait_max, start).await.map_err(|error| match (error, &self.settings.source) {
+            (
+                KerberosError::Failed {
+                    kind: FailureKind::ExpiredTicket | FailureKind::NoCredentials, ..
+                },
+                CredentialSource::Keytab(path),
+            ) => KerberosError::NoTicketFromKeytab(path.clone()),
+            (error, _) => error,
+        })
     }
 }
 
