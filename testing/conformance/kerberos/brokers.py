@@ -1,0 +1,107 @@
+"""Klamm and Apache Kafka with the same Kerberos settings, and kcat as their client."""
+
+import json
+import os
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+
+from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, AdminClient, NewTopic, ResourcePatternType, ResourceType
+from kdc import REALM, Kdc
+from processes import CACHE, DEADLINE_S, ENVIRONMENT, claim_port, spawn, wait_for, wait_for_line
+
+KLAMM = Path(os.environ.get("KLAMM_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug/klamm")
+ORACLE = Path(__file__).resolve().parent.parent / "oracle/kafka"
+RULES = [
+    "RULE:[2:$1-$2](app-.*)s/[.]/_/g",
+    f"RULE:[1:$1@$0](B.*@{REALM})s/@.*///L",
+    "RULE:[1:$1](banana)s/a(n)/$1/U",
+    "RULE:[1:$1@$0](unmapped@.*)",
+    "DEFAULT",
+]
+# Each user has rights only on the topic of its short name, so a list of topics shows who has logged in.
+SHORT_NAMES = {"alice": "alice", "carol/desk": "carol", "app/a.b.c": "app-a_b_c", "BoB": "bob", "banana": "BNANA"}
+
+
+class Broker:
+    """The listener `sasl` has its keytab in the properties. The listener `short` has it in a JAAS file, and has short sessions."""
+
+    def __init__(self, stack: ExitStack, kdc: Kdc, service: str = "kafka") -> None:
+        self.stack, self.kdc = stack, kdc
+        self.plain, self.sasl, self.short = (f"localhost:{claim_port(stack)}" for _ in range(3))
+        self.listeners = f"SASL_PLAINTEXT://{self.sasl},SHORT://{self.short}"
+        self.jaas, entry = kdc.new_path("jaas"), kdc.jaas(f"{service}/localhost")
+        self.jaas.write_text(f"short.KafkaServer {{ {entry} }};")
+        self.properties = f"""\
+listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,SHORT:SASL_PLAINTEXT
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:ANONYMOUS;User:mirror
+sasl.kerberos.service.name={service}
+sasl.kerberos.principal.to.local.rules={",".join(RULES)}
+listener.name.sasl_plaintext.gssapi.sasl.jaas.config={entry}
+listener.name.short.connections.max.reauth.ms=2000
+"""
+
+    def create_topics(self) -> None:
+        admin, names = AdminClient({"bootstrap.servers": self.plain, "log_level": 0}), SHORT_NAMES.values()
+        rights = "*", AclOperation.ALL, AclPermissionType.ALLOW
+        acls = [AclBinding(ResourceType.TOPIC, name, ResourcePatternType.LITERAL, f"User:{name}", *rights) for name in names]
+        for future in admin.create_acls(acls).values():
+            future.result()
+        for future in admin.create_topics([NewTopic(name, 3) for name in names]).values():
+            future.result()
+        wait_for("the topics are listed", lambda: set(names) <= set(admin.list_topics(timeout=DEADLINE_S).topics))
+
+    def visible_topics(self, cache: str, *flags: str) -> list[str]:
+        listing = self.kdc.check(*kcat(self.sasl), "-L", "-J", *flags, KRB5CCNAME=cache)
+        return [each["topic"] for each in json.loads(listing)["topics"]]
+
+    def refusal(self, cache: str, *flags: str) -> str:
+        """Returns kcat's messages after a login that must fail."""
+        log = self.kdc.new_path("kcat")
+        with ExitStack() as stack:
+            process = spawn(stack, [*kcat(self.sasl), "-L", *flags], log, **self.kdc.variables | {"KRB5CCNAME": cache})
+            wait_for_line(process, log, "|FAIL|")
+        return str(log.read_text())
+
+
+class Kafka(Broker):
+    def start(self) -> None:
+        variables = ENVIRONMENT | {
+            "KLAMM_CACHE": str(CACHE),
+            "KLAMM_ORACLE_DIR": str(self.kdc.new_path("kafka")),
+            "KLAMM_ORACLE_LISTENERS": self.listeners,
+            "KLAMM_ORACLE_PROPERTIES": self.properties,
+            "KAFKA_OPTS": f"-Djava.security.krb5.conf={self.kdc.conf} -Djava.security.auth.login.config={self.jaas}",
+        }
+        self.stack.callback(subprocess.run, [ORACLE, "stop"], env=variables)
+        self.plain = subprocess.check_output([ORACLE, "start"], env=variables, text=True).strip()
+
+
+class Klamm(Broker):
+    def launch(self, *settings: str) -> None:
+        """Starts the broker without waiting for it. After a restart, it has the same data directory and a new log."""
+        file, self.log = self.jaas.with_suffix(".properties"), self.kdc.new_path("log")
+        listeners = f"PLAINTEXT://{self.plain},{self.listeners}"
+        file.write_text(f"listeners={listeners.replace('localhost', '127.0.0.1')}\nadvertised.listeners={listeners}\n{self.properties}")
+        common = f"data={file.with_suffix('.data')}", "http=", "sql.enable=false", f"sasl.jaas.location={self.jaas}"
+        flags = [f"--set={each}" for each in (*common, *settings)]
+        self.process = spawn(self.stack, [KLAMM, "serve", "--config", file, *flags], self.log, **self.kdc.variables)
+
+    def start(self, *settings: str) -> None:
+        self.launch(f"peer.listen=127.0.0.1:{claim_port(self.stack)}", *settings)
+        self.await_line("Klamm is ready")
+
+    def await_line(self, text: str) -> None:
+        wait_for_line(self.process, self.log, text)
+
+
+def kcat(address: str) -> list[str]:
+    """Returns the command of a client that uses the ticket cache as it is."""
+    settings = "security.protocol=SASL_PLAINTEXT", "sasl.kerberos.min.time.before.relogin=0", "broker.address.family=v4"
+    return ["kcat", "-b", address, "-m", "30", *(f"-X{each}" for each in settings)]
+
+
+def as_old_client(version: str) -> list[str]:
+    """Returns kcat's flags for the protocol of an old Kafka: 0.10 has SaslHandshake v0, and 0.9 has no handshake."""
+    return ["-Xapi.version.request=false", f"-Xbroker.version.fallback={version}"]
