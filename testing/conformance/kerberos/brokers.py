@@ -74,7 +74,7 @@ class Kafka(Broker):
             "KLAMM_ORACLE_PROPERTIES": self.properties,
             "KAFKA_OPTS": f"-Djava.security.krb5.conf={self.kdc.conf} -Djava.security.auth.login.config={self.jaas}",
         }
-        self.stack.callback(subprocess.run, [ORACLE, "stop"], env=variables)
+        self.stack.callback(lambda: subprocess.run([ORACLE, "stop"], env=variables))
         self.plain = subprocess.check_output([ORACLE, "start"], env=variables, text=True).strip()
 
 
