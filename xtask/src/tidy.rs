@@ -18,6 +18,21 @@ pub const FFI_CRATE: &str = "crates/foundation/kerberos";
 const UNFINISHED: &[&str] = &["todo!", "unimplemented!", "dbg!"];
 /// The items of `std::net` that are plain values, and do no I/O.
 const ADDRESSES: &[&str] = &["SocketAddr", "IpAddr", "Ipv4Addr", "Ipv6Addr", "AddrParseError"];
+/// The signs of code that works on one system or processor only. Such code belongs in `klamm-env`.
+const PLATFORM_CODE: &[&str] = &[
+    "target_os",
+    "target_arch",
+    "target_vendor",
+    "rustix::",
+    "libc::",
+    "os::linux",
+    "raw_os_error()",
+    "\"/proc/",
+    "\"/proc\"",
+    "\"/sys/",
+];
+/// The system calls that do not flush the drive's cache on macOS.
+const WEAK_SYNCS: &[&str] = &["fs::fsync", "fs::fdatasync", "OFlags::SYNC", "OFlags::DSYNC"];
 
 /// The .rs files below `folder` (generated ones and build folders left out), sorted.
 pub fn sources(folder: &Path) -> io::Result<Vec<PathBuf>> {
@@ -61,8 +76,24 @@ pub fn check(path: &str, text: &str) -> Vec<String> {
     {
         let doors = doors(before_tests(text));
         wrong.extend(doors.iter().map(|door| format!("{path}: {door}; go through klamm-env")));
+        wrong.extend(
+            occurring(PLATFORM_CODE, text)
+                .map(|sign| format!("{path}: {sign}; move platform code to klamm-env")),
+        );
+    }
+    if path.starts_with("crates/foundation/env/") {
+        wrong.extend(
+            occurring(WEAK_SYNCS, text)
+                .map(|call| format!("{path}: {call} is not durable on macOS; use File::sync_data")),
+        );
     }
     wrong
+}
+
+/// Returns the patterns that occur in the code before a file's tests.
+fn occurring(patterns: &'static [&'static str], text: &str) -> impl Iterator<Item = &'static str> {
+    let code = code(before_tests(text));
+    patterns.iter().copied().filter(move |pattern| code.contains(pattern))
 }
 
 /// Macros that were left behind.

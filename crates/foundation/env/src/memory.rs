@@ -1,13 +1,11 @@
 //! Accounting for memory that several holders share, and a broker's default memory budget (`docs/adr/0052`).
 
-use std::{
-    fs,
-    path::Path,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::SeqCst},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::SeqCst},
 };
+
+use crate::platform::{MemorySize, NATIVE};
 
 /// A lease below this size counts as idle, and does not reduce the share of the other leases.
 const ACTIVE_LEASE_BYTES_MIN: usize = 1 << 20;
@@ -86,38 +84,14 @@ impl Drop for MemoryLease {
 }
 
 /// Returns the default memory budget of a broker in this process, in bytes: the cgroup's limit, or else a fraction of the machine's memory.
-/// Returns `None` on systems without `/proc`.
+/// Returns `None` if the machine's memory is unknown.
 pub fn default_memory_budget() -> Option<u64> {
-    compute_memory_budget(&|path| fs::read_to_string(path).ok())
+    NATIVE.memory_size().map(memory_budget)
 }
 
-fn compute_memory_budget(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
-    let memory = read(Path::new("/proc/meminfo"))?;
-    let total = memory.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let machine = total.split_whitespace().next()?.parse::<u64>().ok()?.saturating_mul(1024);
-    let part = (machine / MACHINE_MEMORY_DIVISOR).max(MACHINE_BUDGET_BYTES_MIN).min(machine / 2);
-    Some(cgroup_limit(read).filter(|limit| *limit < machine).unwrap_or(part))
-}
-
-/// Returns the lowest memory limit of this process's cgroup and its ancestors, for cgroup v1 or v2. A container sees its own cgroup as the
-/// root.
-fn cgroup_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
-    let (cgroups, mut limits) = (read(Path::new("/proc/self/cgroup"))?, Vec::new());
-    for line in cgroups.lines() {
-        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        let (root, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
-            _ if controllers.split(',').any(|name| name == "memory") => {
-                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
-            }
-            _ => continue,
-        };
-        for cgroup in Path::new(path.trim_start_matches('/')).ancestors() {
-            let limit = read(&Path::new(root).join(cgroup).join(file));
-            limits.extend(limit.and_then(|limit| limit.trim().parse::<u64>().ok()));
-        }
-    }
-    limits.into_iter().min()
+fn memory_budget(MemorySize { machine_bytes, limit_bytes }: MemorySize) -> u64 {
+    let part = (machine_bytes / MACHINE_MEMORY_DIVISOR).max(MACHINE_BUDGET_BYTES_MIN).min(machine_bytes / 2);
+    limit_bytes.filter(|limit| *limit < machine_bytes).unwrap_or(part)
 }
 
 #[cfg(test)]
@@ -140,27 +114,11 @@ mod tests {
     }
 
     #[test]
-    fn the_budget_is_the_lowest_cgroup_limit_or_a_part_of_the_machine() {
-        let budget_mib = |machine_gib: u64, files: &[(&str, &str)]| {
-            let read = |path: &Path| match files.iter().find(|(name, _)| Path::new(name) == path) {
-                None if path.ends_with("meminfo") => Some(format!("MemTotal: {} kB\n", machine_gib << 20)),
-                found => found.map(|(_, text)| (*text).to_owned()),
-            };
-            compute_memory_budget(&read).unwrap() >> 20
+    fn the_budget_is_the_limit_or_a_part_of_the_machine() {
+        let budget_mib = |machine_gib: u64, limit_bytes| {
+            memory_budget(MemorySize { machine_bytes: machine_gib << 30, limit_bytes }) >> 20
         };
-        assert_eq!([1, 16, 256].map(|machine_gib| budget_mib(machine_gib, &[])), [512, 1024, 8192]);
-        let nested = [
-            ("/proc/self/cgroup", "0::/pod/broker\n"),
-            ("/sys/fs/cgroup/pod/broker/memory.max", "max\n"),
-            ("/sys/fs/cgroup/pod/memory.max", "314572800\n"),
-        ];
-        assert_eq!(budget_mib(16, &nested), 300);
-        for (limit, expected) in [("4294967296\n", 4096), ("9223372036854771712\n", 1024)] {
-            let first_version = [
-                ("/proc/self/cgroup", "5:cpu:/\n4:memory:/docker/1\n"),
-                ("/sys/fs/cgroup/memory/memory.limit_in_bytes", limit),
-            ];
-            assert_eq!(budget_mib(16, &first_version), expected);
-        }
+        assert_eq!([1, 16, 256].map(|machine_gib| budget_mib(machine_gib, None)), [512, 1024, 8192]);
+        assert_eq!([300 << 20, 4 << 30, 1 << 62].map(|limit| budget_mib(16, Some(limit))), [300, 4096, 1024]);
     }
 }

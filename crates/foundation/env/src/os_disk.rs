@@ -4,7 +4,7 @@ use std::{
     fs, io,
     io::{IoSlice, Write as _},
     ops::Range,
-    os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _},
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     sync::Arc,
     time::Instant,
@@ -12,50 +12,33 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
+use rustix::fs::FlockOperation;
 use tokio::sync::oneshot;
 
 use crate::{
     Blocks, Counted, Disk, File, FolderLock, LatencyHistogram, OpenMode, Space, chain, config_file,
-    folders::FolderHandles, range_reader::RangeReader,
+    folders::FolderHandles,
+    platform::{NATIVE, Platform},
+    range_reader::RangeReader,
 };
 
 /// Files and folders of the operating system.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct OsDisk {
+    platform: &'static dyn Platform,
     folders: FolderHandles,
     syncs: Arc<LatencyHistogram>,
     reader: RangeReader,
 }
 
+impl Default for OsDisk {
+    fn default() -> Self {
+        Self::on(NATIVE)
+    }
+}
+
 /// The kernel's limit on slices in one call.
 const IO_SLICES_MAX: usize = 1024;
-
-/// Opens a file for direct writes (`O_DIRECT`), or for buffered writes if the file system does not support them.
-fn open_direct(path: &Path) -> io::Result<fs::File> {
-    let open = |flags: OFlags| {
-        fs::OpenOptions::new().write(true).custom_flags(flags.bits().cast_signed()).open(path)
-    };
-    match open(OFlags::DIRECT) {
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => open(OFlags::empty()),
-        opened => opened,
-    }
-}
-
-/// Writes whole blocks. If the file system needs a larger alignment for direct I/O, the file switches to buffered writes for good.
-fn write_blocks(file: &fs::File, position: u64, bytes: &[u8]) -> io::Result<()> {
-    match file.write_all_at(bytes, position) {
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-            let flags = rustix::fs::fcntl_getfl(file)?;
-            if !flags.contains(OFlags::DIRECT) {
-                return Err(error);
-            }
-            rustix::fs::fcntl_setfl(file, flags - OFlags::DIRECT)?;
-            file.write_all_at(bytes, position)
-        }
-        result => result,
-    }
-}
 
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -74,21 +57,6 @@ async fn run_blocking_and_continue<T: Send + 'static>(
         chain::notify_and_continue(|| drop(sender.send(outcome)));
     });
     result.await.map_err(|_| io::Error::other("the write panicked or was cancelled"))?
-}
-
-/// Returns the end of the file's last data, according to the file system's map of holes. Preallocated, unwritten space counts as a hole.
-fn data_end(file: &fs::File) -> io::Result<u64> {
-    use rustix::{fs::SeekFrom, io::Errno};
-    let mut end = 0;
-    loop {
-        let data = match rustix::fs::seek(file, SeekFrom::Data(end)) {
-            Ok(data) => data,
-            Err(Errno::NXIO) => return Ok(end),
-            Err(Errno::INVAL | Errno::OPNOTSUPP) => return Ok(file.metadata()?.len()),
-            Err(error) => return Err(error.into()),
-        };
-        end = rustix::fs::seek(file, SeekFrom::Hole(data))?;
-    }
 }
 
 fn parent(path: &Path) -> &Path {
@@ -195,15 +163,15 @@ impl Disk for OsDisk {
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let (folders, path): (FolderHandles, PathBuf) = (self.folders.clone(), path.to_owned());
-        let (syncs, reader) = (Arc::clone(&self.syncs), self.reader.clone());
+        let (platform, syncs, reader) = (self.platform, Arc::clone(&self.syncs), self.reader.clone());
         run_blocking(move || {
             if mode == OpenMode::Create {
                 // Open the directory first, so that no file is created if there is no descriptor left to sync the directory.
                 folders.open(parent(&path))?;
             }
             if mode == OpenMode::Append {
-                let file = Arc::new(open_direct(&path)?);
-                return Ok(Arc::new(OsFile { file, syncs, reader }) as Arc<dyn File>);
+                let file = Arc::new(platform.open_for_blocks(&path)?);
+                return Ok(Arc::new(OsFile { platform, file, syncs, reader }) as Arc<dyn File>);
             }
             let file = fs::OpenOptions::new()
                 .read(true)
@@ -214,10 +182,10 @@ impl Disk for OsDisk {
                 OpenMode::Create => folders.sync(parent(&path))?,
                 // Disable read-ahead. Reads of a writable file want recently written data, and reading ahead over preallocated space would
                 // only fill the page cache with zeros, which then look like data (see `data_end`).
-                OpenMode::Write => rustix::fs::fadvise(&file, 0, None, Advice::Random)?,
+                OpenMode::Write => platform.disable_read_ahead(&file)?,
                 OpenMode::Read | OpenMode::Append => {}
             }
-            Ok(Arc::new(OsFile { file: Arc::new(file), syncs, reader }) as Arc<dyn File>)
+            Ok(Arc::new(OsFile { platform, file: Arc::new(file), syncs, reader }) as Arc<dyn File>)
         })
         .await
     }
@@ -248,6 +216,15 @@ impl Disk for OsDisk {
 }
 
 impl OsDisk {
+    fn on(platform: &'static dyn Platform) -> Self {
+        Self {
+            platform,
+            folders: FolderHandles::default(),
+            syncs: Arc::default(),
+            reader: RangeReader::new(platform),
+        }
+    }
+
     /// Removes a directory recursively, and succeeds if it does not exist. This is for the temporary directories of tools. It is not part
     /// of [`Disk`], because a broker removes files one by one.
     pub async fn remove_folder(&self, path: &Path) -> io::Result<()> {
@@ -267,6 +244,7 @@ struct OsFolderLock {
 impl FolderLock for OsFolderLock {}
 
 struct OsFile {
+    platform: &'static dyn Platform,
     file: Arc<fs::File>,
     syncs: Arc<LatencyHistogram>,
     reader: RangeReader,
@@ -299,9 +277,9 @@ impl File for OsFile {
     }
 
     async fn append(&self, mut blocks: Blocks, pieces: Vec<Bytes>, durable: bool) -> io::Result<Blocks> {
-        let (file, syncs) = (Arc::clone(&self.file), Arc::clone(&self.syncs));
+        let (platform, file, syncs) = (self.platform, Arc::clone(&self.file), Arc::clone(&self.syncs));
         run_blocking_and_continue(move || {
-            blocks.append(&pieces, |position, bytes| write_blocks(&file, position, bytes))?;
+            blocks.append(&pieces, |position, bytes| platform.write_blocks(&file, position, bytes))?;
             if durable {
                 sync_data(&file, &syncs)?;
             }
@@ -334,7 +312,7 @@ impl File for OsFile {
 
     fn disable_read_ahead(&self) {
         // This is only a hint.
-        let _ = rustix::fs::fadvise(&*self.file, 0, None, Advice::Random);
+        let _ = self.platform.disable_read_ahead(&self.file);
     }
 
     async fn sync_data(&self) -> io::Result<()> {
@@ -348,23 +326,18 @@ impl File for OsFile {
     }
 
     async fn data_end(&self) -> io::Result<u64> {
-        let file = Arc::clone(&self.file);
-        run_blocking(move || data_end(&file)).await
+        let (platform, file) = (self.platform, Arc::clone(&self.file));
+        run_blocking(move || platform.data_end(&file)).await
     }
 
     async fn allocate(&self, bytes: u64) -> io::Result<()> {
-        let file = Arc::clone(&self.file);
+        let (platform, file) = (self.platform, Arc::clone(&self.file));
         run_blocking(move || {
             let before = file.metadata()?.len();
-            match rustix::fs::fallocate(&*file, FallocateFlags::empty(), 0, bytes) {
-                Ok(()) => {}
-                Err(rustix::io::Errno::OPNOTSUPP) if before < bytes => file.set_len(bytes)?,
-                Err(rustix::io::Errno::OPNOTSUPP) => {}
-                Err(error) => {
-                    // ext4 keeps the blocks that it allocated before the disk filled up. Free them, or no other file has any space.
-                    file.set_len(before)?;
-                    return Err(error.into());
-                }
+            if let Err(error) = platform.allocate(&file, bytes) {
+                // ext4 keeps the blocks that it allocated before the disk filled up. Free them, or no other file has any space.
+                file.set_len(before)?;
+                return Err(error);
             }
             file.sync_all()
         })
@@ -384,6 +357,7 @@ impl File for OsFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Gate, platform::ALL};
 
     #[tokio::test]
     async fn syncs_are_counted() {
@@ -395,13 +369,36 @@ mod tests {
 
     #[tokio::test]
     async fn file_reads_as_zeros_after_data_end() {
-        let folder = klamm_testing::TempDir::new();
-        let file = OsDisk::default().open(&folder.file("file"), OpenMode::Create).await.unwrap();
-        file.allocate(8 << 20).await.unwrap();
-        file.write_at(0, &mut [IoSlice::new(&[7; 5000])]).unwrap();
-        let end = file.data_end().await.unwrap();
-        assert!((5000..=8 << 20).contains(&end), "{end}");
-        let rest = file.read_at(end, 8 << 20).await.unwrap();
-        assert!(rest.iter().all(|byte| *byte == 0) && rest.len() as u64 == (8 << 20) - end);
+        for platform in ALL {
+            let folder = klamm_testing::TempDir::new();
+            let file = OsDisk::on(platform).open(&folder.file("file"), OpenMode::Create).await.unwrap();
+            file.allocate(8 << 20).await.unwrap();
+            file.write_at(0, &mut [IoSlice::new(&[7; 5000])]).unwrap();
+            let end = file.data_end().await.unwrap();
+            assert!((5000..=8 << 20).contains(&end), "{end}");
+            let rest = file.read_at(end, 8 << 20).await.unwrap();
+            assert!(rest.iter().all(|byte| *byte == 0) && rest.len() as u64 == (8 << 20) - end);
+        }
+    }
+
+    #[tokio::test]
+    async fn appends_survive_allocation_which_never_shrinks() {
+        for platform in ALL {
+            let (folder, disk) = (klamm_testing::TempDir::new(), OsDisk::on(platform));
+            let path = folder.file("file");
+            disk.open(&path, OpenMode::Create).await.unwrap().allocate(1 << 20).await.unwrap();
+            let appender = disk.open(&path, OpenMode::Append).await.unwrap();
+            let (mut blocks, mut expected) = (Blocks::new(Gate::default(), 0, &[]), Vec::new());
+            for piece in [vec![1; 10], vec![2; 70_000], vec![3; 1]] {
+                expected.extend_from_slice(&piece);
+                blocks = appender.append(blocks, vec![piece.into()], true).await.unwrap();
+            }
+            let file = disk.open(&path, OpenMode::Write).await.unwrap();
+            file.allocate(2 << 20).await.unwrap();
+            file.allocate(100).await.unwrap();
+            expected.resize(2 << 20, 0);
+            assert!(file.read_at(0, 3 << 20).await.unwrap() == expected, "{platform:?}");
+            assert_eq!(disk.syncs().unwrap().count(), 3);
+        }
     }
 }

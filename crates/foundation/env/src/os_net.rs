@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use rustix::net::sockopt::set_socket_linger;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use crate::{Connection, Listener, Net};
+use crate::{Connection, Listener, Net, platform::NATIVE};
 
 /// The operating system's TCP network.
 #[derive(Debug)]
@@ -35,8 +35,11 @@ impl ReservedPort {
     /// Binds `address` without listening.
     ///
     /// # Errors
-    /// If another socket already listens on the address.
+    /// If another socket already listens on the address, or the system can't reserve ports.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
+        if !NATIVE.can_reserve_ports() {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
@@ -50,8 +53,11 @@ struct OsListener(TcpListener);
 impl Listener for OsListener {
     async fn accept(&self) -> io::Result<Box<dyn Connection>> {
         let (stream, _) = self.0.accept().await?;
-        stream.set_nodelay(true)?;
-        Ok(Box::new(stream))
+        match stream.set_nodelay(true) {
+            Err(error) if error.kind() != io::ErrorKind::InvalidInput => Err(error),
+            // macOS refuses options on a connection that the peer has reset. That is no error of the listener; the first read reports it.
+            _ => Ok(Box::new(stream)),
+        }
     }
 
     fn local_address(&self) -> io::Result<SocketAddr> {

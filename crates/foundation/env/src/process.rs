@@ -1,40 +1,66 @@
-//! The resource usage of this process.
+//! The resource usage and settings of this process, and the liveness of another one.
 
-use std::fs;
+use std::path::Path;
 
-/// The resource usage of this process, as the operating system reports it.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct ProcessUsage {
-    /// The resident set size, in bytes.
-    pub resident_bytes: u64,
-    /// The user and system CPU time since the process started, in seconds.
-    pub cpu_s: f64,
-    /// The number of open file descriptors, including sockets.
-    pub open_files: usize,
+use rustix::{
+    fs::Mode,
+    io::Errno,
+    process::{Pid, getppid, test_kill_process, umask},
+};
+
+use crate::platform::{NATIVE, ProcessUsage};
+
+/// Returns the current resource usage of this process. Values that the system does not report are zero.
+pub fn process() -> ProcessUsage {
+    NATIVE.process_usage()
 }
 
-/// The units that Linux uses in `/proc`: the page size, and the clock ticks per second.
-const PAGE_BYTES: u64 = 4096;
-const TICKS_PER_SECOND: f64 = 100.0;
+/// Returns the file that lists this process's mounts in the format of `fstab`. Only Linux has one.
+pub fn mount_table() -> Option<&'static Path> {
+    NATIVE.mount_table()
+}
 
-/// Returns the current resource usage of this process. All values are zero on systems without `/proc`.
-pub fn process() -> ProcessUsage {
-    let number = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok()).unwrap_or_default();
-    let memory = fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let times = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The program's name may contain spaces, so count the fields after its closing parenthesis.
-    let times = times.rsplit_once(')').map_or("", |(_, rest)| rest);
-    let mut times = times.split_whitespace().skip(11);
-    let ticks = number(times.next()) + number(times.next());
-    ProcessUsage {
-        resident_bytes: number(memory.split(' ').nth(1)) * PAGE_BYTES,
-        cpu_s: ticks as f64 / TICKS_PER_SECOND,
-        open_files: fs::read_dir("/proc/self/fd").map_or(0, Iterator::count),
+/// Lets every other thread preempt the current one. This has an effect only on Linux.
+pub fn set_idle_priority() {
+    NATIVE.set_idle_priority();
+}
+
+/// The permissions that are removed from the files that this process creates.
+#[derive(Debug, Clone, Copy)]
+pub struct Umask(Mode);
+
+impl Umask {
+    /// Only the owner has access.
+    pub const PRIVATE: Self = Self(Mode::RWXG.union(Mode::RWXO));
+    /// Everyone may read, and only the owner may write.
+    pub const WORLD_READABLE: Self = Self(Mode::WGRP.union(Mode::WOTH));
+
+    /// Sets this mask for the whole process, and returns the previous one.
+    pub fn apply(self) -> Self {
+        Self(umask(self.0))
     }
 }
 
-#[test]
-fn reports_memory_and_open_files() {
-    let usage = process();
-    assert!(usage.resident_bytes > 100_000 && usage.open_files > 2, "{usage:?}");
+/// Another process, whose exit can be detected.
+#[derive(Debug, Clone, Copy)]
+pub struct WatchedProcess {
+    pid: Pid,
+    /// The exit of this process's parent is detected even before it is reaped.
+    is_parent: bool,
+}
+
+impl WatchedProcess {
+    /// Returns `None` if no process has this id.
+    pub fn find(pid: i32) -> Option<Self> {
+        let pid = Pid::from_raw(pid.max(0))?;
+        Some(Self { pid, is_parent: getppid() == Some(pid) }).filter(|process| process.is_alive())
+    }
+
+    /// Returns false once the process has exited.
+    pub fn is_alive(self) -> bool {
+        match self.is_parent {
+            true => getppid() == Some(self.pid),
+            false => test_kill_process(self.pid) != Err(Errno::SRCH),
+        }
+    }
 }

@@ -1,16 +1,18 @@
 //! Reads many ranges of a file into one pooled buffer.
 //!
-//! Ranges in the page cache are copied by the calling task (`RWF_NOWAIT`): a hand-off to another thread costs more than copying a
+//! Ranges in the page cache are copied by the calling task (`RWF_NOWAIT`, on Linux): a hand-off to another thread costs more than copying a
 //! small batch. From the first range that would wait for the device, one blocking task reads the rest. Only that task reports errors
 //! and the end of the file, because kernels and file systems disagree on what a failed `RWF_NOWAIT` returns.
 
-use std::{fs, io, num::NonZeroU64, ops::Range, os::unix::fs::FileExt as _, sync::Arc};
+use std::{fs, io, ops::Range, os::unix::fs::FileExt as _, sync::Arc};
 
 use bytes::Bytes;
-use rustix::fs::Advice;
 use tokio::sync::Semaphore;
 
-use crate::buffer_pool::{Buffer, BufferPool};
+use crate::{
+    buffer_pool::{Buffer, BufferPool},
+    platform::Platform,
+};
 
 /// The number of bytes that a read copies before it yields to other tasks.
 const YIELD_AFTER_BYTES: usize = 512 << 10;
@@ -27,6 +29,7 @@ const READAHEAD_RANGE_BYTES_MAX: usize = 64 << 10;
 /// The buffer pool and the limit on cold reads, which all files of a disk share. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct RangeReader {
+    platform: &'static dyn Platform,
     pool: BufferPool,
     cold_reads: Arc<Semaphore>,
 }
@@ -51,13 +54,11 @@ impl ReadTarget {
     }
 }
 
-impl Default for RangeReader {
-    fn default() -> Self {
-        Self { pool: BufferPool::default(), cold_reads: Arc::new(Semaphore::new(COLD_READS_MAX)) }
-    }
-}
-
 impl RangeReader {
+    pub(crate) fn new(platform: &'static dyn Platform) -> Self {
+        Self { platform, pool: BufferPool::default(), cold_reads: Arc::new(Semaphore::new(COLD_READS_MAX)) }
+    }
+
     /// See [`crate::File::read_ranges`].
     pub(crate) async fn read(&self, file: &Arc<fs::File>, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
         let (mut targets, mut total) = (Vec::with_capacity(ranges.len()), 0);
@@ -67,12 +68,12 @@ impl RangeReader {
             total += bytes;
         }
         let mut buffer = self.pool.take(total);
-        if !read_cached(file, &mut buffer, &mut targets).await {
+        if !read_cached(self.platform, file, &mut buffer, &mut targets).await {
             let permit = Arc::clone(&self.cold_reads).acquire_owned().await.map_err(io::Error::other)?;
-            let file = Arc::clone(file);
+            let (platform, file) = (self.platform, Arc::clone(file));
             let task = tokio::task::spawn_blocking(move || {
                 let _permit = permit;
-                read_cold(&file, &mut buffer, &mut targets).map(|()| (buffer, targets))
+                read_cold(platform, &file, &mut buffer, &mut targets).map(|()| (buffer, targets))
             });
             (buffer, targets) = task.await.map_err(io::Error::other)??;
         }
@@ -82,7 +83,12 @@ impl RangeReader {
 }
 
 /// Fills targets from the page cache, up to the first miss. Returns whether all are filled.
-async fn read_cached(file: &fs::File, buffer: &mut Buffer, targets: &mut [ReadTarget]) -> bool {
+async fn read_cached(
+    platform: &dyn Platform,
+    file: &fs::File,
+    buffer: &mut Buffer,
+    targets: &mut [ReadTarget],
+) -> bool {
     let mut copied = 0;
     for target in targets {
         while target.missing_bytes() > 0 {
@@ -92,7 +98,7 @@ async fn read_cached(file: &fs::File, buffer: &mut Buffer, targets: &mut [ReadTa
             }
             let (position, rest) = target.unfilled_part(buffer);
             let wanted = rest.len().min(YIELD_AFTER_BYTES);
-            let read = read_nowait(file, position, &mut rest[..wanted]);
+            let read = platform.read_nowait(file, position, &mut rest[..wanted]);
             target.filled += read;
             if read < wanted {
                 return false;
@@ -109,25 +115,16 @@ async fn read_cached(file: &fs::File, buffer: &mut Buffer, targets: &mut [ReadTa
     true
 }
 
-/// Returns how many bytes were read without waiting; 0 after any error.
-#[cfg(target_os = "linux")]
-fn read_nowait(file: &fs::File, position: u64, into: &mut [u8]) -> usize {
-    let flags = rustix::io::ReadWriteFlags::NOWAIT;
-    rustix::io::preadv2(file, &mut [io::IoSliceMut::new(into)], position, flags).unwrap_or(0)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn read_nowait(_: &fs::File, _: u64, _: &mut [u8]) -> usize {
-    0
-}
-
 /// Fills the targets with blocking reads, up to the end of the file.
-fn read_cold(file: &fs::File, buffer: &mut Buffer, targets: &mut [ReadTarget]) -> io::Result<()> {
+fn read_cold(
+    platform: &dyn Platform,
+    file: &fs::File,
+    buffer: &mut Buffer,
+    targets: &mut [ReadTarget],
+) -> io::Result<()> {
     let missing = targets.iter().filter(|target| target.missing_bytes() > 0);
     for target in missing.skip(1).filter(|target| target.bytes <= READAHEAD_RANGE_BYTES_MAX) {
-        let bytes = NonZeroU64::new(target.bytes as u64);
-        // `fadvise` is only a hint; the read below reports any error.
-        let _ = rustix::fs::fadvise(file, target.position, bytes, Advice::WillNeed);
+        platform.prefetch(file, target.position, target.bytes as u64);
     }
     for target in targets {
         while target.missing_bytes() > 0 {
@@ -155,14 +152,15 @@ mod tests {
         fs::write(folder.file("file"), &content).unwrap();
         let file = Arc::new(fs::File::open(folder.file("file")).unwrap());
         file.sync_all().unwrap();
-        let reader = RangeReader::default();
+        let readers = crate::platform::ALL.map(RangeReader::new);
         let inside = vec![5..100, 90..90, 50..1_300_000, 1_900_000..1_916_000, 0..1];
         // The buffer is reused, and its previous contents must not show beyond the end of the file.
         let beyond = vec![7..1_200_000, END - 10..END + 100_000, END + 5..END + 9, 3..4];
-        for is_cold in [false, true] {
+        for (reader, is_cold) in readers.iter().flat_map(|reader| [(reader, false), (reader, true)]) {
             for ranges in [&inside, &beyond] {
+                #[cfg(target_os = "linux")]
                 if is_cold {
-                    rustix::fs::fadvise(&*file, 0, None, Advice::DontNeed).unwrap();
+                    rustix::fs::fadvise(&*file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
                 }
                 let read = reader.read(&file, ranges).await.unwrap();
                 assert_eq!(read.len(), ranges.len());

@@ -14,8 +14,7 @@ use klamm_backup::{
     Archive, EncryptionKey, InvalidEncryptionKey, Progress, PrunePolicy, RestoreOptions, Summary,
     TopicChoice, TopicRestoreOptions,
 };
-use klamm_env::OpenMode;
-use rustix::{fs::Mode, process::umask};
+use klamm_env::{OpenMode, Umask};
 use serde_json::{Value, json};
 
 use super::{
@@ -209,7 +208,7 @@ pub(super) async fn run(command: BackupCommand, remote: &ConnectionArgs) -> Resu
         BackupCommand::Create(args) => {
             let (options, token) = remote.settings().await?;
             // The archive contains salted passwords, so only its owner may read the files.
-            umask(Mode::RWXG | Mode::RWXO);
+            Umask::PRIVATE.apply();
             let archive = args.location.open_or_create(&env).await?;
             let work = Box::pin(klamm_backup::create(env, options, token, &archive, &progress));
             let summary = await_with_progress(work, &progress, args.quiet).await?;
@@ -236,7 +235,7 @@ async fn prune(env: &Env, args: PruneArgs) -> Result<(), CliError> {
     let archive = location.open(env).await?;
     let policy = PrunePolicy { keep_last: keep_last.unwrap_or(1) as usize, keep_within, dry_run };
     // Pruning rewrites manifests, which contain salted passwords, so only their owner may read them.
-    umask(Mode::RWXG | Mode::RWXO);
+    Umask::PRIVATE.apply();
     let pruned = klamm_backup::prune(&archive, &policy).await.map_err(CliError::failed)?;
     if list.output == OutputFormat::Json {
         return print_json(&json!(pruned));

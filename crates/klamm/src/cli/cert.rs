@@ -4,12 +4,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use klamm::Env;
+use klamm_env::Umask;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     IsCa, KeyPair, KeyUsagePurpose,
 };
-
-use rustix::{fs::Mode, process::umask};
 
 use super::{CliError, listing::print};
 
@@ -51,10 +50,10 @@ pub(super) async fn run(CertCommand::Dev(args): &CertCommand) -> Result<(), CliE
     disk.create_folder(&args.out).await.map_err(|error| write_error("", error))?;
     for (name, text) in files {
         // Only the owner may read private keys.
-        let mask = if name.ends_with(".key") { Mode::RWXG | Mode::RWXO } else { Mode::WGRP | Mode::WOTH };
-        let previous_mask = umask(mask);
+        let mask = if name.ends_with(".key") { Umask::PRIVATE } else { Umask::WORLD_READABLE };
+        let previous_mask = mask.apply();
         let written = disk.replace(&args.out.join(name), text.as_bytes()).await;
-        umask(previous_mask);
+        previous_mask.apply();
         written.map_err(|error| write_error(name, error))?;
     }
     print(&format!(

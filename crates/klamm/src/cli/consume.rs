@@ -3,7 +3,6 @@
 mod frame_hint;
 mod group;
 mod local_filter;
-mod outlet;
 mod printer;
 mod share;
 mod start;

@@ -110,7 +110,8 @@ pub(super) async fn load(disk: &dyn Disk, mut inputs: Inputs) -> Result<Config, 
             .iter_mut()
             .find(|(name, value)| name == "KLAMM_DATA" && value == IMAGE_DEFAULT_DATA_DIR)
         && !has_data(disk, IMAGE_DEFAULT_DATA_DIR).await
-        && let Ok(mounts) = disk.read(Path::new("/proc/self/mounts")).await
+        && let Some(mount_table) = klamm_env::mount_table()
+        && let Ok(mounts) = disk.read(mount_table).await
         && let Some(kafka_dir) = kafka_data_dir_on_volume(&String::from_utf8_lossy(&mounts))
     {
         kafka_dir.clone_into(klamm_dir);
@@ -119,7 +120,7 @@ pub(super) async fn load(disk: &dyn Disk, mut inputs: Inputs) -> Result<Config, 
 }
 
 /// Returns the default data directory of a Kafka image, if it is on a volume and the directory of Klamm's image is not. `mounts` is the
-/// text of `/proc/self/mounts`.
+/// text of the mount table.
 fn kafka_data_dir_on_volume(mounts: &str) -> Option<&'static str> {
     let is_on_volume = |folder: &str| {
         let mut points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
@@ -172,7 +173,7 @@ fn picks_the_data_directory_on_a_volume() {
             &points.iter().flat_map(|point| ["/dev/a ", point, " ext4 rw 0 0\n"]).collect::<String>(),
         )
     };
-    assert_eq!(mounted(&["/", "/proc", "/var/lib/kafka/data-old"]), None);
+    assert_eq!(mounted(&["/", "/tmp", "/var/lib/kafka/data-old"]), None);
     assert_eq!(mounted(&["/", "/bitnami"]), Some("/bitnami/kafka/data"));
     assert_eq!(mounted(&["/", "/var/lib/kafka/data"]), Some("/var/lib/kafka/data"));
     assert_eq!(mounted(&["/", "/bitnami/kafka", "/var/lib/klamm"]), None);

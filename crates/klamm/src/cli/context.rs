@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf};
 
 use clap::Subcommand;
 use klamm::Env;
-use rustix::{fs::Mode, process::umask};
+use klamm_env::Umask;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -103,9 +103,9 @@ impl ContextsFile {
         let failed = |error| CliError::failed(format!("can't write {}: {error}", path.display()));
         env.disk.create_folder(path.parent().expect("it is in a folder")).await.map_err(failed)?;
         // The file may contain passwords, so only its owner may read it.
-        let previous_mask = umask(Mode::RWXG | Mode::RWXO);
+        let previous_mask = Umask::PRIVATE.apply();
         let written = env.disk.replace(&path, text.as_bytes()).await;
-        umask(previous_mask);
+        previous_mask.apply();
         written.map_err(failed)
     }
 

@@ -9,7 +9,7 @@ use klamm::{
     config::Fit,
     dev::{DevCluster, DevEvent, DevOptions, DevState},
 };
-use rustix::process::{Pid, getppid, test_kill_process};
+use klamm_env::WatchedProcess;
 
 use super::{
     CliError, InvalidValue, ServeArgs, log, parse_config, parse_key_value, serve,
@@ -117,7 +117,7 @@ fn without_rebalance_delays(mut config: Config) -> Config {
 /// Runs `klamm dev`.
 pub(super) async fn run(args: &DevArgs) -> Result<(), CliError> {
     let (env, serve) = (Env::os(), args.serve_args());
-    let parent = args.parent.and_then(Pid::from_raw).map(ParentProcess::new).transpose()?;
+    let parent = args.parent.map(find_parent).transpose()?;
     let (config, fit) = serve.configure(&*env.disk).await?;
     let cluster = Box::pin(run_cluster(args, &serve, env, config.clone(), fit, parent));
     serve::run_with_logging(&config, cluster).await
@@ -135,7 +135,7 @@ async fn run_cluster(
     let (config, options) = (without_rebalance_delays(config), args.options());
     let (cluster, mut signals) = tokio::select! {
         started = Signals::run_interruptible_startup(Box::pin(DevCluster::start(&config, &options, env.clone()))) => started?,
-        () = ParentProcess::wait_for_exit(parent) => return Ok(()),
+        () = wait_for_exit(parent) => return Ok(()),
     };
     let mut cluster = cluster.map_err(CliError::failed)?;
     let state = cluster.state().await;
@@ -152,7 +152,7 @@ async fn run_cluster(
         let event = tokio::select! { biased;
             event = cluster.next_event() => event,
             signal = signals.next() => if signal == SIGHUP_NAME { DevEvent::ReloadAsked } else { break },
-            () = ParentProcess::wait_for_exit(parent) => break,
+            () = wait_for_exit(parent) => break,
         };
         match event {
             DevEvent::Failed(reason) => return Err(CliError::failed(reason)),
@@ -175,36 +175,16 @@ async fn run_cluster(
     Ok(())
 }
 
-/// The process of `--parent`.
-#[derive(Debug, Clone, Copy)]
-struct ParentProcess {
-    pid: Pid,
-    /// True if it is this process's direct parent. Its exit is then detected even before it is reaped.
-    is_direct: bool,
+/// Finds the process of `--parent`.
+fn find_parent(pid: i32) -> Result<WatchedProcess, CliError> {
+    WatchedProcess::find(pid).ok_or_else(|| CliError::failed(format!("--parent: there is no process {pid}")))
 }
 
-impl ParentProcess {
-    fn new(pid: Pid) -> Result<Self, CliError> {
-        let parent = Self { pid, is_direct: getppid() == Some(pid) };
-        match parent.is_alive() {
-            true => Ok(parent),
-            false => Err(CliError::failed(format!("--parent: there is no process {}", pid.as_raw_nonzero()))),
-        }
-    }
-
-    fn is_alive(self) -> bool {
-        match self.is_direct {
-            true => getppid() == Some(self.pid),
-            false => test_kill_process(self.pid) != Err(rustix::io::Errno::SRCH),
-        }
-    }
-
-    /// Waits until the parent exits. Never returns if `parent` is `None`.
-    async fn wait_for_exit(parent: Option<Self>) {
-        let Some(parent) = parent else { return std::future::pending().await };
-        while parent.is_alive() {
-            tokio::time::sleep(PARENT_POLL_INTERVAL).await;
-        }
+/// Waits until the parent exits. Never returns if `parent` is `None`.
+async fn wait_for_exit(parent: Option<WatchedProcess>) {
+    let Some(parent) = parent else { return std::future::pending().await };
+    while parent.is_alive() {
+        tokio::time::sleep(PARENT_POLL_INTERVAL).await;
     }
 }
 

@@ -17,7 +17,7 @@ impl ThreadPool {
         let mut builder = Builder::new_multi_thread();
         builder.enable_all().thread_name(name).thread_stack_size(STACK_BYTES);
         if is_idle_priority {
-            builder.on_thread_start(set_idle_priority);
+            builder.on_thread_start(klamm_env::set_idle_priority);
         }
         let runtime = builder
             .build()
@@ -35,22 +35,5 @@ impl Drop for ThreadPool {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }
-    }
-}
-
-/// Moves the current thread to `SCHED_IDLE`, so that any other thread preempts it as soon as it wakes. With only a nice value, the other
-/// thread could wait until the end of a time slice.
-fn set_idle_priority() {
-    #[cfg(target_os = "linux")]
-    {
-        use thread_priority::{
-            NormalThreadSchedulePolicy::Idle, ThreadPriority, ThreadSchedulePolicy,
-            set_thread_priority_and_policy, thread_native_id,
-        };
-        let _ = set_thread_priority_and_policy(
-            thread_native_id(),
-            ThreadPriority::Min,
-            ThreadSchedulePolicy::Normal(Idle),
-        );
     }
 }

@@ -114,27 +114,19 @@ impl OpenError {
     }
 }
 
-/// Linux's ENFILE and EMFILE: too many open files in the system, and in the process.
-const TOO_MANY_FILES_ERRNOS: [i32; 2] = [23, 24];
-
 /// Returns true if the disk is full or a quota is exceeded. This is the only write error that is returned to the caller and is not fatal.
 pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Returns true if the process or the system has run out of file descriptors.
-fn is_out_of_descriptors(error: &io::Error) -> bool {
-    error.raw_os_error().is_some_and(|errno| TOO_MANY_FILES_ERRNOS.contains(&errno))
-}
-
 /// Returns true if an operation failed for lack of disk space or file descriptors. Such an error is reported and retried, and is not fatal.
 pub(crate) fn is_resource_exhausted(error: &io::Error) -> bool {
-    is_disk_full(error) || is_out_of_descriptors(error)
+    is_disk_full(error) || klamm_env::is_out_of_descriptors(error)
 }
 
 /// Returns advice for the operator on an error for which [`is_resource_exhausted`] is true.
 pub(crate) fn exhaustion_advice(error: &io::Error) -> &'static str {
-    if is_out_of_descriptors(error) {
+    if klamm_env::is_out_of_descriptors(error) {
         "raise the limit of open files (ulimit -n), or lower max.connections"
     } else {
         "delete records or make space"

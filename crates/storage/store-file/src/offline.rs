@@ -14,7 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use klamm_env::{Disk, File, OpenMode};
+use klamm_env::{Disk, File, OpenMode, is_media_error};
 use klamm_model::{ShardId, Slot};
 use klamm_store::{Head, SegmentId};
 
@@ -30,8 +30,6 @@ use crate::{
     },
 };
 
-/// Linux's error numbers for an unreadable sector or block: EIO, EBADMSG and EUCLEAN.
-const UNREADABLE_ERRNOS: [i32; 3] = [5, 74, 117];
 const PAGE_BYTES: usize = 4096;
 
 /// A journal file or a merged segment that was found in a shard's directory.
@@ -138,7 +136,7 @@ async fn read_optional_file(disk: &dyn Disk, path: &Path) -> Result<Option<Bytes
     match disk.read(path).await {
         Ok(bytes) => Ok(Some(bytes.into())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) if is_unreadable(&error) => Err(OpenError::Damaged {
+        Err(error) if is_media_error(&error) => Err(OpenError::Damaged {
             path: path.to_owned(),
             position: 0,
             what: format!("it can't be read: {error}"),
@@ -147,21 +145,17 @@ async fn read_optional_file(disk: &dyn Disk, path: &Path) -> Result<Option<Bytes
     }
 }
 
-fn is_unreadable(error: &io::Error) -> bool {
-    error.raw_os_error().is_some_and(|errno| UNREADABLE_ERRNOS.contains(&errno))
-}
-
 /// Reads a range of a file, and substitutes zeros for the pages that the disk can't read.
 async fn read_or_zero_fill(file: &Arc<dyn File>, position: u64, bytes: usize) -> io::Result<Bytes> {
     match file.read_at(position, bytes).await {
-        Err(error) if is_unreadable(&error) => {}
+        Err(error) if is_media_error(&error) => {}
         read => return read,
     }
     let mut out = vec![0; bytes];
     for (number, page) in out.chunks_mut(PAGE_BYTES).enumerate() {
         match file.read_at(position + (number * PAGE_BYTES) as u64, page.len()).await {
             Ok(read) => page[..read.len()].copy_from_slice(&read),
-            Err(error) if is_unreadable(&error) => {}
+            Err(error) if is_media_error(&error) => {}
             Err(error) => return Err(error),
         }
     }

@@ -5,9 +5,10 @@ use std::io::{self, Write as _};
 
 use bytes::{BufMut as _, BytesMut};
 use klamm_client::{Fetched, Record, TopicPartition, json};
+use klamm_env::StdoutWriter;
 use klamm_registry_client::Decoder;
 
-use super::{frame_hint::FrameHint, local_filter::LocalFilter, outlet::StdoutWriter};
+use super::{frame_hint::FrameHint, local_filter::LocalFilter};
 use crate::cli::{CliError, format::Format, say::print_stderr};
 
 /// The buffer is flushed when it reaches this size.
