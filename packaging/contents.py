@@ -25,13 +25,13 @@ class Contents:
 
 def collect(binary: Binary) -> Contents:
     with tempfile.TemporaryDirectory() as directory:
-        output(binary.path, "man", directory)
+        output(*binary.command, "man", directory)
         pages = {path.name: File(path.read_bytes()) for path in Path(directory).iterdir()}
     return Contents(
         binary=binary,
         program=File(binary.path.read_bytes(), 0o755),
         pages=pages,
-        completions={shell: File(output(binary.path, "completion", shell).encode()) for shell in ("bash", "zsh", "fish")},
+        completions={shell: File(output(*binary.command, "completion", shell).encode()) for shell in ("bash", "zsh", "fish")},
         licences={"LICENSE": File((ROOT / "LICENSE").read_bytes()), "THIRD-PARTY-NOTICES": File(notices.third_party(binary))},
     )
 

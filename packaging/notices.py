@@ -18,7 +18,7 @@ def licence_files(crate: Path) -> list[Path]:
 
 def third_party(binary: Binary) -> bytes:
     """For the binary's features and today's Cargo.lock. A text that several crates share stands once."""
-    target = f"{binary.linkage.architecture.linux}-unknown-linux-gnu"
+    target = binary.linkage.target.triple
     features = ["--locked", "--no-default-features", "--features", ",".join(f"klamm/{name}" for name in binary.features)]
     shape = ["--edges=normal,no-proc-macro", "--prefix=none", "--format={p}", "--color=never"]
     tree = output("cargo", "tree", "--package=klamm", f"--target={target}", *shape, *features)

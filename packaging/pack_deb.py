@@ -52,13 +52,13 @@ def installed_files(contents: Contents) -> Files:
 
 
 def control(binary: Binary, files: Files) -> str:
-    major, minor = binary.linkage.glibc
+    major, minor = binary.linkage.oldest_system
     libgcc = ["libgcc-s1"] if "libgcc_s.so.1" in binary.linkage.libraries else []
     maintainer = os.environ.get("DEBFULLNAME") or "Klamm"
     fields = {
         "Package": "klamm",
         "Version": binary.version,
-        "Architecture": binary.linkage.architecture.debian,
+        "Architecture": binary.linkage.target.debian,
         "Maintainer": f"{maintainer} <{os.environ.get('DEBEMAIL') or 'root@localhost'}>",
         "Installed-Size": sum(len(file.data) // 1024 + 1 for file in files.values()),
         # postinst calls useradd, and the unit's ExecReload calls /bin/kill.
@@ -96,4 +96,4 @@ def pack(contents: Contents, archiver: Archiver) -> tuple[str, bytes]:
         "control.tar.gz": archiver.tar_gz(metadata, prefix="./"),
         "data.tar.gz": archiver.tar_gz(files, prefix="./"),
     }
-    return f"klamm_{binary.version}_{binary.linkage.architecture.debian}.deb", ar(members, archiver.modified)
+    return f"klamm_{binary.version}_{binary.linkage.target.debian}.deb", ar(members, archiver.modified)

@@ -9,6 +9,7 @@ import tomllib
 from typing import Any
 
 from archive import Archiver, File, Files, below
+from binary import Linkage
 from common import ROOT, Failure
 from contents import Contents
 
@@ -46,11 +47,18 @@ def record(files: Files, own_path: str) -> str:
     return "".join(f"{name},sha256={digest(file.data)},{len(file.data)}\n" for name, file in files.items()) + f"{own_path},,\n"
 
 
+def platform_tag(linkage: Linkage) -> str:
+    major, minor = linkage.oldest_system
+    if linkage.target.is_linux:
+        return f"manylinux_{major}_{minor}_{linkage.target.machine}"
+    # pip accepts only major versions of macOS, so a binary that needs 12.3 is tagged for 13.
+    return f"macosx_{major + (minor > 0)}_0_{linkage.target.machine}"
+
+
 def pack(contents: Contents, archiver: Archiver) -> tuple[str, bytes]:
     binary = contents.binary
     project = tomllib.loads((SOURCE / "pyproject.toml").read_text(encoding="utf-8"))["project"] | {"version": binary.version}
-    major, minor = binary.linkage.glibc
-    name, tag = f"klamm-{binary.version}", f"py3-none-manylinux_{major}_{minor}_{binary.linkage.architecture.linux}"
+    name, tag = f"klamm-{binary.version}", f"py3-none-{platform_tag(binary.linkage)}"
     sources = sorted(path for path in (SOURCE / "klamm").rglob("*") if path.suffix in (".py", ".pyi", ".typed"))
     information = {
         "METADATA": metadata(project, contents.licences),
