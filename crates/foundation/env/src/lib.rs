@@ -60,7 +60,7 @@ pub use log_limit::LogLimit;
 pub use memory::{MemoryLease, MemoryPool, default_memory_budget};
 pub use net::{Connection, Listener, Net};
 pub use offload::offload;
-pub use os_disk::OsDisk;
+pub use os_disk::{OsDisk, file_names_may_ignore_case};
 pub use os_net::{OsNet, ReservedPort};
 pub use output::StdoutWriter;
 pub use platform::ProcessUsage;

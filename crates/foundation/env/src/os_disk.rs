@@ -37,6 +37,11 @@ impl Default for OsDisk {
     }
 }
 
+/// Returns true if this system's usual file system ignores the case of names, as on macOS.
+pub fn file_names_may_ignore_case() -> bool {
+    NATIVE.file_names_may_ignore_case()
+}
+
 /// The kernel's limit on slices in one call.
 const IO_SLICES_MAX: usize = 1024;
 

@@ -119,6 +119,13 @@ impl Store {
             Err(Error::NotFound { .. }) => return Ok(None),
             got => got?.bytes().await?,
         };
+        // Such a file system also finds `orders` under the name `ORDERS`, for which a user may have other rights.
+        if self.is_folder
+            && klamm_env::file_names_may_ignore_case()
+            && is_listed_only_in_another_case(name, &self.names().await?)
+        {
+            return Ok(None);
+        }
         let unreadable = |error: serde_json::Error| {
             let message = match is_unknown_variant(&error) {
                 true => format!(
@@ -218,6 +225,11 @@ fn was_found<T>(outcome: Result<T, Error>) -> Result<bool> {
         Err(Error::NotFound { .. }) => Ok(false),
         Err(error) => Err(error.into()),
     }
+}
+
+fn is_listed_only_in_another_case(name: &str, listed: &[String]) -> bool {
+    // Non-ASCII letters are percent-encoded in paths, so only ASCII ones can collide.
+    listed.iter().all(|each| each != name) && listed.iter().any(|each| each.eq_ignore_ascii_case(name))
 }
 
 fn catalog_entry_path(name: &str) -> Path {

@@ -22,6 +22,8 @@ pub(crate) trait Platform: Debug + Send + Sync + RefUnwindSafe {
     fn disable_read_ahead(&self, file: &File) -> io::Result<()>;
     /// Returns the error numbers for an unreadable sector or block.
     fn media_errors(&self) -> &'static [Errno];
+    /// Returns true if the system's usual file system ignores the case of names.
+    fn file_names_may_ignore_case(&self) -> bool;
 
     /// Returns whether the reader has read everything from the pipe with this write end. Does not block.
     fn pipe_state(&self, pipe: BorrowedFd<'_>) -> io::Result<PipeState>;

@@ -102,6 +102,10 @@ impl Platform for Linux {
         &[Errno::IO, Errno::BADMSG, Errno::UCLEAN]
     }
 
+    fn file_names_may_ignore_case(&self) -> bool {
+        false
+    }
+
     fn pipe_state(&self, pipe: BorrowedFd<'_>) -> io::Result<PipeState> {
         let is_empty = || rustix::io::ioctl_fionread(pipe).map(|unread| unread == 0);
         if is_empty()? {

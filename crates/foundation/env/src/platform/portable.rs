@@ -70,6 +70,10 @@ impl Platform for Portable {
         &[Errno::IO, Errno::BADMSG]
     }
 
+    fn file_names_may_ignore_case(&self) -> bool {
+        true
+    }
+
     fn pipe_state(&self, pipe: BorrowedFd<'_>) -> io::Result<PipeState> {
         // At the write end, macOS reports the unread bytes as the size, and Linux through `FIONREAD`.
         let has_unread = rustix::fs::fstat(pipe)?.st_size > 0 || rustix::io::ioctl_fionread(pipe)? > 0;
