@@ -285,7 +285,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     // Tokens of identity providers.
     ("klamm-bearer", &[]),
     // SASL GSSAPI, over the system's Kerberos library.
-    ("klamm-kerberos", &["klamm-security"]),
+    ("klamm-kerberos", &["klamm-env", "klamm-security"]),
     // Authentication and authorization.
     ("klamm-security", &["klamm-regex"]),
     // Which records a reader wants.

@@ -63,7 +63,7 @@ pub use offload::offload;
 pub use os_disk::{OsDisk, file_names_may_ignore_case};
 pub use os_net::{OsNet, ReservedPort};
 pub use output::StdoutWriter;
-pub use platform::ProcessUsage;
+pub use platform::{GSSAPI_LIBRARY, ProcessUsage};
 pub use process::{Umask, WatchedProcess, mount_table, process, set_idle_priority};
 pub use scratch::scratch_file;
 pub use steady_clock::{CLOCK_SKEW_MAX_MS, ClockAgreement, SteadyClock};

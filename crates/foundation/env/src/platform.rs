@@ -23,6 +23,13 @@ pub(crate) const NATIVE: &dyn Platform = &linux::Linux;
 #[cfg(not(target_os = "linux"))]
 pub(crate) const NATIVE: &dyn Platform = &portable::Portable;
 
+/// The file of MIT's GSSAPI library. Apple's own library lacks credential stores, so macOS needs Homebrew's `krb5`.
+pub const GSSAPI_LIBRARY: &str = match (cfg!(target_os = "macos"), cfg!(target_arch = "aarch64")) {
+    (false, _) => "libgssapi_krb5.so.2",
+    (true, true) => "/opt/homebrew/opt/krb5/lib/libgssapi_krb5.dylib",
+    (true, false) => "/usr/local/opt/krb5/lib/libgssapi_krb5.dylib",
+};
+
 /// The implementations that work on this system.
 #[cfg(test)]
 pub(crate) const ALL: [&dyn Platform; 2] = [NATIVE, &portable::Portable];

@@ -16,13 +16,6 @@ use libloading::Library;
 
 use crate::{FailureKind, KerberosError};
 
-/// Apple's own library lacks credential stores, so macOS needs Homebrew's `krb5`.
-const LIBRARY: &str = match (cfg!(target_os = "macos"), cfg!(target_arch = "aarch64")) {
-    (false, _) => "libgssapi_krb5.so.2",
-    (true, true) => "/opt/homebrew/opt/krb5/lib/libgssapi_krb5.dylib",
-    (true, false) => "/usr/local/opt/krb5/lib/libgssapi_krb5.dylib",
-};
-
 const GSS_S_COMPLETE: u32 = 0;
 const GSS_S_CONTINUE_NEEDED: u32 = 1;
 /// The library replaces a minor status of 0 with a number from this range, whose message is "Success".
@@ -97,7 +90,7 @@ macro_rules! symbols {
             // SAFETY: The library's initializers have no preconditions. Each type is that of the declaration in gssapi.h, gssapi_ext.h,
             // gssapi_krb5.h or krb5.h, and `Api` keeps the library loaded.
             unsafe {
-                let library = Library::new(LIBRARY)?;
+                let library = Library::new(klamm_env::GSSAPI_LIBRARY)?;
                 Ok(Api {
                     $($function: *library.get(stringify!($function))?,)*
                     $($field: **library.get::<*const Constant>($symbol)?,)*
