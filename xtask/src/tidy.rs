@@ -31,6 +31,8 @@ const PLATFORM_CODE: &[&str] = &[
     "\"/proc\"",
     "\"/sys/",
 ];
+/// The one exception: the Redis client opens its own sockets, and has `set_user_timeout` only on Linux.
+const PLATFORM_CODE_EXCEPTION: (&str, &str) = ("crates/storage/store-redis/src/address.rs", "target_os");
 /// The system calls that do not flush the drive's cache on macOS.
 const WEAK_SYNCS: &[&str] = &["fs::fsync", "fs::fdatasync", "OFlags::SYNC", "OFlags::DSYNC"];
 
@@ -78,6 +80,7 @@ pub fn check(path: &str, text: &str) -> Vec<String> {
         wrong.extend(doors.iter().map(|door| format!("{path}: {door}; go through klamm-env")));
         wrong.extend(
             occurring(PLATFORM_CODE, text)
+                .filter(|sign| (path, *sign) != PLATFORM_CODE_EXCEPTION)
                 .map(|sign| format!("{path}: {sign}; move platform code to klamm-env")),
         );
     }

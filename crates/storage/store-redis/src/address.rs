@@ -7,6 +7,7 @@ use redis::{Client, ConnectionAddr, IntoConnectionInfo as _, io::tcp::TcpSetting
 
 const DEFAULT_KEY_PREFIX: &str = "klamm";
 /// The TCP user timeout: a connection is closed if the server's host acknowledges nothing for this long.
+#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux has this socket option"))]
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The location of a Redis store and the settings for connecting to it.
@@ -67,7 +68,9 @@ impl ConnectionSettings {
             _ => return Err(invalid_url("it must name a host")),
         };
         let display_url = format!("{scheme}://{host}:{port}/{}", info.redis_settings().db());
-        let tcp = TcpSettings::default().set_nodelay(true).set_user_timeout(TCP_USER_TIMEOUT);
+        let tcp = TcpSettings::default().set_nodelay(true);
+        #[cfg(target_os = "linux")]
+        let tcp = tcp.set_user_timeout(TCP_USER_TIMEOUT);
         // The library uses the process's default crypto provider, and panics if the binary contains two and none is installed. A binary
         // with SQL contains two.
         #[allow(
