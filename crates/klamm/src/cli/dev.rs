@@ -129,7 +129,7 @@ async fn run_cluster(
     env: Env,
     config: Config,
     fit: Fit,
-    parent: Option<ParentProcess>,
+    parent: Option<WatchedProcess>,
 ) -> Result<(), CliError> {
     serve::warn_about_settings(serve, &env, &config, &fit).await;
     let (config, options) = (without_rebalance_delays(config), args.options());
