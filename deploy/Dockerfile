@@ -1,18 +1,38 @@
 # The broker as an image: docker build -f deploy/Dockerfile -t klamm .
+# With --build-arg BINARY=prebuilt, it takes prebuilt/amd64/klamm or prebuilt/arm64/klamm, and compiles nothing.
+ARG BINARY
+
 FROM rust:1.95-bookworm AS build
 WORKDIR /klamm
+COPY rust-toolchain.toml .
+RUN rustup toolchain install --no-self-update
 COPY . .
 # Such as --build-arg FEATURES=sql.
 ARG FEATURES=
 # For klamm --version, since the context has no .git: --build-arg KLAMM_COMMIT=$(git rev-parse HEAD). RUN has it in its environment.
 ARG KLAMM_COMMIT
-RUN cargo build --profile dist --locked --features "iceberg $FEATURES" && cp target/dist/klamm /usr/local/bin/
+ARG TARGETARCH
+# The caches keep the compiled dependencies. Cargo compares file times, so without touch it would reuse the code of a newer checkout.
+RUN --mount=type=cache,id=klamm-registry-${TARGETARCH},target=/usr/local/cargo/registry,sharing=locked \
+  --mount=type=cache,id=klamm-target-${TARGETARCH},target=/klamm/target,sharing=locked \
+  find crates -type f -exec touch {} + \
+  && cargo build --profile dist --locked --features "iceberg $FEATURES" && cp target/dist/klamm /usr/local/bin/
+
+FROM scratch AS prebuilt
+ARG TARGETARCH
+COPY --chmod=755 prebuilt/${TARGETARCH}/klamm /usr/local/bin/
+
+# The default is here because Buildah 1.28 skips a stage that only the default of an ARG names.
+FROM ${BINARY:-build} AS binary
 
 FROM debian:bookworm-slim
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/* \
+# klamm loads libgssapi_krb5.so.2 at run time, for Kerberos.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libgssapi-krb5-2 && rm -rf /var/lib/apt/lists/* \
   && useradd --system --uid 10001 --create-home --home-dir /var/lib/klamm klamm \
   && install -d -o klamm /var/lib/kafka /var/lib/kafka/data /bitnami /bitnami/kafka /etc/confluent/docker
-COPY --from=build /usr/local/bin/klamm /usr/local/bin/
+COPY --from=binary /usr/local/bin/klamm /usr/local/bin/
+# A binary for another processor or a newer glibc fails the build here.
+RUN klamm --version
 COPY deploy/entry /usr/local/bin/klamm-entry
 # Where images of Apache Kafka and of Confluent have their start: Testcontainers' modules call it.
 COPY deploy/kafka-run /etc/kafka/docker/run

@@ -6,8 +6,11 @@ The tests have one user id, so a file that is not the image's user's has no writ
 import json
 import shlex
 import shutil
+import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
+
+from dockerfile import stages
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 # Each is in debian:bookworm-slim. A script that needs another one fails here.
@@ -24,6 +27,8 @@ class Image:
     user: int = 0
     workdir: str = "/"
     exposed: list[int] = field(default_factory=list)
+    # The Debian packages that the Dockerfile installs. The libraries of this machine stand in for them.
+    packages: list[str] = field(default_factory=list)
     # Files that are too large to copy, by their path in the image.
     mounted: dict[str, Path] = field(default_factory=dict)
 
@@ -52,23 +57,19 @@ def of_program(root: Path, program: Path) -> Image:
     return image
 
 
-def last_stage(dockerfile: Path) -> list[tuple[str, str]]:
-    lines = [line for line in dockerfile.read_text().replace("\\\n", " ").splitlines() if line.strip() and not line.startswith("#")]
-    instructions = [(name, rest) for name, _, rest in (line.partition(" ") for line in lines)]
-    return instructions[max(index for index, (name, _) in enumerate(instructions) if name == "FROM") :]
-
-
 def build(root: Path, binary: Path) -> Image:
     """Follows the Dockerfile, with `binary` for what its first stage compiles. What it does not understand is an error."""
     image, owned = base(root), {root / "tmp"}
-    for name, rest in last_stage(CHECKOUT / "deploy/Dockerfile"):
+    stage = stages(CHECKOUT / "deploy/Dockerfile")[""]
+    assert stage.base == "debian:bookworm-slim"
+    for name, rest in stage.instructions:
         match name, shlex.split(rest):
-            case "FROM", ["debian:bookworm-slim"]:
-                pass
+            case "RUN", ["klamm", "--version"]:
+                subprocess.run([image.mounted["/usr/local/bin/klamm"], "--version"], check=True)
             case "RUN", _:
                 for command in rest.split("&&"):
                     owned |= run(image, shlex.split(command))
-            case "COPY", ["--from=build", source, target]:
+            case "COPY", ["--from=binary", source, target]:
                 image.mounted[target + Path(source).name if target.endswith("/") else target] = binary
             case "COPY", ["--chown=klamm", *sources, target]:
                 owned |= copy(image, sources, target)
@@ -95,7 +96,10 @@ def build(root: Path, binary: Path) -> Image:
 def run(image: Image, command: list[str]) -> set[Path]:
     """The effect of a command of RUN. Returns the folders that it gives to the user."""
     match command:
-        case ["apt-get", *_] | ["rm", "-rf", "/var/lib/apt/lists/*"]:
+        case ["apt-get", "install", "-y", "--no-install-recommends", *packages]:
+            image.packages += packages
+            folders: list[str] = []
+        case ["apt-get", "update"] | ["rm", "-rf", "/var/lib/apt/lists/*"]:
             folders = []
         case ["useradd", "--system", "--uid", _, "--create-home", "--home-dir", home, "klamm"]:
             image.env["HOME"], folders = home, [home]
