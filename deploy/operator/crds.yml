@@ -75,6 +75,20 @@ spec:
                 minLength: 1
                 pattern: ^\S+$
                 type: string
+              kerberos:
+                description: The brokers' files for Kerberos.
+                nullable: true
+                properties:
+                  secretName:
+                    description: >-
+                      A Secret with krb5.keytab and optionally krb5.conf, mounted at
+                      /etc/klamm/kerberos. A change of its contents restarts no broker.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - secretName
+                type: object
               listeners:
                 description: Listeners for clients outside Kubernetes.
                 items:
@@ -151,6 +165,17 @@ spec:
                     description: A change restarts the brokers, as that of any other setting here does.
                     nullable: true
                     type: object
+                  imagePullPolicy:
+                    description: >-
+                      When nodes pull the image. The default for a new cluster is IfNotPresent, also
+                      with the tag latest.
+                    enum:
+                    - Always
+                    - IfNotPresent
+                    - Never
+                    - null
+                    nullable: true
+                    type: string
                   imagePullSecrets:
                     description: Names of Secrets.
                     items:
@@ -374,10 +399,18 @@ spec:
                 description: TLS for all listeners, for HTTP and between brokers.
                 nullable: true
                 properties:
+                  caSecretName:
+                    description: >-
+                      A Secret whose ca.crt has the trusted certificates. The default is ca.crt of
+                      secretName, or else the chain in its tls.crt.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
                   secretName:
                     description: >-
-                      A Secret with tls.crt, tls.key and ca.crt. Brokers load a renewed certificate
-                      without a restart.
+                      A Secret with tls.crt, tls.key and optionally ca.crt. Brokers load a renewed
+                      certificate without a restart.
                     maxLength: 253
                     minLength: 1
                     type: string

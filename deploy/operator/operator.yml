@@ -52,16 +52,21 @@ spec:
   replicas: 1
   selector: { matchLabels: { app.kubernetes.io/name: klamm-operator } }
   template:
-    metadata: { labels: { app.kubernetes.io/name: klamm-operator } }
+    metadata:
+      labels: { app.kubernetes.io/name: klamm-operator }
+      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "8080" }
     spec:
       serviceAccountName: klamm-operator
       enableServiceLinks: false
       securityContext: { runAsNonRoot: true, runAsUser: 10001, seccompProfile: { type: RuntimeDefault } }
+      # A private registry needs imagePullSecrets: [{ name: SECRET }] here.
       containers:
         - name: operator
           image: klamm-operator
           imagePullPolicy: IfNotPresent
-          args: [run]
+          args: [run, "--metrics-address=0.0.0.0:8080"]
+          ports: [{ name: metrics, containerPort: 8080 }]
+          livenessProbe: { httpGet: { path: /livez, port: metrics }, periodSeconds: 20, timeoutSeconds: 5, failureThreshold: 6 }
           env: [{ name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }]
           resources: { requests: { cpu: 20m, memory: 64Mi }, limits: { memory: 512Mi } }
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }

@@ -17,6 +17,7 @@ mod secrets;
 mod services;
 mod spec;
 mod steps;
+mod trust;
 mod workload;
 
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use kube::runtime::controller::{self, Action, Controller};
 use kube::runtime::events::EventType;
 use kube::runtime::reflector::ObjectRef;
 use kube::runtime::watcher;
+use tokio::time::Instant;
 
 use self::error::CliError;
 use self::plan::Decision;
@@ -103,13 +105,30 @@ fn cluster_of<K: Namespaced>(object: K) -> Option<ObjectRef<KlammCluster>> {
 }
 
 async fn reconcile(cached: Arc<KlammCluster>, context: Arc<Context>) -> kube::Result<Action> {
+    let start = Instant::now();
+    let result = run_pass(&cached, &context).await;
+    let has_failed = !result.as_ref().is_ok_and(|outcome| outcome.is_complete);
+    context.metrics().cluster_passes.record(start.elapsed(), has_failed);
+    result.map(|outcome| outcome.action)
+}
+
+struct PassOutcome {
+    action: Action,
+    /// False if a problem aborted the pass. A paused cluster is not a problem.
+    is_complete: bool,
+}
+
+/// Runs one pass, and reports its result in the cluster's status.
+async fn run_pass(cached: &KlammCluster, context: &Context) -> kube::Result<PassOutcome> {
     let api = context.api::<KlammCluster>(&cached.namespace().unwrap_or_default());
     let cluster = api.get_opt(&cached.name_any()).await?;
     let Some(cluster) = cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none()) else {
-        return Ok(Action::await_change());
+        return Ok(PassOutcome { action: Action::await_change(), is_complete: true });
     };
     let mut status = cluster.status.clone().unwrap_or_default();
-    let decision = match Box::pin(pass::run(&context, &cluster, &mut status)).await {
+    let result = Box::pin(pass::run(context, &cluster, &mut status)).await;
+    let is_complete = result.is_ok() || cluster.spec.paused;
+    let decision = match result {
         Ok(decision) => decision,
         Err(PassError::Waiting(reason, message)) => Decision::Wait(reason, message),
         Err(PassError::Stalled(reason, message)) => Decision::Stall(reason, message),
@@ -120,12 +139,13 @@ async fn reconcile(cached: Arc<KlammCluster>, context: Arc<Context>) -> kube::Re
     if cluster.status.as_ref() != Some(&status) {
         context.set_status(&cluster, &status).await?;
     }
-    Ok(Action::requeue(match decision {
+    let action = Action::requeue(match decision {
         Decision::Take(_) => REQUEUE_AFTER_STEP,
         Decision::Wait(..) => REQUEUE_WHILE_WAITING,
         Decision::Stall(..) => REQUEUE_WHILE_STALLED,
         Decision::Done => REQUEUE_WHILE_READY,
-    }))
+    });
+    Ok(PassOutcome { action, is_complete })
 }
 
 /// Updates the status conditions for `decision`, and returns the event to record, if any. Waiting produces no event.

@@ -1,4 +1,6 @@
-//! State and helpers shared by all controllers: the API client, the watched namespace, event recording and status updates.
+//! State and helpers shared by all controllers: the API client, the watched namespace, metrics, event recording and status updates.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use k8s_openapi::NamespaceResourceScope;
 use kube::api::{Patch, PatchParams};
@@ -7,6 +9,8 @@ use kube::{Api, Client, Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
+
+use crate::metrics::Metrics;
 
 /// The operator's name as a field manager, in labels and in events.
 pub const FIELD_MANAGER: &str = "klamm-operator";
@@ -33,11 +37,16 @@ pub struct Context {
     namespace: Option<String>,
     /// Distinguishes this process from other replicas of the operator.
     identity: String,
+    metrics: Mutex<Metrics>,
 }
 
 impl Context {
     pub fn new(client: Client, namespace: Option<String>, identity: String) -> Self {
-        Self { client, namespace, identity }
+        Self { client, namespace, identity, metrics: Mutex::default() }
+    }
+
+    pub fn metrics(&self) -> MutexGuard<'_, Metrics> {
+        self.metrics.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the API handle for a resource kind, scoped to the watched namespaces.

@@ -6,14 +6,17 @@ mod cluster;
 mod condition;
 mod context;
 mod crds;
+mod inventory;
 mod lease;
 mod managed;
+mod metrics;
 mod rest;
 mod role;
 mod topic;
 mod user;
 mod validation;
 
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +47,9 @@ struct Arguments {
     #[arg(long, value_name = "SECONDS", default_value_t = 60, global = true)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=86400))]
     resync_seconds: u64,
+    /// Serve /metrics and /livez over HTTP on this address.
+    #[arg(long, value_name = "IP:PORT", global = true)]
+    metrics_address: Option<SocketAddr>,
 }
 
 #[derive(Subcommand)]
@@ -56,7 +62,11 @@ enum Command {
 
 /// Runs all controllers and never returns.
 async fn run_controllers(context: Arc<Context>, resync: Duration) {
-    tokio::join!(cluster::run(context.clone()), admin::run(context, resync));
+    tokio::join!(
+        cluster::run(context.clone()),
+        admin::run(context.clone(), resync),
+        inventory::run(&context)
+    );
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -92,15 +102,21 @@ async fn run(arguments: Arguments) -> Result<(), Box<dyn std::error::Error>> {
     let namespace = arguments.namespace.filter(|name| !name.is_empty());
     let context = Arc::new(Context::new(client, namespace, identity.clone()));
     let resync = Duration::from_secs(arguments.resync_seconds);
+    if let Some(address) = arguments.metrics_address {
+        let context = context.clone();
+        metrics::server::start(address, move || context.metrics().to_string()).await?;
+    }
     let lead = async {
         loop {
             tracing::info!("{identity} waits for the lease");
             let since = election.acquire().await;
             tracing::info!("{identity} leads");
+            context.metrics().set_leader(true);
             tokio::select! {
                 () = Box::pin(run_controllers(context.clone(), resync)) => unreachable!("controllers do not end"),
                 () = election.renew_until_lost(since) => tracing::warn!("{identity} has lost the lease"),
             }
+            context.metrics().set_leader(false);
         }
     };
     tokio::select! {

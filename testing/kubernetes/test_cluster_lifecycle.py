@@ -48,7 +48,9 @@ def test_the_api_server_refuses_bad_specs(ns):
     ns.create(manifest("shared", store="postgres://klamm:$(PASSWORD)@db:5432/klamm"))
     ns.create(yaml.safe_load((ROOT / "deploy/operator/example.yml").read_text()))
     for number, block in enumerate((ROOT / "docs/operate/kubernetes.md").read_text().split("```yaml\n")[1:]):
-        ns.create(manifest(f"docs-{number}", **yaml.safe_load(block.split("```")[0])["spec"]))
+        example = yaml.safe_load(block.split("```")[0])
+        if example.get("kind") != "Certificate":
+            ns.create(manifest(f"docs-{number}", **example["spec"]))
 
 
 def test_conditions_say_what_to_do(ns):

@@ -89,7 +89,10 @@ struct ReconcilePass<'a> {
 
 pub async fn run(context: &Context, key: ClusterKey, mut work: PendingWork) -> PassOutcome {
     let started_resync = work.is_resync;
-    let (needs_retry, is_idle) = reconcile(context, &key, &mut work).await.unwrap_or_else(|error| {
+    let start = Instant::now();
+    let result = reconcile(context, &key, &mut work).await;
+    context.metrics().resource_passes.record(start.elapsed(), result.is_err());
+    let (needs_retry, is_idle) = result.unwrap_or_else(|error| {
         if !is_namespace_deleted(&error) {
             tracing::warn!("topics, users and roles of {}/{}: {error}", key.namespace, key.name);
         }

@@ -1,8 +1,12 @@
 //! Builds a REST client for a KlammCluster from its HTTP address, its CA certificate and the operator's credentials.
 
+use std::collections::BTreeMap;
+
+use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 
 use super::spec::KlammCluster;
+use super::trust;
 use crate::context::Context;
 use crate::rest::{Login, RestClient};
 
@@ -33,10 +37,17 @@ pub async fn connect(context: &Context, namespace: &str, cluster: &str) -> Resul
         return Ok(RestClient::new(format!("http://{cluster}.{namespace}.svc:8080"), None, login)
             .expect("no authority"));
     };
-    let ca = secret_value(context, namespace, &tls.secret_name, "ca.crt").await?;
-    RestClient::new(format!("https://{cluster}.{namespace}.svc:8080"), Some(&ca), login).map_err(|error| {
-        ConnectError::Secret { name: tls.secret_name.clone(), problem: format!("has a bad ca.crt: {error}") }
-    })
+    let name = tls.ca_secret_name.as_ref().unwrap_or(&tls.secret_name);
+    let problem = |problem: String| ConnectError::Secret { name: name.clone(), problem };
+    let (key, ca) = if tls.ca_secret_name.is_some() {
+        ("ca.crt", secret_value(context, namespace, name, "ca.crt").await?)
+    } else {
+        let data = secret_data(context, namespace, name).await?;
+        let key = trust::ca_key(|key| Some(&data.get(key)?.0)).ok_or_else(|| problem(trust::NO_CA.into()))?;
+        (key, data[key].0.clone())
+    };
+    RestClient::new(format!("https://{cluster}.{namespace}.svc:8080"), Some(&ca), login)
+        .map_err(|error| problem(format!("has a bad {key}: {error}")))
 }
 
 /// Reads the value of one key of a Secret.
@@ -46,8 +57,15 @@ pub async fn secret_value(
     name: &str,
     key: &str,
 ) -> Result<Vec<u8>, ConnectError> {
-    let problem = |problem: String| ConnectError::Secret { name: name.to_owned(), problem };
-    let secret = context.api::<Secret>(namespace).get_opt(name).await?;
-    let mut data = secret.ok_or_else(|| problem("does not exist".into()))?.data.unwrap_or_default();
-    data.remove(key).map(|value| value.0).ok_or_else(|| problem(format!("has no key {key}")))
+    let missing = || ConnectError::Secret { name: name.to_owned(), problem: format!("has no key {key}") };
+    secret_data(context, namespace, name).await?.remove(key).map(|value| value.0).ok_or_else(missing)
+}
+
+async fn secret_data(
+    context: &Context,
+    namespace: &str,
+    name: &str,
+) -> Result<BTreeMap<String, ByteString>, ConnectError> {
+    let missing = || ConnectError::Secret { name: name.to_owned(), problem: "does not exist".into() };
+    Ok(context.api::<Secret>(namespace).get_opt(name).await?.ok_or_else(missing)?.data.unwrap_or_default())
 }

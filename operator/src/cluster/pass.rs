@@ -18,7 +18,7 @@ use super::plan::{Decision, plan};
 use super::program::KlammCli;
 use super::spec::{BrokerId, ClusterSpec, ClusterStatus, KlammCluster};
 use super::steps::StepExecutor;
-use super::workload::StatefulSetBuilder;
+use super::workload::{StatefulSetBuilder, default_pull_policy};
 use super::{PassError, config, secrets, services};
 use crate::context::Context;
 
@@ -54,7 +54,14 @@ pub async fn run(
     let env_keys: Vec<_> = secrets.env_keys.iter().map(String::as_str).collect();
     let variables = config::config_env_vars(spec, &env_keys)
         .map_err(|error| PassError::Stalled("InvalidSpec", error.to_string()))?;
-    let workload = StatefulSetBuilder { names, spec, variables, env_secret_hash: secrets.env_hash.clone() };
+    let workload = StatefulSetBuilder {
+        names,
+        spec,
+        variables,
+        env_secret_hash: secrets.env_hash.clone(),
+        ca_key: secrets.tls.as_ref().map(|tls| tls.ca_key),
+        default_pull_policy: default_pull_policy(found.values().find_map(|one| one.set.as_ref())),
+    };
 
     let ids = found
         .iter()

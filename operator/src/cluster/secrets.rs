@@ -11,7 +11,8 @@ use ring::rand::{SecureRandom, SystemRandom};
 use super::PassError;
 use super::connection::ADMIN_USER;
 use super::names::ClusterNames;
-use super::spec::ClusterSpec;
+use super::spec::{ClusterSpec, Tls};
+use super::trust;
 use super::workload::short_sha256;
 
 /// The values read from a cluster's Secrets. The type has no `Debug` implementation, so that it can't be logged.
@@ -28,6 +29,8 @@ pub struct TlsFiles {
     pub certificate: String,
     pub key: String,
     pub ca: String,
+    /// The key from which `ca` was read.
+    pub ca_key: &'static str,
 }
 
 struct SecretData {
@@ -67,10 +70,12 @@ pub async fn load(
         secrets.admin_password = Some(password);
     }
     if let Some(tls) = &spec.tls {
-        let found = read_referenced_secret(api, &tls.secret_name, "spec.tls.secretName").await?;
-        let (certificate, key, ca) =
-            (found.value("tls.crt")?, found.value("tls.key")?, found.value("ca.crt")?);
-        secrets.tls = Some(TlsFiles { certificate, key, ca });
+        secrets.tls = Some(read_tls_files(api, tls).await?);
+    }
+    if let Some(kerberos) = &spec.kerberos {
+        read_referenced_secret(api, &kerberos.secret_name, "spec.kerberos.secretName")
+            .await?
+            .value("krb5.keytab")?;
     }
     if let Some(name) = &spec.env_secret {
         let values = read_referenced_secret(api, name, "spec.envSecret").await?.values;
@@ -79,6 +84,20 @@ pub async fn load(
         secrets.env_keys = values.into_keys().collect();
     }
     Ok(secrets)
+}
+
+async fn read_tls_files(api: &Api<Secret>, tls: &Tls) -> Result<TlsFiles, PassError> {
+    let found = read_referenced_secret(api, &tls.secret_name, "spec.tls.secretName").await?;
+    let (certificate, key) = (found.value("tls.crt")?, found.value("tls.key")?);
+    let missing =
+        || PassError::Stalled("SecretMissing", format!("the Secret {} {}", tls.secret_name, trust::NO_CA));
+    let (ca_key, source) = match &tls.ca_secret_name {
+        Some(name) => ("ca.crt", read_referenced_secret(api, name, "spec.tls.caSecretName").await?),
+        None => {
+            (trust::ca_key(|key| found.values.get(key).map(String::as_bytes)).ok_or_else(missing)?, found)
+        }
+    };
+    Ok(TlsFiles { certificate, key, ca: source.value(ca_key)?, ca_key })
 }
 
 async fn read_referenced_secret(api: &Api<Secret>, name: &str, field: &str) -> Result<SecretData, PassError> {

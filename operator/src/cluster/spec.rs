@@ -50,6 +50,8 @@ pub struct ClusterSpec {
     pub authentication: bool,
     /// TLS for all listeners, for HTTP and between brokers.
     pub tls: Option<Tls>,
+    /// The brokers' files for Kerberos.
+    pub kerberos: Option<Kerberos>,
     /// Listeners for clients outside Kubernetes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
@@ -101,7 +103,18 @@ pub struct Storage {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Tls {
-    /// A Secret with tls.crt, tls.key and ca.crt. Brokers load a renewed certificate without a restart.
+    /// A Secret with tls.crt, tls.key and optionally ca.crt. Brokers load a renewed certificate without a restart.
+    #[schemars(length(min = 1, max = 253))]
+    pub secret_name: String,
+    /// A Secret whose ca.crt has the trusted certificates. The default is ca.crt of secretName, or else the chain in its tls.crt.
+    #[schemars(length(min = 1, max = 253))]
+    pub ca_secret_name: Option<String>,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Kerberos {
+    /// A Secret with krb5.keytab and optionally krb5.conf, mounted at /etc/klamm/kerberos. A change of its contents restarts no broker.
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: String,
 }
@@ -139,6 +152,13 @@ pub enum ServiceType {
     ClusterIP,
 }
 
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema)]
+pub enum PullPolicy {
+    Always,
+    IfNotPresent,
+    Never,
+}
+
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodSettings {
@@ -150,6 +170,8 @@ pub struct PodSettings {
     /// For a cloud's workload identity. Brokers do not call the Kubernetes API.
     pub service_account_name: Option<String>,
     pub priority_class_name: Option<String>,
+    /// When nodes pull the image. The default for a new cluster is IfNotPresent, also with the tag latest.
+    pub image_pull_policy: Option<PullPolicy>,
     /// Names of Secrets.
     pub image_pull_secrets: Option<Vec<String>>,
     /// Lets brokers run on the same node if there are too few nodes.

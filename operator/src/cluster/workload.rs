@@ -5,13 +5,20 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::apps::v1::StatefulSet;
+use kube::ResourceExt;
 use serde_json::{Value, json};
 
 use super::connection::ADMIN_USER;
-use super::names::{ClusterNames, HTTP_PORT, KAFKA_PORT, PEER_PORT, REVISION_ANNOTATION};
+use super::names::{
+    ClusterNames, DEFAULT_PULL_POLICY_ANNOTATION, HTTP_PORT, KAFKA_PORT, PEER_PORT, REVISION_ANNOTATION,
+};
 use super::spec::{BrokerId, ClusterSpec};
 
+const VOLUME_DIRECTORY: &str = "/var/lib/klamm";
 const TLS_DIRECTORY: &str = "/etc/klamm/tls";
+const CA_DIRECTORY: &str = "/etc/klamm/ca";
+const KERBEROS_DIRECTORY: &str = "/etc/klamm/kerberos";
 /// The UID of the user in deploy/Dockerfile.
 const CONTAINER_UID: i32 = 10001;
 /// Brokers 1 to this id are the seeds, whether they exist or not. Brokers discover their other peers through the seeds.
@@ -25,6 +32,10 @@ pub struct StatefulSetBuilder<'a> {
     pub variables: BTreeMap<String, String>,
     /// A hash of the contents of `spec.envSecret`, so that a change to the Secret restarts the pods.
     pub env_secret_hash: Option<String>,
+    /// The Secret key that holds the trusted certificates, if the cluster has TLS.
+    pub ca_key: Option<&'static str>,
+    /// The image pull policy if the spec has none.
+    pub default_pull_policy: String,
 }
 
 /// A broker's desired StatefulSet, and the hash of its pod template.
@@ -39,6 +50,16 @@ pub fn short_sha256(bytes: &[u8]) -> String {
     digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Returns a cluster's default image pull policy, given any of its StatefulSets.
+///
+/// Operators up to 0.1.3 left the choice to Kubernetes. Their clusters keep it, since they may rely on each restart pulling `latest`.
+pub fn default_pull_policy(set: Option<&StatefulSet>) -> String {
+    let recorded = set.and_then(|set| set.annotations().get(DEFAULT_PULL_POLICY_ANNOTATION));
+    let current =
+        || set?.spec.as_ref()?.template.spec.as_ref()?.containers.first()?.image_pull_policy.as_ref();
+    recorded.or_else(current).map_or("IfNotPresent", String::as_str).to_owned()
+}
+
 impl StatefulSetBuilder<'_> {
     /// Builds the StatefulSet of one broker. `advertised` holds the broker's `HOST:PORT` for each of `spec.listeners`.
     pub fn stateful_set_for(&self, id: BrokerId, advertised: &[String]) -> DesiredStatefulSet {
@@ -47,8 +68,14 @@ impl StatefulSetBuilder<'_> {
         template.sort_all_objects();
         let revision = short_sha256(template.to_string().as_bytes());
         template["metadata"]["annotations"][REVISION_ANNOTATION] = json!(revision);
+        // The default is not part of the revision, so that an upgrade of the operator restarts no broker.
+        if let policy @ Value::Null = &mut template["spec"]["containers"][0]["imagePullPolicy"] {
+            *policy = json!(self.default_pull_policy);
+        }
         let mut metadata = self.names.metadata(&self.names.stateful_set(id), Some(id));
-        metadata["annotations"] = json!({ REVISION_ANNOTATION: revision });
+        metadata["annotations"] = json!({
+            REVISION_ANNOTATION: revision, DEFAULT_PULL_POLICY_ANNOTATION: self.default_pull_policy,
+        });
         let stateful_set = json!({
             "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata,
             "spec": {
@@ -65,6 +92,20 @@ impl StatefulSetBuilder<'_> {
 
     fn zone(&self, id: BrokerId) -> Option<&String> {
         self.spec.zones.iter().cycle().nth(usize::try_from(id - 1).ok()?)
+    }
+
+    /// Returns the name, mount path and source of each Secret volume.
+    fn secret_volumes(&self) -> impl Iterator<Item = (&'static str, &'static str, Value)> {
+        let (tls, kerberos) = (self.spec.tls.as_ref(), self.spec.kerberos.as_ref());
+        // Only ca.crt is mounted, because a CA's Secret may also hold its private key.
+        let ca = |name| json!({ "secretName": name, "items": [{ "key": "ca.crt", "path": "ca.crt" }] });
+        let volumes = [
+            tls.map(|tls| ("tls", TLS_DIRECTORY, json!({ "secretName": tls.secret_name }))),
+            tls.and_then(|tls| tls.ca_secret_name.as_ref()).map(|name| ("ca", CA_DIRECTORY, ca(name))),
+            kerberos
+                .map(|files| ("kerberos", KERBEROS_DIRECTORY, json!({ "secretName": files.secret_name }))),
+        ];
+        volumes.into_iter().flatten()
     }
 
     fn pod_template(&self, id: BrokerId, advertised: &[String]) -> Value {
@@ -92,9 +133,8 @@ impl StatefulSetBuilder<'_> {
             }
             None => json!({ "name": "data", "emptyDir": {} }),
         }];
-        volumes.extend(
-            spec.tls.iter().map(|tls| json!({ "name": "tls", "secret": { "secretName": tls.secret_name } })),
-        );
+        volumes
+            .extend(self.secret_volumes().map(|(name, _, source)| json!({ "name": name, "secret": source })));
         let pull_secrets: Option<Vec<_>> =
             pod.image_pull_secrets.map(|all| all.iter().map(|name| json!({ "name": name })).collect());
         json!({
@@ -136,14 +176,16 @@ impl StatefulSetBuilder<'_> {
                 .map(|(name, port)| json!({ "name": name, "containerPort": port })),
         );
         ports.extend(spec.listeners.iter().map(|listener| json!({ "containerPort": listener.port })));
-        let mut mounts = vec![json!({ "name": "data", "mountPath": "/var/lib/klamm" })];
+        let mut mounts = vec![json!({ "name": "data", "mountPath": VOLUME_DIRECTORY })];
         mounts.extend(
-            spec.tls.iter().map(|_| json!({ "name": "tls", "mountPath": TLS_DIRECTORY, "readOnly": true })),
+            self.secret_volumes()
+                .map(|(name, path, _)| json!({ "name": name, "mountPath": path, "readOnly": true })),
         );
         let default_resources = || json!({ "requests": { "cpu": "250m", "memory": "256Mi" } });
         json!({
             "name": "klamm",
             "image": spec.image,
+            "imagePullPolicy": spec.pod.as_ref().and_then(|pod| pod.image_pull_policy),
             "envFrom": spec.env_secret.as_ref().map(|name| json!([{ "secretRef": { "name": name } }])),
             "env": self.environment(id, advertised),
             "ports": ports,
@@ -187,7 +229,7 @@ impl StatefulSetBuilder<'_> {
         let mut values = self.variables.clone();
         let mut set = |name: &str, value: String| drop(values.insert(name.to_owned(), value));
         set("KLAMM_NODE_ID", id.to_string());
-        set("KLAMM_DATA", "/var/lib/klamm/data".to_owned());
+        set("KLAMM_DATA", format!("{VOLUME_DIRECTORY}/data"));
         set("KLAMM_LISTEN", listen);
         set("KLAMM_ADVERTISED_ADDRESS", addresses);
         set("KLAMM_LISTENER_SECURITY_PROTOCOL_MAP", protocols);
@@ -206,10 +248,16 @@ impl StatefulSetBuilder<'_> {
             from_secret("ADMIN_PASSWORD", names.admin_secret(), "password");
             set("KLAMM_SASL_FIRST_USER", format!("{ADMIN_USER}:$(ADMIN_PASSWORD)"));
         }
-        if spec.tls.is_some() {
+        if spec.kerberos.is_some() {
+            set("KRB5_CONFIG", format!("{KERBEROS_DIRECTORY}/krb5.conf"));
+            // The replay cache's default directory, /var/tmp, is on the read-only root file system.
+            set("KRB5RCACHEDIR", VOLUME_DIRECTORY.to_owned());
+        }
+        if let (Some(tls), Some(ca_key)) = (&spec.tls, self.ca_key) {
+            let ca_directory = if tls.ca_secret_name.is_some() { CA_DIRECTORY } else { TLS_DIRECTORY };
             set("KLAMM_SSL_CERTIFICATE_LOCATION", format!("{TLS_DIRECTORY}/tls.crt"));
             set("KLAMM_SSL_KEY_LOCATION", format!("{TLS_DIRECTORY}/tls.key"));
-            set("KLAMM_SSL_CA_LOCATION", format!("{TLS_DIRECTORY}/ca.crt"));
+            set("KLAMM_SSL_CA_LOCATION", format!("{ca_directory}/{ca_key}"));
             set("KLAMM_HTTP_SSL", "true".to_owned());
             set("KLAMM_PEER_SSL", "true".to_owned());
         }
@@ -245,6 +293,8 @@ mod tests {
             spec: &spec,
             variables: BTreeMap::new(),
             env_secret_hash: None,
+            ca_key: Some("ca.crt"),
+            default_pull_policy: default_pull_policy(None),
         };
         workload.stateful_set_for(3, &[]).revision
     }
@@ -256,6 +306,7 @@ mod tests {
         assert_eq!(revision(same), base);
         assert_ne!(revision(json!({ "image": "klamm:2" })), base);
         assert_ne!(revision(json!({ "pod": { "annotations": { "restart": "1" } } })), base);
+        assert_ne!(revision(json!({ "pod": { "imagePullPolicy": "Always" } })), base);
     }
 
     /// If this test fails, upgrading the operator restarts every broker. Mention that in the changelog.
