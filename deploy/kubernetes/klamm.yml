@@ -51,9 +51,12 @@ spec:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
             - { weight: 100, podAffinityTerm: { topologyKey: kubernetes.io/hostname, labelSelector: { matchLabels: { app: klamm } } } }
+      # A private registry needs imagePullSecrets: [{ name: SECRET }] here.
       containers:
         - name: klamm
           image: klamm
+          # For the tag latest, Kubernetes' default is Always, which fails on an image that was loaded into kind or minikube.
+          imagePullPolicy: IfNotPresent
           envFrom: [{ secretRef: { name: klamm-store } }]
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }

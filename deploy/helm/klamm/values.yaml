@@ -22,6 +22,9 @@ config: {}
 # A Secret with tls.crt and tls.key. It turns TLS on for Kafka clients and HTTP. caKey names its key with trusted certificates, such as ca.crt.
 tls: { secret: "", caKey: "" }
 
+# A Secret with krb5.keytab and optionally krb5.conf. In config, set sasl.kerberos.keytab: /etc/klamm/kerberos/krb5.keytab
+kerberos: { secret: "" }
+
 # Without a name, the namespace's default account. With create: true, or with annotations, the chart creates one, named as the release.
 serviceAccount: { name: "", annotations: {}, automountToken: false }
 

@@ -60,6 +60,11 @@
   {{- else if (.Values.tls).caKey -}}
     {{- $_ := set .ignored "tls.caKey" "it needs tls.secret, the Secret that has this key" -}}
   {{- end -}}
+  {{- if (.Values.kerberos).secret -}}
+    {{- $_ := set $all "KRB5_CONFIG" "/etc/klamm/kerberos/krb5.conf" -}}
+    {{- /* The replay cache's default directory, /var/tmp, is on the read-only root file system. */ -}}
+    {{- $_ := set $all "KRB5RCACHEDIR" "/var/lib/klamm" -}}
+  {{- end -}}
   {{- $given := dict -}}
   {{- include "klamm.flatten" (dict "config" .Values.config "prefix" "" "into" $given "keys" dict "ignored" .ignored) -}}
   {{- range $variable, $text := $given }}{{ $_ := set $all $variable $text }}{{ end -}}

@@ -15,6 +15,7 @@ disk: { size: any, class: any }
 clusterSecret: { name: a string, key: a string }
 config: a map
 tls: { secret: a string, caKey: a string }
+kerberos: { secret: a string }
 serviceAccount: { create: true or false, name: a string, annotations: a map, automountToken: true or false }
 antiAffinity: required, preferred or none
 resources: any

@@ -15,6 +15,10 @@
 {{- $volumes := .Values.volumes | default list -}}
 {{- $mounts := prepend (.Values.volumeMounts | default list) (dict "name" "data" "mountPath" "/var/lib/klamm") -}}
 {{- if .Values.store }}{{ $volumes = append $volumes (dict "name" "data" "emptyDir" dict) }}{{ end -}}
+{{- with (.Values.kerberos).secret -}}
+  {{- $volumes = append $volumes (dict "name" "kerberos" "secret" (dict "secretName" .)) -}}
+  {{- $mounts = append $mounts (dict "name" "kerberos" "mountPath" "/etc/klamm/kerberos" "readOnly" true) -}}
+{{- end -}}
 {{- with (.Values.tls).secret -}}
   {{- $volumes = append $volumes (dict "name" "tls" "secret" (dict "secretName" .)) -}}
   {{- $mounts = append $mounts (dict "name" "tls" "mountPath" "/etc/klamm/tls" "readOnly" true) -}}
