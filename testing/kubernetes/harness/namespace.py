@@ -120,15 +120,22 @@ class Namespace:
     def helm(self, *arguments: str | Path, stdin: str | None = None, check: bool = True) -> Done:
         return self._as_administrator("helm", arguments, stdin, check)
 
-    def certificates(self, *hosts: str) -> dict[str, str]:
-        """A new certificate for servers and clients. All of a test have the same authority."""
+    def certificates(self, *hosts: str, intermediate: bool = False) -> dict[str, str]:
+        """A new certificate for servers and clients. All of a test have the same authority, and the same intermediate one."""
         new = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30"
         names = ",".join(f"{'IP' if host.replace('.', '').isdigit() else 'DNS'}:{host}" for host in hosts)
         authority = f"{new} -subj /CN=authority -keyout ca.key -out ca.crt -addext keyUsage=keyCertSign"
-        leaf = f"{new} -subj /CN=klamm -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE"
+        issuer = "issuer" if intermediate else "ca"
+        leaf = f"{new} -subj /CN=klamm -keyout tls.key -out tls.crt -CA {issuer}.crt -CAkey {issuer}.key -addext basicConstraints=CA:FALSE"
         if not (self.folder / "ca.crt").exists():
             run(["openssl", *authority.split()], self._env(), self.folder)
+        if not (self.folder / f"{issuer}.crt").exists():
+            signed = f"{new} -subj /CN=issuer -keyout issuer.key -out issuer.crt -CA ca.crt -CAkey ca.key -addext keyUsage=keyCertSign"
+            run(["openssl", *signed.split()], self._env(), self.folder)
         run(["openssl", *leaf.split(), "-addext", f"subjectAltName={names}"], self._env(), self.folder)
+        if intermediate:
+            with (self.folder / "tls.crt").open("a") as chain:
+                chain.write((self.folder / "issuer.crt").read_text())
         return {name: (self.folder / name).read_text() for name in ("ca.crt", "tls.crt", "tls.key")}
 
     def s3(self) -> tuple[str, dict[str, str]]:

@@ -148,7 +148,8 @@ class Pod:
         host = self._host
         if self.name in host.held:
             raise NotYet("CrashLoopBackOff", "the test holds this pod")
-        if container["image"] not in host.images:
+        # As in kind, the images are on the nodes and in no registry.
+        if container["image"] not in host.images or container["imagePullPolicy"] == "Always":
             raise NotYet("ImagePullBackOff", f'Back-off pulling image "{container["image"]}"')
         mounts = {mount["mountPath"]: self._volume_folder(volume) / mount.get("subPath", "") for mount, volume in self._mounts(container)}
         hostname = self._pod["spec"].get("hostname", self.name)
