@@ -19,8 +19,8 @@ CLEAN = {name: value for name, value in os.environ.items() if not name.startswit
 WAIT_SECONDS = 60
 
 
-def eventually(look: Callable[[], object], expected: object = True) -> None:
-    until = time.monotonic() + WAIT_SECONDS
+def eventually(look: Callable[[], object], expected: object = True, wait_seconds: float = WAIT_SECONDS) -> None:
+    until = time.monotonic() + wait_seconds
     while (found := look()) != expected and time.monotonic() < until:
         time.sleep(0.1)
     assert found == expected

@@ -29,6 +29,7 @@ public final class Tools {
         Map.entry("configs", PACKAGE + "ConfigCommand"),
         Map.entry("groups", PACKAGE + "consumer.group.ConsumerGroupCommand"),
         Map.entry("share-groups", PACKAGE + "consumer.group.ShareGroupCommand"),
+        Map.entry("streams-groups", PACKAGE + "streams.StreamsGroupCommand"),
         Map.entry("console-share-consumer", PACKAGE + "consumer.ConsoleShareConsumer"),
         Map.entry("get-offsets", PACKAGE + "GetOffsetShell"),
         Map.entry("delete-records", PACKAGE + "DeleteRecordsCommand"),
