@@ -105,7 +105,6 @@ def test_member_that_does_not_revoke_is_removed(group):
 def test_static_member_returns_without_a_rebalance(group):
     static, other = group.join("a", instance_id="i"), group.join("b")
     group.settle()
-    assert group.try_join(instance_id="i")[0] == Error.UNRELEASED_INSTANCE_ID
     assert error_of(static.send(instance_id="j")) == (Error.UNKNOWN_MEMBER_ID, "Instance id j is unknown.")
     static.leave(-2)
     assert (other.heartbeat().epoch, len(other.active)) == (3, 2)
@@ -113,6 +112,8 @@ def test_static_member_returns_without_a_rebalance(group):
 
     successor = group.join("c", instance_id="i", process_id="a")
     assert (successor.epoch, successor.active, progress(group)) == (3, static.active, ("Stable", 3, 3))
+    # The refusals come last, because they make Kafka 4.4 lose the instance's cached assignment until the next epoch.
+    assert group.try_join(instance_id="i")[0] == Error.UNRELEASED_INSTANCE_ID
     assert first_error(static.send(member_epoch=3)) == Error.FENCED_INSTANCE_ID
     successor.leave()
     assert other.heartbeat().active == tasks(4)
