@@ -161,6 +161,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-http-client",
             "klamm-store-object",
             "klamm-store",
+            "klamm-protocol",
+            "klamm-records",
             "klamm-env",
         ],
     ),

@@ -9,11 +9,11 @@ import pyarrow.parquet
 import pytest
 from cluster import Backend
 from lake import running
-from processes import wait_for
+from processes import DEADLINE_S, wait_for
 from pyiceberg.table import StaticTable
 from topic import Topic, record
 
-from clients import delete_records, set_topic_config
+from clients import delete_records, new_producer, send, set_topic_config
 
 
 def local(url):
@@ -101,6 +101,35 @@ def test_gap_is_reported(lake, topic, cause, end):
     topic.wait(gap_offsets=end - 1, gaps=[{"partition": 0, "from": 1, "to": end}])
     topic.wait_for_metric("gap_offsets", end - 1)
     topic.check(messages[:1] + messages[end:])
+
+
+@pytest.mark.parametrize("cause", ["off", "paused"])
+@pytest.mark.parametrize("later_keys", ["", "c"], ids=["last", "inner"])
+def test_expired_tombstone_is_a_gap(topic, cause, later_keys):
+    number = topic.avro(record(amount="long"))
+    topic.create("upsert", config=COMPACTION | {"delete.retention.ms": "0"}).commit([{"key": "a", "value": number({"amount": 1})}])
+    if cause == "off":
+        switch_off(topic)
+    topic.configure(retention_wait_ms=200)
+    incompatible = topic.avro(record(amount="string"))({"amount": "one"})
+    topic.send([{"key": "b", "value": incompatible}])
+    topic.send([{"key": "a"}])
+    topic.send({"key": key, "value": incompatible} for key in later_keys)
+    wait_for("the tombstone expires", lambda: b"a" not in [message.key() for message in topic.messages()])
+    topic.configure(incompatible_schema="add-column", mode="upsert")
+    status = topic.caught_up()
+    assert (status["gap_offsets"], status["gaps"]) == (1, [{"partition": 0, "from": 2, "to": 3}])
+
+
+def test_transactions_leave_no_gap(lake, topic):
+    topic.create("upsert", config={"delete.retention.ms": "0"}).commit([{"key": "first", "value": "v"}])
+    producer = new_producer(lake, transactional_id=topic.name)
+    producer.init_transactions(DEADLINE_S)
+    for end in (producer.abort_transaction, producer.commit_transaction):
+        producer.begin_transaction()
+        send(producer, topic.name, [{"key": end.__name__, "value": "v"}] * 3)
+        end(DEADLINE_S)
+    assert topic.wait(rows=2, lag=0)["gaps"] == []
 
 
 def test_mode_changes(topic):

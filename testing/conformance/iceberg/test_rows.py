@@ -26,6 +26,23 @@ def test_backfill_of_all_codecs(lake, topic):
     assert topic.table().current_snapshot().summary["klamm.offsets"] == "300,301,302,303,304"
 
 
+def test_dictionaries_and_several_pages(topic):
+    tags = {"type": "array", "items": ["null", "string"]}
+    flag, rare = ["null", "boolean"], ["null", "string"]
+    encode = topic.avro(record(id="long", small="int", ratio="float", flag=flag, text="string", rare=rare, tags=tags))
+
+    def row(n):
+        scalars = {"id": n % 300, "small": -(n // 700), "ratio": n % 5 / 2, "flag": [None, True, False][n % 3], "text": f"{n:0400}"}
+        return scalars | {"rare": "x" * 5000 if n < 300 else None, "tags": [str(n % 9) * 200, None, "", "t" * 300][: n % 5]}
+
+    topic.create("off").send(encode(row(n)) for n in range(3001))
+    topic.configure(mode="append")
+    topic.compare([each for each in topic.check() if each["id"] == 299], "id = 299")
+    # Compaction reads the file back, and merges it with others of its size.
+    topic.compact([encode(row(0))])
+    topic.check()
+
+
 def test_only_committed_transactions(lake, topic):
     topic.create()
     producer = new_producer(lake, transactional_id=topic.name, transaction_timeout_ms=600_000)

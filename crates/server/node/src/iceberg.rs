@@ -74,7 +74,7 @@ pub(crate) fn start(
         client,
         warehouse: match location::configured_warehouse(config, env)? {
             Some(warehouse) => Ok(warehouse),
-            None => location::default_warehouse(&stores.plan, env, temporary.as_deref()),
+            None => location::default_warehouse(&stores.plan, env, temporary.as_deref()).map_err(Arc::new),
         },
         scratch_folder: stores.plan.folder().unwrap_or_else(std::env::temp_dir),
         memory_bytes: stores.memory.iceberg_bytes,
@@ -140,6 +140,11 @@ impl IcebergService {
             commit_interval: Duration::from_millis(value("klamm.iceberg.commit.interval.ms").parse().ok()?),
             snapshot_retention_ms: value("klamm.iceberg.snapshot.retention.ms").parse().ok()?,
             purge_interval_ms: value("klamm.iceberg.purge.interval.ms").parse().ok()?,
+            delete_retention_ms: topic
+                .configs
+                .get("delete.retention.ms")
+                .and_then(|ms| ms.trim().parse().ok())
+                .unwrap_or_else(|| self.broker.tunables().log.delete_retention_ms),
             has_record_subjects: ["klamm.key.subject.strategy", "klamm.value.subject.strategy"]
                 .map(|name| value(name) != "topic"),
         })

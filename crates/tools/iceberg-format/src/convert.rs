@@ -10,6 +10,7 @@ use crate::{
     decoder::{Decoder, DecoderKey, row_without_schema},
     layout::Layout,
     mapping::{Incompatible, Mapping, OnIncompatible, Writer},
+    rejection::Rejection,
     shred::Plan,
     system_columns::KafkaRecord,
 };
@@ -41,7 +42,7 @@ impl Mode {
     }
 }
 
-/// What a record means for the table.
+/// The effect of a record on the table.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// A row was appended.
@@ -49,7 +50,7 @@ pub enum Outcome {
     /// The row of the record's key must be deleted.
     Delete,
     /// The record belongs in the error table, for this reason.
-    Rejected(String),
+    Rejected(Rejection),
 }
 
 /// The reason why a record was not converted. The caller resolves it, and passes the record again.
@@ -67,7 +68,7 @@ pub enum Interruption {
 
 enum Failure {
     Interrupted(Interruption),
-    Rejected(String),
+    Rejected(Rejection),
 }
 
 /// Converts the records of one topic.
@@ -78,7 +79,7 @@ pub struct Converter {
     layout: Arc<Layout>,
     /// Whether keys, and values, have schemas.
     has_subject: [Option<bool>; 2],
-    schemas: HashMap<SchemaId, Result<Arc<Schema>, String>>,
+    schemas: HashMap<SchemaId, Result<Arc<Schema>, Mismatch>>,
     decoders: HashMap<DecoderKey, Arc<Decoder>>,
     /// The plans for the current layout.
     plans: HashMap<DecoderKey, Result<Plan, Incompatible>>,
@@ -112,8 +113,8 @@ impl Converter {
         self.has_subject = self.has_subject.map(|known| known.filter(|exists| *exists));
     }
 
-    /// Adds a schema, or the reason why there is none with this id.
-    pub fn add_schema(&mut self, id: SchemaId, schema: Result<Arc<Schema>, String>) {
+    /// Adds a schema, or the error of all records with this id.
+    pub fn add_schema(&mut self, id: SchemaId, schema: Result<Arc<Schema>, Mismatch>) {
         if self.schemas.len() >= CACHED_SCHEMAS_MAX {
             self.schemas.clear();
         }
@@ -139,19 +140,17 @@ impl Converter {
 
     fn write_row(&mut self, record: &KafkaRecord<'_>, columns: &mut Columns) -> Result<Outcome, Failure> {
         match (self.mode, record.key, record.value) {
-            (Mode::Upsert, None, _) => return Err(Failure::Rejected("an upsert needs a key".to_owned())),
+            (Mode::Upsert, None, _) => return Err(Failure::Rejected(Rejection::MissingKey)),
             (Mode::Upsert, _, None) => return Ok(Outcome::Delete),
             _ if record.timestamp_ms != -1 && record.valid_timestamp_ms().is_none() => {
-                let reason =
-                    format!("the timestamp {} ms is outside the years 1 to 9999", record.timestamp_ms);
-                return Err(Failure::Rejected(reason));
+                return Err(Failure::Rejected(Rejection::Timestamp(record.timestamp_ms)));
             }
             _ => record.start_row(columns),
         }
         if let Some(value) = record.value {
             let outcome = match self.write_decoded(Side::Value, value, record, columns)? {
                 Ok(outcome) => outcome,
-                Err(mismatch) => self.write_raw(value, &mismatch, columns)?,
+                Err(mismatch) => self.write_raw(value, mismatch, columns)?,
             };
             if outcome != Outcome::Row {
                 return Ok(outcome);
@@ -177,12 +176,12 @@ impl Converter {
     fn write_raw(
         &mut self,
         mut value: &[u8],
-        mismatch: &Mismatch,
+        mismatch: Mismatch,
         columns: &mut Columns,
     ) -> Result<Outcome, Failure> {
         let Some(id) = self.mapping.origins.raw_value else {
             if self.has_subject(Side::Value)? {
-                return Err(Failure::Rejected(format!("the value can't be decoded: {mismatch}")));
+                return Err(Failure::Rejected(Rejection::Undecodable(mismatch)));
             }
             self.mapping.add_raw_columns();
             return Err(self.change_layout());
@@ -214,7 +213,7 @@ impl Converter {
         let body = framed.body();
         let decoder = match self.decoder(side, framed.id, &body).map_err(Failure::Interrupted)? {
             Ok(decoder) => decoder,
-            Err(reason) => return Ok(Err(Mismatch::new(reason))),
+            Err(mismatch) => return Ok(Err(mismatch)),
         };
         // Only a record that matches its schema may change the table, or pause the export.
         match decoder.decode(&body) {
@@ -228,7 +227,7 @@ impl Converter {
         side: Side,
         id: SchemaId,
         body: &[u8],
-    ) -> Result<Result<Arc<Decoder>, String>, Interruption> {
+    ) -> Result<Result<Arc<Decoder>, Mismatch>, Interruption> {
         let schema = match self.schemas.get(&id).ok_or(Interruption::NeedsSchema(side, id))? {
             Ok(schema) => schema,
             Err(reason) => return Ok(Err(reason.clone())),
@@ -242,7 +241,8 @@ impl Converter {
             self.decoders.clear();
             self.plans.clear();
         }
-        let decoder = Decoder::new(key.clone(), Arc::clone(schema), self.mode == Mode::Upsert);
+        let decoder = Decoder::new(key.clone(), Arc::clone(schema), self.mode == Mode::Upsert)
+            .map_err(|invalid| Mismatch::new(invalid.0));
         Ok(decoder.map(|decoder| Arc::clone(self.decoders.entry(key).or_insert(Arc::new(decoder)))))
     }
 
@@ -263,12 +263,10 @@ impl Converter {
         match plan {
             Ok(plan) => match plan.append(fields, columns) {
                 Ok(()) => Ok(Outcome::Row),
-                Err(mismatch) => {
-                    Err(Failure::Rejected(format!("the {} does not fit the table: {mismatch}", side.name())))
-                }
+                Err(mismatch) => Err(Failure::Rejected(Rejection::Unfit { side, mismatch })),
             },
             Err(reason) if self.policy == OnIncompatible::Reject => {
-                Err(Failure::Rejected(format!("schema {id} is incompatible with the table: {reason}")))
+                Err(Failure::Rejected(Rejection::Incompatible(id, reason.clone().into())))
             }
             Err(reason) => Err(Failure::Interrupted(Interruption::Incompatible(id, reason.clone()))),
         }

@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
-use klamm_schema::{Datum, Field, FieldIdentity, Mismatch, Schema, SchemaId, SchemaType, Shape, Side};
+use klamm_schema::{
+    Datum, Field, FieldIdentity, InvalidSchema, Mismatch, Schema, SchemaId, SchemaType, Shape, Side,
+};
 
 use crate::{
     json::{self, Members},
+    rejection::Rejection,
     source::{SourceField, SourceType},
 };
 
@@ -34,9 +37,12 @@ enum RowPosition {
 }
 
 impl Decoder {
-    pub(crate) fn new(key: DecoderKey, schema: Arc<Schema>, unwraps_envelopes: bool) -> Result<Self, String> {
-        let (mut shape, identities) =
-            schema.shape_with_identities(key.2.as_deref()).map_err(|error| error.0)?;
+    pub(crate) fn new(
+        key: DecoderKey,
+        schema: Arc<Schema>,
+        unwraps_envelopes: bool,
+    ) -> Result<Self, InvalidSchema> {
+        let (mut shape, identities) = schema.shape_with_identities(key.2.as_deref())?;
         let (fields, position) = match (key.0, SourceType::of(&mut shape, &mut identities.into_iter(), 0)) {
             (Side::Value, SourceType::Struct(fields)) => {
                 envelope(&fields).filter(|_| unwraps_envelopes).unwrap_or((fields, RowPosition::Record))
@@ -62,7 +68,7 @@ impl Decoder {
     }
 
     /// Returns the values from the first top-level field on, or None if the record is null or a deletion.
-    pub(crate) fn row<'a>(&self, datums: &'a [Datum<'a>]) -> Result<Option<&'a [Datum<'a>]>, String> {
+    pub(crate) fn row<'a>(&self, datums: &'a [Datum<'a>]) -> Result<Option<&'a [Datum<'a>]>, Rejection> {
         Ok(match (&self.position, &self.shape) {
             (RowPosition::Whole, _) => Some(datums),
             _ if datums[0] == Datum::Null => None,
@@ -102,19 +108,18 @@ fn skip<'a>(datums: &'a [Datum<'a>], shape: &Shape) -> &'a [Datum<'a>] {
 }
 
 /// Returns the row after a change event, or None for a deletion.
-fn changed_row<T>(operation: &[u8], after: Option<T>) -> Result<Option<T>, String> {
+fn changed_row<T>(operation: &[u8], after: Option<T>) -> Result<Option<T>, Rejection> {
     match (operation, after) {
         (b"d", _) => Ok(None),
         (_, Some(row)) => Ok(Some(row)),
-        (_, None) => Err(format!(
-            "the change event '{:.20}' has no row in `after`",
-            String::from_utf8_lossy(operation)
-        )),
+        (_, None) => {
+            Err(Rejection::MissingRow { operation: String::from_utf8_lossy(operation).into_owned() })
+        }
     }
 }
 
 /// Returns the value of an upsert without a schema: the row of an envelope in JSON, or None for its deletion, or else the value itself.
-pub(crate) fn row_without_schema(value: &[u8]) -> Result<Option<&[u8]>, String> {
+pub(crate) fn row_without_schema(value: &[u8]) -> Result<Option<&[u8]>, Rejection> {
     let Some(Ok(members)) = value.starts_with(b"{").then(|| serde_json::from_slice::<Members<'_>>(value))
     else {
         return Ok(Some(value));

@@ -4,6 +4,7 @@
 //! [`FileWriter`] encodes those as Parquet. [`manifest`] and [`metadata`] have the files that describe a table. The readers accept only
 //! files that this crate wrote.
 
+mod chunk;
 mod columns;
 mod convert;
 mod decoder;
@@ -15,6 +16,8 @@ pub mod manifest;
 mod mapping;
 pub mod metadata;
 mod partitioning;
+mod rejection;
+mod rle;
 mod schema;
 mod shred;
 mod source;
@@ -31,6 +34,7 @@ pub use file_writer::{EncodedFile, FileWriter};
 pub use layout::Layout;
 pub use mapping::{Incompatible, Mapping, OnIncompatible};
 pub use partitioning::Partitioning;
+pub use rejection::Rejection;
 
 /// A file of a table can't be encoded or decoded.
 #[derive(Debug, thiserror::Error)]

@@ -12,7 +12,7 @@ use crate::{
     metadata::{PartitionSpec, Snapshot, TableMetadata},
 };
 
-/// What a file, or the files of a manifest, contain.
+/// The kind of rows in a file, or in the files of a manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Content {
     /// Rows.
@@ -44,7 +44,7 @@ pub struct ColumnStats {
 pub struct TableFile {
     /// The file's URL.
     pub path: String,
-    /// What it contains.
+    /// The kind of its rows.
     pub content: Content,
     /// The partition of its rows, or of the rows that it deletes.
     pub partition: Partition,
@@ -57,7 +57,7 @@ pub struct TableFile {
     pub stats: Vec<ColumnStats>,
 }
 
-/// What the snapshot that wrote a manifest did with a file.
+/// The change to a file in the snapshot that wrote the manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
     /// It kept the file.
@@ -86,7 +86,7 @@ pub struct Entry {
 pub struct Manifest {
     /// The manifest's URL.
     pub path: String,
-    /// What its files contain.
+    /// The kind of rows in its files.
     pub content: Content,
     /// The id of their partition spec.
     pub spec_id: i32,

@@ -1,13 +1,13 @@
 //! The reasons why an export stops or fails. Their messages appear in its status.
 
-use std::{io, path::PathBuf};
+use std::{io, path::PathBuf, sync::Arc};
 
 use klamm_iceberg_api::ExportState;
 use klamm_iceberg_format::{FormatError, Incompatible};
 use klamm_schema::SchemaId;
 use klamm_store::{BlobError, ConnectError, PutError};
 
-use crate::outside::PublishError;
+use crate::{outside::PublishError, warehouse::NoWarehouse};
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -16,7 +16,7 @@ const REBUILD: &str = "set klamm.iceberg.mode=off, delete the table's folder, an
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("{0}")]
-    NoWarehouse(String),
+    NoWarehouse(Arc<NoWarehouse>),
     #[error("iceberg.store can't be opened: {0}")]
     Connect(#[from] ConnectError),
     #[error("the folder {0} can't be used: {1}")]
@@ -45,6 +45,8 @@ pub(crate) enum Error {
     KeyIndex(#[from] Box<redb::Error>),
     #[error("the topic can't be read: {0}")]
     Fetch(#[from] klamm_client::Error),
+    #[error("a batch of the topic is damaged: {0}")]
+    Batch(#[from] klamm_records::BatchError),
     #[error("partition {0} of the topic is not available")]
     Unavailable(i32),
     #[error("the export is waiting for the mirror to copy a schema")]
@@ -74,6 +76,7 @@ impl Error {
         matches!(
             self,
             Self::Fetch(_)
+                | Self::Batch(_)
                 | Self::Unavailable(_)
                 | Self::Truncated { .. }
                 | Self::Registry(_)

@@ -3,6 +3,8 @@
 //! The commit to the topic's table decides for both: it has the offsets, and names the new files of the error table. Those are added
 //! right after it, or at the next takeover.
 
+use std::sync::Arc;
+
 use klamm_client::{At, TopicPartition};
 use klamm_iceberg_api::{ExportGap, Namespace};
 use klamm_iceberg_format::{Mapping, Partitioning, manifest::TableFile, metadata::TableMetadata};
@@ -31,6 +33,9 @@ pub(crate) struct Progress {
     pub(crate) offsets: Vec<i64>,
     pub(crate) gap_offsets: u64,
     pub(crate) gaps: Vec<ExportGap>,
+    /// The table's rows reflect all tombstones that were committed before this time.
+    #[serde(default)]
+    pub(crate) caught_up_ms: i64,
     /// The files that the last round wrote for the error table.
     error_files: Vec<TableFile>,
 }
@@ -47,6 +52,10 @@ impl Progress {
 
     pub(crate) fn skip_gap(&mut self, gap: ExportGap) {
         self.offsets[gap.partition as usize] = gap.to;
+        self.add_gap(gap);
+    }
+
+    pub(crate) fn add_gap(&mut self, gap: ExportGap) {
         self.gap_offsets += gap.to.abs_diff(gap.from);
         self.gaps.drain(..self.gaps.len().saturating_sub(GAPS_LISTED_MAX - 1));
         self.gaps.push(gap);
@@ -61,7 +70,7 @@ impl ExportedTopic {
 
 impl Host {
     pub(crate) fn warehouse(&self) -> Result<&Warehouse> {
-        self.warehouse.as_ref().map_err(|reason| Error::NoWarehouse(reason.clone()))
+        self.warehouse.as_ref().map_err(|reason| Error::NoWarehouse(Arc::clone(reason)))
     }
 
     pub(crate) async fn table_folder(

@@ -84,7 +84,7 @@ impl Exports {
 
     /// Returns the reason why this broker can't export any topic, if there is one.
     pub fn unavailable_reason(&self) -> Option<String> {
-        self.host.warehouse.as_ref().err().cloned()
+        self.host.warehouse.as_ref().err().map(ToString::to_string)
     }
 
     /// Returns an offset below which the table has a partition's records. If that is below `wanted`, it is refreshed for the next call.

@@ -1,12 +1,15 @@
-//! What the exports need from their broker.
+//! The resources and settings that a broker gives its exports.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use klamm_client::Client;
 use klamm_iceberg_format::{Mode, OnIncompatible, Partitioning};
 use klamm_registry_client::RegistryClient;
 
-use crate::{outside::OutsideCatalog, warehouse::Warehouse};
+use crate::{
+    outside::OutsideCatalog,
+    warehouse::{NoWarehouse, Warehouse},
+};
 
 /// The resources of a broker's exports.
 pub struct Host {
@@ -18,8 +21,8 @@ pub struct Host {
     pub client: Client,
     /// The registry of the topics' schemas.
     pub registry: RegistryClient,
-    /// The store of the tables, or a message that says how to configure one.
-    pub warehouse: Result<Warehouse, String>,
+    /// The store of the tables, or the reason why there is none.
+    pub warehouse: Result<Warehouse, Arc<NoWarehouse>>,
     /// An existing folder for the temporary files of key indexes.
     pub scratch_folder: PathBuf,
     /// The memory that all exports share.
@@ -53,6 +56,8 @@ pub struct ExportedTopic {
     pub snapshot_retention_ms: i64,
     /// `klamm.iceberg.purge.interval.ms`
     pub purge_interval_ms: i64,
+    /// `delete.retention.ms`
+    pub delete_retention_ms: i64,
     /// For keys and for values: true if their subjects are named after the records' types.
     pub has_record_subjects: [bool; 2],
 }

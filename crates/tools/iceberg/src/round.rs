@@ -2,11 +2,14 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use klamm_client::{At, Fetched, Fetcher, Isolation, Record};
+use klamm_client::{At, Client, Fetched, Fetcher, Isolation, Record, TopicPartition};
 use klamm_env::busy;
 use klamm_iceberg_api::ExportGap;
-use klamm_iceberg_format::{Converter, Interruption, Mapping, Mode, Outcome, system_columns::KafkaRecord};
+use klamm_iceberg_format::{
+    Converter, Interruption, Mapping, Mode, Outcome, Rejection, system_columns::KafkaRecord,
+};
 use klamm_registry_client::Error as RegistryError;
+use klamm_schema::Mismatch;
 use tokio::{sync::SemaphorePermit, time::timeout};
 
 use crate::{
@@ -15,6 +18,7 @@ use crate::{
     export::{Export, Progress},
     file_name::RowId,
     host::{ExportedTopic, Host},
+    inspect::{self, PARTITION_BYTES_MAX, Unreadable},
     key_index::KeyIndex,
     memory::{Limits, Memory},
     schema_wait::SchemaWait,
@@ -29,10 +33,8 @@ const FAILING_TIME_MAX: Duration = Duration::from_millis(500);
 const FILES_MAX: usize = 1000;
 const RESPONSE_BYTES_MIN: usize = 64 << 10;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
-/// The fetcher accepts a single batch of eight times this size after decompression.
-const PARTITION_BYTES_MAX: usize = 32 << 20;
 
-/// Why a round stopped reading.
+/// The reason why a round stopped reading.
 pub(crate) enum RoundEnd {
     /// It has reached the end that each partition had during the round.
     CaughtUp,
@@ -55,7 +57,11 @@ impl Export {
         if topic.mode == Mode::Upsert && self.index.is_none() {
             self.index = Some(KeyIndex::build(&self.table, &host.scratch_folder, memory).await?);
         }
-        let limits = memory.limits;
+        let (limits, started_ms) = (memory.limits, self.table.now_ms());
+        let has_rows = self.table.rows() > 0;
+        if !has_rows {
+            self.progress.caught_up_ms = started_ms;
+        }
         self.progress.offsets.resize(self.progress.offsets.len().max(topic.partitions), 0);
         let (before, spec_id) = (self.progress.offsets.clone(), self.table.metadata.default_spec_id);
         self.table.metadata.set_partitioning(topic.partitioning);
@@ -68,6 +74,9 @@ impl Export {
             topic,
             memory,
             turn: None,
+            deadline: None,
+            needs_tombstones: has_rows && topic.mode == Mode::Upsert,
+            rejections: BTreeMap::new(),
             schema_wait: &mut self.schema_wait,
             rows: Batch::new(&self.table, Arc::clone(converter.layout()), limits),
             errors: Batch::new(&self.errors, Mapping::for_errors().layout(), error_limits),
@@ -91,6 +100,9 @@ impl Export {
             added.extend(self.table.put_deletes(replaced, &added, self.table.now_ms()).await?);
         }
         drop(turn);
+        if matches!(end, RoundEnd::CaughtUp) {
+            self.progress.caught_up_ms = started_ms;
+        }
         if self.progress.offsets != before || self.table.metadata.default_spec_id != spec_id {
             self.table.metadata.set_mapping(converter.mapping());
             self.commit(added, error_files).await?;
@@ -105,6 +117,12 @@ struct Round<'a> {
     memory: &'a Memory,
     /// It is taken when the first records arrive, so that an unavailable topic does not hold up others.
     turn: Option<SemaphorePermit<'a>>,
+    /// The end of the time limit, which starts with the first records.
+    deadline: Option<Duration>,
+    /// True if a missed tombstone could leave a deleted key in the table.
+    needs_tombstones: bool,
+    /// The records of the current fetch that go to the error table without a conversion, by offset.
+    rejections: BTreeMap<i64, Rejection>,
     schema_wait: &'a mut SchemaWait,
     converter: Converter,
     rows: Batch<'a>,
@@ -129,18 +147,31 @@ impl Round<'_> {
         fetcher.limit_memory(self.memory.limits.buffer_bytes);
         fetcher.client().refresh(Some(std::slice::from_ref(&self.topic.name)), false).await?;
         let (mut response_bytes, mut advanced_at) = (RESPONSE_BYTES_MIN, clock.monotonic());
-        // The time limit starts with the first records.
-        let mut deadline = None::<Duration>;
+        // One unreadable batch fails a whole response, so the batches before it are fetched one by one.
+        let mut is_stepping = false;
         while let Some((&unfinished, _)) = ends.first_key_value() {
-            let wait = deadline.map_or(FETCH_TIMEOUT, |deadline| deadline.saturating_sub(clock.monotonic()));
+            let wait =
+                self.deadline.map_or(FETCH_TIMEOUT, |deadline| deadline.saturating_sub(clock.monotonic()));
             if self.is_full() || wait.is_zero() {
                 return Ok(RoundEnd::Backlog);
             }
-            fetcher = fetcher.in_responses_of(response_bytes as i32);
+            fetcher = fetcher.in_responses_of(if is_stepping { 1 } else { response_bytes as i32 });
             let Ok(response) = timeout(wait, self.fetch(&mut fetcher)).await else {
-                return deadline.map(|_| RoundEnd::Backlog).ok_or(Error::Unavailable(unfinished));
+                return self.deadline.map(|_| RoundEnd::Backlog).ok_or(Error::Unavailable(unfinished));
             };
-            let response = response?;
+            let response = match response {
+                Err(error @ Error::Fetch(klamm_client::Error::Other(_))) => {
+                    if is_stepping
+                        && !self.skip_unreadable(&mut fetcher, ends.keys().copied().collect()).await?
+                    {
+                        return Err(error);
+                    }
+                    fetcher.forget();
+                    (is_stepping, advanced_at) = (!is_stepping, clock.monotonic());
+                    continue;
+                }
+                response => response?,
+            };
             let records = response.iter().flat_map(|fetched| &fetched.records);
             let decoded_bytes: usize = records.map(|record| size_of::<Record>() + record.bytes_max()).sum();
             if response.is_empty() && clock.monotonic() > advanced_at + FAILING_TIME_MAX {
@@ -157,10 +188,9 @@ impl Round<'_> {
             for fetched in response {
                 let partition = fetched.of.partition;
                 let has_advanced = fetched.next > self.progress.offsets[partition as usize];
-                if !self.append(partition, &fetched.records).await? {
+                if !self.append_fetched(fetcher.client(), &fetched).await? {
                     return Ok(RoundEnd::Backlog);
                 }
-                self.progress.offsets[partition as usize] = fetched.next;
                 if has_advanced {
                     advanced_at = clock.monotonic();
                 }
@@ -171,7 +201,7 @@ impl Round<'_> {
                 }
             }
             if decoded_bytes > 0 {
-                deadline.get_or_insert(clock.monotonic() + READ_TIME_MAX);
+                self.deadline.get_or_insert(clock.monotonic() + READ_TIME_MAX);
             } else if clock.monotonic() > advanced_at + FETCH_TIMEOUT {
                 return Err(Error::Unavailable(unfinished));
             }
@@ -184,7 +214,11 @@ impl Round<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.rows.files.len() >= FILES_MAX || size_of_val(&*self.replaced) >= self.memory.limits.buffer_bytes
+        // A file that starts late would stay small, and compaction would write its rows again.
+        let is_late = |deadline| self.host.client.env().clock.monotonic() + READ_TIME_MAX / 2 > deadline;
+        (self.rows.is_stored() && self.deadline.is_some_and(is_late))
+            || self.rows.files.len() >= FILES_MAX
+            || size_of_val(&*self.replaced) >= self.memory.limits.buffer_bytes
     }
 
     /// Returns the next response, after skipping any gaps.
@@ -223,6 +257,78 @@ impl Round<'_> {
         }
     }
 
+    /// Moves the unreadable batches at the partitions' offsets to the error table. Returns false if there is none.
+    #[klamm_env::boxed]
+    async fn skip_unreadable(&mut self, fetcher: &mut Fetcher, partitions: Vec<i32>) -> Result<bool> {
+        if self.turn.is_none() {
+            self.turn = Some(self.memory.turn().await);
+        }
+        let mut has_skipped = false;
+        for partition in partitions {
+            let (of, from) =
+                (TopicPartition::new(&self.topic.name, partition), self.progress.offsets[partition as usize]);
+            let Some(Unreadable { offsets, batch, reason }) =
+                inspect::unreadable(fetcher.client(), &of, from).await?
+            else {
+                continue;
+            };
+            let (offset, to, timestamp_ms) = (offsets.start, offsets.end, batch.header().max_timestamp);
+            tracing::warn!(
+                topic = of.topic,
+                partition,
+                from,
+                to,
+                "the export to Iceberg skips unreadable records"
+            );
+            let record = KafkaRecord {
+                partition,
+                offset,
+                timestamp_ms,
+                value: Some(batch.bytes()),
+                ..KafkaRecord::default()
+            };
+            self.errors.append(None, |columns| record.append_rejected(&reason.to_string(), columns));
+            self.progress.skip_gap(ExportGap { partition, from, to });
+            self.errors.free_memory().await?;
+            fetcher.seek(&of, to);
+            has_skipped = true;
+        }
+        self.deadline.get_or_insert(self.host.client.env().clock.monotonic() + READ_TIME_MAX);
+        Ok(has_skipped)
+    }
+
+    /// Appends a partition's part of a response, and reports the gaps that compaction left in it. Returns false if the round became full.
+    async fn append_fetched(&mut self, client: &Client, fetched: &Fetched) -> Result<bool> {
+        let (partition, index) = (fetched.of.partition, fetched.of.partition as usize);
+        // Until a tombstone can have expired, compaction has removed only records that a later one replaces.
+        let behind_ms = client.env().clock.steady_ms() - self.progress.caught_up_ms;
+        let mut gaps = match self.needs_tombstones && behind_ms >= self.topic.delete_retention_ms {
+            true => inspect::compacted_offsets(client, fetched, self.progress.offsets[index]).await?,
+            false => Vec::new(),
+        };
+        self.rejections = inspect::invalid_header_names(client, fetched).await?;
+        let result = self.append(partition, &fetched.records).await;
+        if matches!(result, Ok(true)) {
+            self.progress.offsets[index] = fetched.next;
+        }
+        // The next round finds the later gaps again.
+        gaps.retain(|gap| gap.end <= self.progress.offsets[index]);
+        if let (Some(first), Some(last)) = (gaps.first(), gaps.last()) {
+            let (topic, from, to) = (&self.topic.name, first.start, last.end);
+            tracing::warn!(
+                topic,
+                partition,
+                from,
+                to,
+                "records were compacted before their export to Iceberg"
+            );
+        }
+        for gap in gaps {
+            self.progress.add_gap(ExportGap { partition, from: gap.start, to: gap.end });
+        }
+        result
+    }
+
     /// Appends records of a partition. Returns false if the round became full before the last one.
     async fn append(&mut self, partition: i32, mut records: &[Record]) -> Result<bool> {
         while !records.is_empty() && !self.is_full() {
@@ -244,11 +350,16 @@ impl Round<'_> {
             let table_partition =
                 record.valid_timestamp_ms().and_then(|ms| self.topic.partitioning.apply(ms));
             let (outcome, row) =
-                self.rows.append(table_partition, |columns| self.converter.convert(&record, columns));
+                self.rows.append(table_partition, |columns| match self.rejections.remove(offset) {
+                    Some(rejection) => Ok(Outcome::Rejected(rejection)),
+                    None => self.converter.convert(&record, columns),
+                });
             match (outcome, &mut self.index) {
                 (Err(interruption), _) => return Ok(Some(interruption)),
                 (Ok(Outcome::Rejected(reason)), _) => {
-                    _ = self.errors.append(None, |columns| record.append_rejected(&reason, columns))
+                    _ = self
+                        .errors
+                        .append(None, |columns| record.append_rejected(&reason.to_string(), columns))
                 }
                 (Ok(outcome), Some(index)) => {
                     index.upsert(&record, (outcome == Outcome::Row).then_some(row), &mut self.replaced)?
@@ -290,7 +401,7 @@ impl Round<'_> {
                 match registry.schema(&side.subject(&topic.name), id).await {
                     Err(error @ (RegistryError::Record(_) | RegistryError::Invalid(_))) => {
                         self.await_mirror(partition, offset).await?;
-                        self.converter.add_schema(id, Err(error.to_string()));
+                        self.converter.add_schema(id, Err(Mismatch::new(error.to_string())));
                     }
                     schema => self.converter.add_schema(id, Ok(schema?)),
                 }

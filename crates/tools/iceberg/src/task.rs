@@ -111,10 +111,14 @@ impl Task {
         // Garbage may be the reason why the last round did not fit into the store.
         self.clean_up(export, &mut upkeep).await?;
         loop {
+            let started_ms = export.table.now_ms();
             let (started_at, lag) = (self.now(), self.shared.measure_lag(&self.host).await.lag);
             let topic = self.shared.topic();
             let end = match lag {
-                Some(0) => RoundEnd::CaughtUp,
+                Some(0) => {
+                    export.progress.caught_up_ms = started_ms;
+                    RoundEnd::CaughtUp
+                }
                 _ => export.run_round(&self.host, &self.memory, &topic).await?,
             };
             self.report_figures(export);

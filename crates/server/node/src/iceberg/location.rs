@@ -6,7 +6,7 @@ use std::{
 };
 
 use klamm_env::{Env, OsDisk};
-use klamm_iceberg::{OutsideCatalog, OutsideCatalogSettings, Warehouse};
+use klamm_iceberg::{NoWarehouse, OutsideCatalog, OutsideCatalogSettings, Warehouse};
 use klamm_model::StorageClass;
 use parking_lot::Mutex;
 
@@ -62,12 +62,12 @@ pub(super) fn configured_warehouse(config: &Config, env: &Env) -> Result<Option<
     })
 }
 
-/// Returns the default store, or the message for a cluster that has none.
+/// Returns the default store, or the reason why the cluster has none.
 pub(super) fn default_warehouse(
     plan: &StorePlan,
     env: &Env,
     temporary: Option<&TemporaryFolder>,
-) -> Result<Warehouse, String> {
+) -> Result<Warehouse, NoWarehouse> {
     if let Some(folder) = temporary {
         return open_folder(env, &folder.0);
     }
@@ -77,10 +77,7 @@ pub(super) fn default_warehouse(
             open(env, &format!("{}/iceberg{parameters}", base_url.trim_end_matches('/')))
         }
         (None, StoreLocation::Folder(folder)) => open_folder(env, &folder.join("iceberg")),
-        (None, _) => {
-            Err("tables need a store that all brokers reach: set iceberg.store, such as s3://BUCKET/PREFIX"
-                .to_owned())
-        }
+        (None, _) => Err(NoWarehouse::NotConfigured),
     }
 }
 
@@ -92,21 +89,19 @@ fn object_store_url(location: &StoreLocation) -> Option<&str> {
     }
 }
 
-fn open(env: &Env, store: &str) -> Result<Warehouse, String> {
+fn open(env: &Env, store: &str) -> Result<Warehouse, NoWarehouse> {
     match StoreLocation::parse(store) {
         Ok(StoreLocation::Folder(folder)) => open_folder(env, &folder),
         Ok(StoreLocation::Remote(StorageClass::Object, url)) => {
-            Warehouse::url(env, &url, &environment()).map_err(|error| error.to_string())
+            Warehouse::url(env, &url, &environment()).map_err(NoWarehouse::from)
         }
         Err(_) if !store.contains("://") => open_folder(env, Path::new(store)),
-        _ => Err("readers can't open tables in this kind of store".to_owned()),
+        _ => Err(NoWarehouse::UnsupportedStore),
     }
 }
 
-fn open_folder(env: &Env, folder: &Path) -> Result<Warehouse, String> {
-    std::path::absolute(folder)
-        .map(|folder| Warehouse::folder(env, folder))
-        .map_err(|error| error.to_string())
+fn open_folder(env: &Env, folder: &Path) -> Result<Warehouse, NoWarehouse> {
+    std::path::absolute(folder).map(|folder| Warehouse::folder(env, folder)).map_err(NoWarehouse::from)
 }
 
 /// Returns the catalog that `iceberg.catalog.url` names, if the key is set.
