@@ -163,7 +163,9 @@ pub(crate) async fn compacted_offsets(
     while let Some(offset) = next.take().filter(|offset| *offset < fetched.next) {
         for batch in fetch(client, &fetched.of, offset).await?.batches {
             let header = batch.header();
-            if header.record_count > header.last_offset_delta {
+            // The broker sends a marker without a producer in place of a batch that compaction has emptied.
+            let is_placeholder = header.attributes.is_control() && !header.has_producer_id();
+            if header.record_count > header.last_offset_delta && !is_placeholder {
                 present.push(header.base_offset..header.next_offset());
             }
             next = Some(header.next_offset());
