@@ -39,7 +39,7 @@ impl Server {
 
     /// [`Server::start`] with the timings of groups that `oracle/kafka` gives Apache Kafka.
     pub fn start_like_oracle(arguments: &[&str]) -> Server {
-        const TIMINGS: [&str; 9] = [
+        const TIMINGS: [&str; 11] = [
             "group.consumer.assignment.interval.ms=0",
             "group.initial.rebalance.delay.ms=0",
             "group.consumer.heartbeat.interval.ms=300",
@@ -49,6 +49,8 @@ impl Server {
             "group.share.min.record.lock.duration.ms=1000",
             "group.streams.initial.rebalance.delay.ms=0",
             "group.streams.assignment.interval.ms=0",
+            "group.streams.min.heartbeat.interval.ms=300",
+            "group.streams.min.session.timeout.ms=2000",
         ];
         let timings = TIMINGS.into_iter().flat_map(|timing| ["-c", timing]);
         let mut all: Vec<&str> = timings.collect();

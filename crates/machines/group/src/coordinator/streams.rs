@@ -28,6 +28,8 @@ pub(crate) struct StreamsGroupEntry {
     pub(crate) last_join: CommandId,
     /// The time at which the initial rebalance delay ends.
     initial_delay_end_ms: u64,
+    /// Whether the first join took the place of a classic group.
+    replaces_classic: bool,
 }
 
 impl Coordinator {
@@ -42,6 +44,7 @@ impl Coordinator {
             if let Err(refusal) = self.check_streams_creation(&heartbeat) {
                 return self.context.respond(token, GroupResponse::StreamsHeartbeat(Err(refusal)));
             }
+            self.streams.entry(id.clone()).or_default().replaces_classic = self.groups.contains_key(&id);
             self.drop_classic_group(&id);
         }
         let (entry, now_ms) = (self.streams.entry(id.clone()).or_default(), self.context.now_ms);
@@ -139,6 +142,10 @@ impl Coordinator {
         let before = std::mem::replace(&mut entry.group, stored.and_then(|stored| stored.streams.clone()));
         match &entry.group {
             None if entry.last_join <= ticket => {
+                // The state machine has no group for a classic one whose only offsets are in open transactions.
+                if entry.replaces_classic && stored.is_none() {
+                    self.groups.entry(id.clone()).or_default();
+                }
                 self.streams.remove(id);
                 self.refresh_group(id, stored);
             }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     HeldTasks, StreamsHeartbeat, StreamsMember, StreamsProfile, StreamsProgress, StreamsResponse,
-    StreamsStatus, TaskAssignment, TaskId, Topology, draft::StreamsGroupDraft,
+    StreamsStatus, TaskAssignment, TaskId, TaskOffsets, Topology, draft::StreamsGroupDraft,
 };
 use crate::{GroupError, LEAVE_EPOCH, MemberState, Refusal, STATIC_LEAVE_EPOCH};
 
@@ -22,7 +22,7 @@ impl StreamsGroupDraft<'_> {
         };
         let topology = self.accept_topology()?;
         let before = known.clone().unwrap_or_default();
-        let profile = self.update_member(&before);
+        let profile = self.update_member(&before, &topology);
         let has_member_changed = known.is_none() || needs_new_epoch(&before.profile, &profile);
         let problem = self.update_epoch(&topology, has_member_changed)?;
         if problem.is_none() {
@@ -88,7 +88,7 @@ impl StreamsGroupDraft<'_> {
     }
 
     /// Stores the fields of the heartbeat in its member, and returns the member's new profile.
-    fn update_member(&mut self, before: &StreamsMember) -> Arc<StreamsProfile> {
+    fn update_member(&mut self, before: &StreamsMember, topology: &Topology) -> Arc<StreamsProfile> {
         let request = self.request;
         let profile = Arc::new(updated_profile(&before.profile, request));
         let mut progress = Arc::clone(&before.progress);
@@ -101,15 +101,28 @@ impl StreamsGroupDraft<'_> {
             progress.assigned.standby.retain(is_free);
             progress.state = MemberState::Unreleased;
         }
+        let updated = |sent: &Option<TaskOffsets>, stored: &TaskOffsets| match sent {
+            Some(sent) => self.of_existing_tasks(sent, topology),
+            None => Arc::clone(stored),
+        };
         let member = StreamsMember {
             profile: Arc::clone(&profile),
             progress,
             target: Arc::clone(&before.target),
-            offsets: Arc::clone(request.offsets.as_ref().unwrap_or(&before.offsets)),
-            end_offsets: Arc::clone(request.end_offsets.as_ref().unwrap_or(&before.end_offsets)),
+            offsets: updated(&request.offsets, &before.offsets),
+            end_offsets: updated(&request.end_offsets, &before.end_offsets),
         };
         self.group.set_member(&request.member, Some(member));
         profile
+    }
+
+    /// Keeps the offsets of the topology's tasks. A state directory can also have the tasks of earlier topologies.
+    fn of_existing_tasks(&self, offsets: &TaskOffsets, topology: &Topology) -> TaskOffsets {
+        let existing = topology.subtopologies.iter().flat_map(|(id, subtopology)| {
+            let task = |partition| TaskId { subtopology: Arc::clone(id), partition };
+            offsets.range(task(0)..task(subtopology.task_count(self.topics)))
+        });
+        Arc::new(existing.map(|(task, offset)| (task.clone(), *offset)).collect())
     }
 
     /// Checks that the tasks that the member reports exist. A task that is still held may be from a topic that was recreated smaller.

@@ -125,6 +125,13 @@ fn empty_group_changes_its_protocol_and_keeps_its_offsets() {
 }
 
 #[test]
+fn refused_join_keeps_a_group_with_pending_offsets() {
+    check(
+        "- commits u:0=5 in=1; a streams topology=<r; list => - offsets ok; a StreamsInvalidTopology; g:Empty:",
+    );
+}
+
+#[test]
 fn full_disk_refuses_joins_but_not_heartbeats_or_leaves() {
     check(
         "full; a streams; list => a CoordinatorNotAvailable

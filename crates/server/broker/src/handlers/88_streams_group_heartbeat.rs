@@ -50,6 +50,15 @@ pub(crate) async fn handle<'a>(
     }))
 }
 
+/// Returns the response to a heartbeat that exceeds the decoder's memory budget. After a closed connection, the client would retry forever.
+pub(crate) fn oversized_response() -> StreamsGroupHeartbeatResponse<'static> {
+    StreamsGroupHeartbeatResponse {
+        error_code: ErrorCode::STREAMS_INVALID_TOPOLOGY,
+        error_message: Some("The topology has too many subtopologies or topics.".into()),
+        ..Default::default()
+    }
+}
+
 async fn heartbeat(
     incoming: &Incoming,
     request: &StreamsGroupHeartbeatRequest<'_>,
@@ -60,7 +69,8 @@ async fn heartbeat(
         return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, None));
     }
     if let Some(topology) = &request.topology {
-        let names = streams::topology::check_topic_names(topology).map_err(|error| invalid(error.into()))?;
+        let names = streams::topology::check_topic_names(topology, incoming.frame.len())
+            .map_err(|error| invalid(error.into()))?;
         if !names.iter().all(|name| incoming.authorize(Operation::Describe, Resource::Topic(name))) {
             return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, None));
         }
@@ -94,6 +104,7 @@ pub(crate) fn check_streams_protocol_enabled(incoming: &Incoming) -> Result<(), 
     Err((ErrorCode::UNSUPPORTED_VERSION, Some(message)))
 }
 
+/// Builds the response to an accepted heartbeat, and starts the creation of missing internal topics.
 fn success(
     incoming: &Incoming,
     request: &StreamsGroupHeartbeatRequest<'_>,
@@ -108,8 +119,20 @@ fn success(
     if request.member_epoch < 0 {
         return response;
     }
-    let statuses =
-        statuses.into_iter().map(|status| report_status(incoming, &request.group_id, config, status));
+    // A member with a stale topology has never seen the group's, so its rights must not create that topology's topics.
+    let is_stale = statuses.iter().any(|status| matches!(status, StreamsStatus::StaleTopology { .. }));
+    let interval = Duration::from_millis(config.heartbeat_interval_ms.unsigned_abs().into());
+    let statuses = statuses.into_iter().map(|status| {
+        let (status_code, mut detail) = (status_code(&status), status.to_string());
+        if let StreamsStatus::NotReady(TopicProblem::MissingInternalTopics(topics)) = status
+            && !is_stale
+            && let Some(error) =
+                incoming.broker.internal_topics.start(incoming, &request.group_id, topics, interval)
+        {
+            detail = format!("{detail}; {error}");
+        }
+        Status { status_code, status_detail: shortened(detail) }
+    });
     let is_supported =
         |status: &Status<'_>| incoming.version >= 1 || status.status_code != STATUS_MISSING_CLIENT_TAGS;
     let task_ids = |tasks: &Tasks| {
@@ -135,30 +158,16 @@ fn success(
     }
 }
 
-/// Converts a status for the response. For missing internal topics, it also starts their creation.
-fn report_status(
-    incoming: &Incoming,
-    group: &str,
-    config: &StreamsConfig,
-    status: StreamsStatus,
-) -> Status<'static> {
-    let mut detail = status.to_string();
-    let status_code = match status {
-        StreamsStatus::NotReady(TopicProblem::MissingInternalTopics(topics)) => {
-            let interval = Duration::from_millis(config.heartbeat_interval_ms.unsigned_abs().into());
-            if let Some(error) = incoming.broker.internal_topics.start(incoming, group, topics, interval) {
-                detail = format!("{detail}; {error}");
-            }
-            STATUS_MISSING_INTERNAL_TOPICS
-        }
+fn status_code(status: &StreamsStatus) -> i8 {
+    match status {
+        StreamsStatus::NotReady(TopicProblem::MissingInternalTopics(_)) => STATUS_MISSING_INTERNAL_TOPICS,
         StreamsStatus::NotReady(TopicProblem::MissingSources(_)) => STATUS_MISSING_SOURCE_TOPICS,
         StreamsStatus::NotReady(_) => STATUS_INCORRECTLY_PARTITIONED_TOPICS,
         StreamsStatus::StaleTopology { .. } => STATUS_STALE_TOPOLOGY,
         StreamsStatus::Shutdown(_) => STATUS_SHUTDOWN_APPLICATION,
         StreamsStatus::InitialDelay | StreamsStatus::AssignmentInterval => STATUS_ASSIGNMENT_DELAYED,
         StreamsStatus::MissingTags(_) => STATUS_MISSING_CLIENT_TAGS,
-    };
-    Status { status_code, status_detail: shortened(detail) }
+    }
 }
 
 fn shortened(mut message: String) -> Str<'static> {

@@ -5,7 +5,9 @@ use std::{
     pin::{Pin, pin},
 };
 
-use klamm_protocol::{ApiKey, Decode as _, Decoder, ErrorCode, Message as _, encode_response_frame};
+use klamm_protocol::{
+    ApiKey, Decode as _, DecodeError, Decoder, ErrorCode, Message as _, encode_response_frame,
+};
 
 use crate::{
     handlers,
@@ -27,7 +29,7 @@ macro_rules! dispatch {
                     let request = match incoming.skip_header(&mut decoder)
                         .and_then(|()| meter.time(|| klamm_protocol::$request::decode(&mut decoder, incoming.version))) {
                         Ok(request) => request,
-                        Err(error) => return close(format!("a bad {} request: {error}", incoming.api)),
+                        Err(error) => return refuse_undecodable(incoming, &error),
                     };
                     let mut handling = pin!(handlers::$handler::handle(incoming, request));
                     match poll_fn(|cx| meter.time(|| handling.as_mut().poll(cx))).await {
@@ -53,6 +55,18 @@ macro_rules! dispatch {
 }
 
 with_apis!(dispatch);
+
+fn refuse_undecodable(incoming: &Incoming, error: &DecodeError) -> CompletedRequest {
+    if incoming.api == ApiKey::StreamsGroupHeartbeat && matches!(error, DecodeError::Budget { .. }) {
+        let response = handlers::streams_group_heartbeat::oversized_response();
+        if let Ok((frame, error)) =
+            encode_response_frame(incoming.version, incoming.correlation_id, &response)
+        {
+            return CompletedRequest { action: ResponseAction::Frame(frame), error };
+        }
+    }
+    close(format!("a bad {} request: {error}", incoming.api))
+}
 
 fn close(reason: String) -> CompletedRequest {
     CompletedRequest { action: ResponseAction::Close(reason), error: ErrorCode::NONE }

@@ -25,10 +25,12 @@ use crate::{ResponseAction, Session, request::context::Incoming};
 const CONCURRENT_CREATIONS_MAX: usize = 32;
 /// The maximum number of groups whose last failure is kept. A failure takes at most a few KiB.
 const KEPT_FAILURES_MAX: usize = 1_000;
-/// The maximum number of partitions that one group's missing topics may have together. Kafka's controller has the same limit.
+/// The maximum number of partitions that one attempt creates, as in Kafka's controller. Later heartbeats create the other topics.
 const PARTITIONS_PER_CREATION_MAX: i64 = 10_000;
 /// The number of topics that a failure lists by name.
 const LISTED_TOPICS_MAX: usize = 3;
+/// The number of forbidden topics that one attempt lists, and writes to the audit log.
+const LISTED_DENIALS_MAX: usize = 20;
 /// A failed creation is retried after this number of heartbeat intervals.
 const RETRY_HEARTBEAT_INTERVALS: u32 = 2;
 
@@ -59,7 +61,7 @@ impl CreationError {
     }
 }
 
-/// The groups whose topics are being created, and the recent failures. Both are keyed by a hash, because a group's id can be long.
+/// The groups whose topics are being created, and the recent failures. The keys are hashes of a group's id and a principal.
 #[derive(Default)]
 struct Attempts {
     running: BTreeSet<u64>,
@@ -80,34 +82,33 @@ impl InternalTopicCreator {
         topics: MissingTopics,
         heartbeat_interval: Duration,
     ) -> Option<CreationError> {
-        let denied: Vec<_> = topics.keys().filter(|name| !incoming.may_create(name)).cloned().collect();
-        if !denied.is_empty() {
-            return Some(CreationError::Unauthorized(denied));
+        let broker = Arc::clone(&incoming.broker);
+        let key = BuildHasherDefault::<DefaultHasher>::new().hash_one((group, incoming.principal.to_text()));
+        let backoff = heartbeat_interval * RETRY_HEARTBEAT_INTERVALS;
+        let last_failure = {
+            let mut attempts = self.0.lock();
+            let (retry_at, failure) = attempts.failures.get(&key).cloned().unzip();
+            let is_due = retry_at.is_none_or(|retry_at| retry_at <= broker.env.clock.monotonic());
+            if !is_due || attempts.running.len() >= CONCURRENT_CREATIONS_MAX || !attempts.running.insert(key)
+            {
+                return failure;
+            }
+            failure
+        };
+        if let Some(refusal) = refusal(incoming, &topics) {
+            self.finish(key, Some((broker.env.clock.monotonic() + backoff, refusal.clone())));
+            return Some(refusal);
         }
-        if topics.values().map(|topic| i64::from(topic.partitions)).sum::<i64>() > PARTITIONS_PER_CREATION_MAX
-        {
-            return CreationError::of_all_topics(
-                &topics,
-                "Excessively large number of partitions per request.",
-            );
-        }
-        let (broker, key) =
-            (Arc::clone(&incoming.broker), BuildHasherDefault::<DefaultHasher>::new().hash_one(group));
-        let mut attempts = self.0.lock();
-        let (retry_at, failure) = attempts.failures.get(&key).cloned().unzip();
-        let is_due = retry_at.is_none_or(|retry_at| retry_at <= broker.env.clock.monotonic());
-        if is_due && attempts.running.len() < CONCURRENT_CREATIONS_MAX && attempts.running.insert(key) {
-            let (endpoint, client_id) = (incoming.endpoint.clone(), Arc::clone(&incoming.client.name));
-            let session =
-                Session::open(Arc::clone(&broker), endpoint.listener, endpoint.local, incoming.peer)
-                    .with_principal(incoming.principal.clone());
-            tokio::spawn(async move {
-                let failure = create(session, &client_id, &topics).await;
-                let retry_at = broker.env.clock.monotonic() + heartbeat_interval * RETRY_HEARTBEAT_INTERVALS;
-                broker.internal_topics.finish(key, failure.map(|failure| (retry_at, failure)));
-            });
-        }
-        failure
+        let (endpoint, client_id) = (incoming.endpoint.clone(), Arc::clone(&incoming.client.name));
+        let session = Session::open(Arc::clone(&broker), endpoint.listener, endpoint.local, incoming.peer)
+            .with_principal(incoming.principal.clone());
+        tokio::spawn(async move {
+            let failure = create(session, &client_id, &first_batch(topics)).await;
+            broker
+                .internal_topics
+                .finish(key, failure.map(|failure| (broker.env.clock.monotonic() + backoff, failure)));
+        });
+        last_failure
     }
 
     fn finish(&self, key: u64, failure: Option<(Duration, CreationError)>) {
@@ -121,6 +122,30 @@ impl InternalTopicCreator {
             failures.remove(&oldest);
         }
     }
+}
+
+/// Returns the reason to create none of the topics: the member may not create one of them, or one is too large.
+fn refusal(incoming: &Incoming, topics: &MissingTopics) -> Option<CreationError> {
+    let denied = topics.keys().filter(|name| !incoming.may_create(name));
+    let denied: Vec<_> = denied.take(LISTED_DENIALS_MAX).cloned().collect();
+    if !denied.is_empty() {
+        return Some(CreationError::Unauthorized(denied));
+    }
+    let oversized =
+        topics.iter().filter(|(_, topic)| i64::from(topic.partitions) > PARTITIONS_PER_CREATION_MAX);
+    CreationError::of_topics(
+        oversized.map(|(name, _)| (&**name, "Excessively large number of partitions per request.")),
+    )
+}
+
+/// Returns as many of the topics as one attempt may create.
+fn first_batch(mut topics: MissingTopics) -> MissingTopics {
+    let mut partitions = 0;
+    topics.retain(|_, topic| {
+        partitions += i64::from(topic.partitions);
+        partitions <= PARTITIONS_PER_CREATION_MAX
+    });
+    topics
 }
 
 /// Sends the CreateTopics request, and returns its failure.

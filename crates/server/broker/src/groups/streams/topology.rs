@@ -13,6 +13,8 @@ use crate::offsets_topic;
 
 /// The maximum number of entries in a topology: subtopologies, topics, topic configurations, and members of co-partition groups.
 const TOPOLOGY_ENTRIES_MAX: usize = 100_000;
+/// The maximum size of a heartbeat with a topology.
+const JOIN_BYTES_MAX: usize = 4 << 20;
 /// The maximum length of a subtopology's id. Each task repeats it, and Kafka Streams uses numbers.
 pub(crate) const SUBTOPOLOGY_ID_BYTES_MAX: usize = 255;
 
@@ -20,7 +22,7 @@ pub(crate) const SUBTOPOLOGY_ID_BYTES_MAX: usize = 255;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MalformedTopology {
     #[error(
-        "A topology can have {TOPOLOGY_ENTRIES_MAX} subtopologies, topics and topic configurations at most."
+        "A topology can have {JOIN_BYTES_MAX} bytes and {TOPOLOGY_ENTRIES_MAX} subtopologies, topics and topic configurations at most."
     )]
     TooLarge,
     #[error("Use of Kafka internal topics {} in a Kafka Streams topology is prohibited.", .0.join(","))]
@@ -59,8 +61,11 @@ fn entry_count(subtopology: &wire::Subtopology<'_>) -> usize {
 /// Checks the size of a topology and the names of its topics. Returns the distinct names.
 pub(crate) fn check_topic_names<'t>(
     topology: &'t wire::Topology<'_>,
+    request_bytes: usize,
 ) -> Result<Vec<&'t str>, MalformedTopology> {
-    if topology.subtopologies.iter().map(entry_count).sum::<usize>() > TOPOLOGY_ENTRIES_MAX {
+    if request_bytes > JOIN_BYTES_MAX
+        || topology.subtopologies.iter().map(entry_count).sum::<usize>() > TOPOLOGY_ENTRIES_MAX
+    {
         return Err(MalformedTopology::TooLarge);
     }
     let mut seen = BTreeSet::new();
