@@ -63,7 +63,7 @@ def control(binary: Binary, files: Files) -> str:
         "Installed-Size": sum(len(file.data) // 1024 + 1 for file in files.values()),
         # postinst calls useradd, and the unit's ExecReload calls /bin/kill.
         "Depends": ", ".join([f"libc6 (>= {major}.{minor})", *libgcc, "passwd", "procps"]),
-        "Recommends": "ca-certificates",
+        "Recommends": "ca-certificates, libgssapi-krb5-2",
         "Section": "net",
         "Priority": "optional",
         "Description": "Kafka-compatible broker in a single binary\n"

@@ -22,6 +22,7 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     config.addinivalue_line("markers", "long: runs only with --long")
     config.addinivalue_line("markers", "own: needs a cluster that the suite started")
+    config.addinivalue_line("markers", "klamm: runs only against Klamm")
     config.addinivalue_line("markers", "kills: kills processes, so it runs last, and against Kafka only with --long")
 
 
@@ -40,6 +41,8 @@ def pytest_collection_modifyitems(config, items):
         return bool(item.get_closest_marker("kills"))
 
     def is_selected(item):
+        if item.get_closest_marker("klamm") and is_kafka(item):
+            return False
         is_long = item.get_closest_marker("long") or (kills(item) and is_kafka(item))
         return (config.option.long or not is_long) and (not config.option.classic or (kills(item) and "application" in item.fixturenames))
 

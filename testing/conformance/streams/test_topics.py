@@ -140,3 +140,23 @@ def test_describe_hides_a_group_with_forbidden_topics(target, group):
     allow(target, AclOperation.DESCRIBE, ResourceType.TOPIC, group.source)
     eventually(lambda: group.describe(include_authorized_operations=True)["authorized_operations"], 1 << AclOperation.DESCRIBE.value)
     assert group.try_join()[0] == Error.GROUP_AUTHORIZATION_FAILED
+
+
+@pytest.mark.klamm
+def test_creation_follows_the_members_mutation_quota(target, group):
+    def set_quota(**operation):
+        entry = {"entity": [{"entity_type": "user", "entity_name": USER}], "ops": [{"key": "controller_mutation_rate"} | operation]}
+        assert not first_error(call(target.addresses[0], "AlterClientQuotas", 1, entries=[entry]))
+        target.await_coordinators()
+
+    group.make_stateful()
+    group.user = USER
+    allow(target, AclOperation.READ, ResourceType.GROUP, group.id)
+    for topic in [group.source, group.repartition, group.changelog]:
+        allow(target, AclOperation.ALL, ResourceType.TOPIC, topic)
+    set_quota(value=0.01)
+    member = group.join("a")
+    eventually(lambda: "quota" in member.heartbeat().statuses[Status.MISSING_INTERNAL_TOPICS])
+    set_quota(value=0.0, remove=True)
+    group.settle()
+    assert member.active == tasks(4, 4)

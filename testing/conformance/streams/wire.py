@@ -16,7 +16,7 @@ Message = dict[str, Any]
 
 CLASSPATH = (CACHE / "java/classpath").read_text().strip()
 CLIENT_ID = "streams-tests"
-FORMATS = {"bool": "?", "int8": "b", "int16": ">h", "uint16": ">H", "int32": ">i", "int64": ">q", "uuid": "16s"}
+FORMATS = {"bool": "?", "int8": "b", "int16": ">h", "uint16": ">H", "int32": ">i", "int64": ">q", "float64": ">d", "uuid": "16s"}
 
 
 class Error(enum.IntEnum):
