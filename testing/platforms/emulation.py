@@ -4,9 +4,8 @@ import os
 import shlex
 from pathlib import Path
 
-NATIVE, ARM64 = Path(os.environ["KLAMM_BIN"]), Path(os.environ["KLAMM_ARM64_BIN"])
-# qemu's default processor has pointer authentication, which is slow to emulate. This one is that of AWS Graviton 2.
-QEMU = ["qemu-aarch64", "-cpu", "neoverse-n1", "-L", "/usr/aarch64-linux-gnu"]
+NATIVE, ARM64 = Path(os.environ["KLAMM_BIN"]), Path(os.environ["ARM64_KLAMM"])
+QEMU = ["qemu-aarch64", "-L", "/usr/aarch64-linux-gnu"]
 
 
 def write_script(directory: Path, text: str) -> Path:

@@ -6,7 +6,7 @@ import json
 import klamm
 import pytest
 import tour
-from common import ROOT
+from common import ROOT, output
 from emulation import ARM64, NATIVE, emulated
 from processes import CACHE, run
 
@@ -15,7 +15,7 @@ from processes import CACHE, run
 def out(tmp_path_factory):
     out = tmp_path_factory.mktemp("packages")
     run("aarch64-linux-gnu-strip", "-o", out / "klamm", ARM64)
-    run(ROOT / "packaging/build", "--target=aarch64-unknown-linux-gnu", "--binary", out / "klamm", "--compression=0", "--out", out)
+    output(ROOT / "packaging/build", "--target=aarch64-unknown-linux-gnu", "--binary", out / "klamm", "--compression=0", "--out", out)
     return out
 
 
@@ -23,7 +23,7 @@ def test_tarball_runs_the_tour(out, tmp_path):
     (tarball,) = out.glob("*-linux-aarch64.tar.gz")
     run("tar", "-xf", tarball, "--strip-components=1", "-C", tmp_path)
     assert (tmp_path / "share/man/man1/klamm-topic.1").is_file()
-    assert "Klamm is ready" in tour.run(emulated(tmp_path, tmp_path / "bin/klamm").parent)
+    assert "Klamm is ready" in tour.run(emulated(tmp_path, tmp_path / "bin/klamm").parent, timeout_s=600)
 
 
 def test_wheel_installs_only_for_arm64(out, tmp_path):
@@ -44,5 +44,5 @@ def test_npm_and_debian_packages_name_arm64(out):
 @pytest.mark.parametrize("page_kib", [16, 64])
 def test_fixture_starts_with_large_pages(tmp_path, page_kib):
     """jemalloc aborts if the kernel's pages are larger than those that it was built for."""
-    with klamm.Cluster(binary=str(emulated(tmp_path, page_bytes=page_kib << 10)), topics=["orders"]) as cluster:
+    with klamm.Cluster(binary=str(emulated(tmp_path, page_bytes=page_kib << 10)), topics=["orders"], timeout_s=300) as cluster:
         assert "orders" in run(NATIVE, "topic", "list", "-b", cluster.bootstrap)
