@@ -1,6 +1,6 @@
 """Brokers write the workload of testing/releases and are killed. Each data directory then opens whole on the other architecture."""
 
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
@@ -11,21 +11,26 @@ from emulation import NATIVE, mixed
 from processes import PORTS
 from report import report
 
+from clients import create_topic, new_producer, send, values
+
 
 def emulated_brokers(cluster):
     running = enumerate(cluster.processes[-len(cluster.plain) :], start=1)
     return {broker for broker, process in running if "qemu" in Path(f"/proc/{process.pid}/comm").read_text()}
 
 
-@pytest.mark.parametrize(
-    ("replicas", "arm64_writers", "arm64_readers"),
-    [(0, set(), {1}), (0, {1}, set()), (3, {1}, {2, 3})],
-    ids=["x86-to-arm64", "arm64-to-x86", "mixed-cluster"],
-)
-def test_data_opens_on_the_other_architecture(tmp_path, replicas, arm64_writers, arm64_readers):
+@contextmanager
+def new_cluster(binary, replicas=0):
     with ExitStack() as stack:
-        cluster = Cluster(stack, mixed(tmp_path, arm64_writers), Backend(replicas=replicas), NEWEST_LEVEL, "127.0.0.1", PORTS)
+        cluster = Cluster(stack, binary, Backend(replicas=replicas), NEWEST_LEVEL, "127.0.0.1", PORTS)
         stack.callback(lambda: print(*(f"--- the end of {name}\n{log[-3000:]}" for name, log in cluster.logs().items())))
+        yield cluster
+        assert not [name for name, log in cluster.logs().items() if "panicked" in log]
+
+
+@pytest.mark.parametrize(("arm64_writers", "arm64_readers"), [(set(), {1}), ({1}, set())], ids=["x86-to-arm64", "arm64-to-x86"])
+def test_data_opens_on_the_other_architecture(tmp_path, arm64_writers, arm64_readers):
+    with new_cluster(mixed(tmp_path, arm64_writers)) as cluster:
         cluster.source.binary = NATIVE
         cluster.source.start()
         workload.write_snapshots(cluster)
@@ -43,4 +48,21 @@ def test_data_opens_on_the_other_architecture(tmp_path, replicas, arm64_writers,
         stored.check_logins_and_acls(cluster)
         for name in workload.ROUNDS:
             stored.resume_group(cluster, name)
-        assert not [name for name, log in cluster.logs().items() if "panicked" in log]
+
+
+def test_mixed_cluster_keeps_its_records(tmp_path):
+    """The workload is small, because an emulated broker under load misses the cluster's timeouts."""
+    with new_cluster(mixed(tmp_path, {3}), replicas=3) as cluster:
+        cluster.start()
+        assert emulated_brokers(cluster) == {3}
+        create_topic(cluster, "orders")
+        send(new_producer(cluster), "orders", [{"value": "three brokers"}])
+        # Each majority now needs both architectures.
+        cluster.processes[0].kill()
+        send(new_producer(cluster), "orders", [{"value": "two brokers"}])
+        cluster.kill()
+
+        mixed(tmp_path, {2})
+        cluster.start()
+        assert emulated_brokers(cluster) == {2}
+        assert values(cluster, "orders") == [b"three brokers", b"two brokers"]
