@@ -5,7 +5,8 @@ import shlex
 from pathlib import Path
 
 NATIVE, ARM64 = Path(os.environ["KLAMM_BIN"]), Path(os.environ["ARM64_KLAMM"])
-QEMU = ["qemu-aarch64", "-L", "/usr/aarch64-linux-gnu"]
+# The tour clears the environment, so the processor is also passed as a flag.
+QEMU = ["qemu-aarch64", "-cpu", os.environ["QEMU_CPU"], "-L", "/usr/aarch64-linux-gnu"]
 
 
 def write_script(directory: Path, text: str) -> Path:
