@@ -50,6 +50,7 @@ def test_data_opens_on_the_other_architecture(tmp_path, arm64_writers, arm64_rea
             stored.resume_group(cluster, name)
 
 
+@pytest.mark.mixed
 def test_mixed_cluster_keeps_its_records(tmp_path):
     """The workload is small, because an emulated broker under load misses the cluster's timeouts."""
     with new_cluster(mixed(tmp_path, {3}), replicas=3) as cluster:
