@@ -43,14 +43,14 @@ impl Column {
         Self { leaf, definitions, repetitions, words, data, rows: 0 }
     }
 
-    #[inline(always)]
+    #[inline]
     pub(crate) fn push_levels(&mut self, levels: Levels) {
         self.definitions.push(levels.definition);
         self.repetitions.push(levels.repetition);
         self.rows += usize::from(levels.repetition == 0);
     }
 
-    #[inline(always)]
+    #[inline]
     pub(crate) fn push_cell(&mut self, cell: Cell<'_>) {
         self.words.push(match cell {
             Cell::Word(word) => word,
@@ -72,12 +72,6 @@ impl Column {
             });
             (Levels { definition, repetition }, cell)
         })
-    }
-
-    /// Iterates over the values of a column of byte arrays, without the nulls.
-    pub(crate) fn slices(&self) -> impl Iterator<Item = &[u8]> + Clone {
-        let mut start = 0;
-        self.words.iter().map(move |&end| &self.data[mem::replace(&mut start, end as usize)..end as usize])
     }
 
     fn truncate(&mut self, rows: usize) {
@@ -134,22 +128,6 @@ impl Columns {
     /// Returns the rows, and leaves none.
     pub fn take(&mut self) -> Self {
         mem::replace(self, Self::new(&self.layout))
-    }
-
-    /// Removes all rows, and keeps at most twice their memory for the next ones.
-    pub fn clear(&mut self) {
-        fn clear<T>(values: &mut Vec<T>) {
-            values.shrink_to(2 * values.len());
-            values.clear();
-        }
-        for column in &mut self.columns {
-            clear(&mut column.definitions);
-            clear(&mut column.repetitions);
-            clear(&mut column.words);
-            clear(&mut column.data);
-            column.rows = 0;
-        }
-        (self.rows, self.bytes) = (0, 0);
     }
 
     #[inline(always)]

@@ -4,7 +4,6 @@
 //! [`FileWriter`] encodes those as Parquet. [`manifest`] and [`metadata`] have the files that describe a table. The readers accept only
 //! files that this crate wrote.
 
-mod chunk;
 mod columns;
 mod convert;
 mod decoder;
@@ -17,7 +16,6 @@ mod mapping;
 pub mod metadata;
 mod partitioning;
 mod rejection;
-mod rle;
 mod schema;
 mod shred;
 mod source;
