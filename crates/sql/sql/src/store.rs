@@ -122,7 +122,7 @@ impl Store {
         // Such a file system also finds `orders` under the name `ORDERS`, for which a user may have other rights.
         if self.is_folder
             && klamm_env::file_names_may_ignore_case()
-            && is_listed_only_in_another_case(name, &self.names().await?)
+            && is_listed_only_in_another_case(name, &Box::pin(self.names()).await?)
         {
             return Ok(None);
         }

@@ -7,7 +7,7 @@ use klamm_iceberg_format::{FormatError, Incompatible};
 use klamm_schema::SchemaId;
 use klamm_store::{BlobError, ConnectError, PutError};
 
-use crate::{outside::PublishError, warehouse::NoWarehouse};
+use crate::outside::PublishError;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -94,4 +94,21 @@ impl Error {
             _ => ExportState::Failing,
         }
     }
+}
+
+/// The reason why a broker has no store for tables.
+#[derive(Debug, thiserror::Error)]
+pub enum NoWarehouse {
+    /// `iceberg.store` is not set, and the cluster has no default.
+    #[error("tables need a store that all brokers reach: set iceberg.store, such as s3://BUCKET/PREFIX")]
+    NotConfigured,
+    /// The store is neither a folder nor an object store.
+    #[error("readers can't open tables in this kind of store")]
+    UnsupportedStore,
+    /// The store's URL is invalid.
+    #[error(transparent)]
+    Url(#[from] ConnectError),
+    /// The folder's path can't be made absolute.
+    #[error(transparent)]
+    Folder(#[from] io::Error),
 }

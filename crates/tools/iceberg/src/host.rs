@@ -6,10 +6,7 @@ use klamm_client::Client;
 use klamm_iceberg_format::{Mode, OnIncompatible, Partitioning};
 use klamm_registry_client::RegistryClient;
 
-use crate::{
-    outside::OutsideCatalog,
-    warehouse::{NoWarehouse, Warehouse},
-};
+use crate::{error::NoWarehouse, outside::OutsideCatalog, warehouse::Warehouse};
 
 /// The resources of a broker's exports.
 pub struct Host {

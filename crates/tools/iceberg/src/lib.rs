@@ -29,8 +29,9 @@ mod warehouse;
 #[cfg(test)]
 mod tests;
 
+pub use error::NoWarehouse;
 pub use exports::Exports;
 pub use host::{ExportedTopic, Host};
 pub use klamm_iceberg_format::{Mode, OnIncompatible, Partitioning};
 pub use outside::{InvalidCatalog, OutsideCatalog, OutsideCatalogSettings};
-pub use warehouse::{NoWarehouse, Warehouse};
+pub use warehouse::Warehouse;

@@ -134,23 +134,6 @@ impl Warehouse {
     }
 }
 
-/// The reason why a broker has no store for tables.
-#[derive(Debug, thiserror::Error)]
-pub enum NoWarehouse {
-    /// `iceberg.store` is not set, and the cluster has no default.
-    #[error("tables need a store that all brokers reach: set iceberg.store, such as s3://BUCKET/PREFIX")]
-    NotConfigured,
-    /// The store is neither a folder nor an object store.
-    #[error("readers can't open tables in this kind of store")]
-    UnsupportedStore,
-    /// The store's URL is invalid.
-    #[error(transparent)]
-    Url(#[from] ConnectError),
-    /// The folder's path can't be made absolute.
-    #[error(transparent)]
-    Folder(#[from] io::Error),
-}
-
 /// The folder of a table. A file has a name relative to it, and a path, which is its URL.
 pub(crate) struct TableFolder {
     pub(crate) env: Env,
