@@ -93,6 +93,10 @@ fn each_key_of_kafka_applies_or_has_a_reason() {
             Fate::Applies { .. } => {}
             Fate::Unfit { expected } => assert_ne!(expected, security::UNKNOWN_SETTING_ADVICE, "{key}"),
             Fate::Ignored(_) if security::is_security_key(key) => {}
+            // Klamm has this key, and ignores only the values that name a class.
+            Fate::Ignored(_) if key == "group.streams.assignors" => {
+                assert!(matches!(fate(key, "sticky"), Fate::Applies { .. }));
+            }
             Fate::Ignored(reason) => {
                 assert_ne!(reason, UNKNOWN_KEY_REASON, "{key}");
                 let refusal = Config::default().change(key, "1").expect_err(key).to_string();
