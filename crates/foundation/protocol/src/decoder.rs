@@ -92,6 +92,14 @@ impl<'a> Decoder<'a> {
         Ok(*bytes)
     }
 
+    /// Reads a flexible struct of `N` bytes, whose last byte counts its tagged fields. Reads nothing if it is truncated or has such fields.
+    #[inline]
+    pub(crate) fn untagged_struct<const N: usize>(&mut self) -> Option<&'a [u8; N]> {
+        let (bytes, rest) = self.rest.split_first_chunk().filter(|(bytes, _)| bytes[N - 1] == 0)?;
+        self.rest = rest;
+        Some(bytes)
+    }
+
     #[inline]
     pub(crate) fn bool(&mut self) -> Result<bool> {
         Ok(self.i8()? != 0)

@@ -112,6 +112,11 @@ impl Encoder {
         self.buffer.extend_from_slice(&bytes);
     }
 
+    /// Appends bytes that are already encoded.
+    pub(crate) fn put_slice(&mut self, bytes: &[u8]) {
+        self.buffer.extend_from_slice(bytes);
+    }
+
     pub(crate) fn bool(&mut self, value: bool) {
         self.put([u8::from(value)]);
     }

@@ -12,7 +12,8 @@
 //! meaning. It knows Kafka's default values and no others. Record batches are in the crate `records`.
 
 mod api;
-mod compact_fetch;
+mod compact_fetch_request;
+mod compact_fetch_response;
 mod decoder;
 mod encoder;
 mod error;
@@ -26,7 +27,8 @@ mod message;
 pub mod sample;
 mod types;
 
-pub use compact_fetch::{CompactFetchResponse, EmptyPartition};
+pub use compact_fetch_request::{CompactFetchPartition, CompactFetchRequest, CompactFetchTopic};
+pub use compact_fetch_response::{CompactFetchResponse, EmptyPartition};
 pub use decoder::Decoder;
 pub use encoder::Encoder;
 pub use error::{DecodeError, EncodeError};

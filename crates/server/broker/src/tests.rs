@@ -100,9 +100,17 @@ impl Stores {
 }
 
 async fn broker(parts: LocalShards, authorizer: Arc<dyn Authorizer>) -> Arc<Broker> {
+    broker_in_rack(parts, authorizer, None).await
+}
+
+async fn broker_in_rack(
+    parts: LocalShards,
+    authorizer: Arc<dyn Authorizer>,
+    rack: Option<&str>,
+) -> Arc<Broker> {
     let config = BrokerConfig {
         id: 1,
-        rack: None,
+        rack: rack.map(str::to_owned),
         listeners: Listeners::default(),
         logins: LoginConfig::default(),
         storage_class: StorageClass::Disk,

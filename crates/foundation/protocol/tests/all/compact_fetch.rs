@@ -1,9 +1,11 @@
-//! Compares the compact Fetch response with the generated one.
+//! Compares the compact Fetch request and response with the generated ones.
 
 use klamm_protocol::{
-    ApiKey, CompactFetchResponse, EmptyPartition, EncodeError, ErrorCode, FetchResponse, Message, Records,
-    Uuid, encode_response_frame,
-    fetch::{FetchableTopicResponse, NodeEndpoint, PartitionData},
+    ApiKey, CompactFetchRequest, CompactFetchResponse, CompactFetchTopic, Decode as _, Decoder,
+    EmptyPartition, Encode as _, EncodeError, Encoder, ErrorCode, FetchRequest, FetchResponse, Message,
+    Records, Uuid, encode_response_frame,
+    fetch::{FetchTopic, FetchableTopicResponse, NodeEndpoint, PartitionData},
+    sample::{Gen, Sample as _},
 };
 
 fn encoded(mut response: impl Message, version: i16) -> Result<(Vec<u8>, ErrorCode), EncodeError> {
@@ -70,4 +72,51 @@ fn other_fields_encode_or_fail_like_the_generated_response() {
             assert_eq!(encoded(compact, version), encoded(generated, version), "v{version}");
         }
     }
+}
+
+fn compact(request: FetchRequest<'_>, version: i16) -> CompactFetchRequest<'_> {
+    fn topic(FetchTopic { topic, topic_id, partitions }: FetchTopic<'_>) -> CompactFetchTopic<'_> {
+        CompactFetchTopic { topic, topic_id, partitions: partitions.iter().map(Into::into).collect() }
+    }
+    CompactFetchRequest {
+        replica_id: if version < 15 { request.replica_id } else { request.replica_state.replica_id },
+        max_wait_ms: request.max_wait_ms,
+        min_bytes: request.min_bytes,
+        max_bytes: request.max_bytes,
+        isolation_level: request.isolation_level,
+        session_id: request.session_id,
+        session_epoch: request.session_epoch,
+        topics: request.topics.into_iter().map(topic).collect(),
+        forgotten_topics_data: request.forgotten_topics_data,
+        rack_id: request.rack_id,
+    }
+}
+
+#[test]
+fn requests_decode_or_fail_like_the_generated_request() {
+    let mut partitions = 0;
+    for (version, seed) in
+        ApiKey::Fetch.versions().flat_map(|version| (0..40).map(move |seed| (version, seed)))
+    {
+        let (mut random, mut encoder) = (Gen::new(seed), Encoder::new());
+        let request = FetchRequest::sample(&mut random, version);
+        partitions += request.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>();
+        request.encode(&mut encoder, version).unwrap();
+        let mut bytes = encoder.finish().concat();
+        // The first round has the valid request. Each later one damages another byte.
+        for _ in 0..6 {
+            for length in [bytes.len(), random.below(bytes.len())] {
+                let expected = FetchRequest::decode_all(Decoder::new(&bytes[..length]), version);
+                let decoded = CompactFetchRequest::decode_all(Decoder::new(&bytes[..length]), version);
+                assert_eq!(
+                    decoded,
+                    expected.map(|request| compact(request, version)),
+                    "v{version} seed {seed}"
+                );
+            }
+            let at = random.below(bytes.len());
+            bytes[at] = random.below(4) as u8;
+        }
+    }
+    assert!(partitions > 100, "the samples have only {partitions} partitions");
 }

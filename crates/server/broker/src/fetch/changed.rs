@@ -16,7 +16,7 @@ use crate::{
         lookup_context::LookupInputs,
         partition_set::PartitionSet,
         proxied,
-        racks::{self, PreferredReplicas},
+        racks::{ConsumerRack, PreferredReplicas},
         read::{ReadOutput, StateBeforeRead},
         requested::{FetchParams, PartitionKey, RequestedPartition},
         result::PartitionResult,
@@ -31,23 +31,29 @@ pub(crate) async fn fetch(
     partitions: &mut PartitionSet,
     params: &FetchParams,
 ) -> (Vec<PartitionResult>, PreferredReplicas) {
-    // Filters, read replicas and derived partitions have their own rules for waiting, which need all partitions.
-    let is_tracked = matches!(incoming.client.selection(), Ok(None))
-        && !racks::may_use_replicas(incoming, rack)
-        && !partitions.may_have_derived();
+    if incoming.may_proxy() {
+        Box::pin(proxied::catch_up_new_partitions(incoming, partitions)).await;
+    }
+    // Filters and derived partitions have their own rules for waiting, which need all partitions.
+    let is_tracked = matches!(incoming.client.selection(), Ok(None)) && !partitions.may_have_derived();
     let (positions, wait) = if is_tracked {
-        wait_for_data(incoming, partitions, params).await;
+        let rack = ConsumerRack::of(incoming, rack);
+        wait_for_data(incoming, rack, partitions, params).await;
         let positions = partitions.take_pending();
-        if let Some(output) = read_in_memory(incoming, partitions, &positions, params) {
+        if let Some(output) = read_in_memory(incoming, rack, partitions, &positions, params) {
             return (apply_quota(incoming, output), PreferredReplicas::new());
         }
-        (positions, Duration::ZERO)
+        // An error has ended the wait. With a rack, another broker may have to serve the partition, and the wait continues there.
+        if rack != ConsumerRack::None
+            && positions.iter().any(|at| !is_servable(incoming, rack, partitions, *at))
+        {
+            (partitions.take_listed(), params.wait.saturating_sub(incoming.waited()))
+        } else {
+            (positions, Duration::ZERO)
+        }
     } else {
         (partitions.take_listed(), params.wait)
     };
-    if incoming.may_proxy() {
-        Box::pin(proxied::catch_up_new_partitions(incoming, partitions, &positions)).await;
-    }
     let (requested, params) = (partitions.requested(&positions), FetchParams { wait, ..*params });
     let (mut results, preferred) = Box::pin(derived::fetch(incoming, rack, &requested, &params)).await;
     for result in &mut results {
@@ -57,17 +63,24 @@ pub(crate) async fn fetch(
 }
 
 /// Waits until the partitions have `min_bytes`, one of them has an error, or the time is up.
-async fn wait_for_data(incoming: &Incoming, partitions: &mut PartitionSet, params: &FetchParams) {
-    let inputs = LookupInputs {
+async fn wait_for_data(
+    incoming: &Incoming,
+    rack: ConsumerRack<'_>,
+    partitions: &mut PartitionSet,
+    params: &FetchParams,
+) {
+    let inputs = || LookupInputs {
         local_shards: &incoming.broker.local_shards,
         principal: &incoming.principal,
         address: incoming.peer.ip(),
         read_committed: params.read_committed,
+        rack: rack.state(&incoming.broker),
     };
-    let find_view = |key: &PartitionKey, requested: &RequestedPartition| find_view(incoming, key, requested);
+    let find_view =
+        |key: &PartitionKey, requested: &RequestedPartition| find_view(incoming, rack, key, requested);
     let mut timer = pin!(tokio::time::sleep(params.wait));
     let mut timed_out = params.wait.is_zero();
-    while !partitions.refresh(&inputs, &find_view, params).ends_wait(params) && !timed_out {
+    while !partitions.refresh(&inputs(), &find_view, params).ends_wait(params) && !timed_out {
         let change_or_timeout = async {
             tokio::select! { biased;
                 () = &mut timer => true,
@@ -81,6 +94,7 @@ async fn wait_for_data(incoming: &Incoming, partitions: &mut PartitionSet, param
 /// Serves a consumer at the end of its partitions, which needs no read plan. Returns None if a partition needs the store or has an error.
 fn read_in_memory(
     incoming: &Incoming,
+    rack: ConsumerRack<'_>,
     partitions: &PartitionSet,
     positions: &[usize],
     params: &FetchParams,
@@ -88,7 +102,7 @@ fn read_in_memory(
     let (mut output, mut remaining) = (ReadOutput::with_capacity(positions.len()), params.bytes_max);
     for &position in positions {
         let requested = partitions.requested_at(position);
-        let view = find_view(incoming, partitions.key(position), requested).ok()?;
+        let view = find_view(incoming, rack, partitions.key(position), requested).ok()?;
         let before = StateBeforeRead::capture(position, &view, params);
         let bytes = remaining.min(requested.bytes_max.max(0).unsigned_abs() as usize);
         let limits = ReadLimits { end: before.end(), ..bytes.into() };
@@ -101,12 +115,27 @@ fn read_in_memory(
     Some(output)
 }
 
-/// Authorizes and locates a partition that this broker leads.
+/// Whether this broker can serve a partition at the requested offset.
+fn is_servable(
+    incoming: &Incoming,
+    rack: ConsumerRack<'_>,
+    partitions: &PartitionSet,
+    position: usize,
+) -> bool {
+    let requested = partitions.requested_at(position);
+    find_view(incoming, rack, partitions.key(position), requested).is_ok_and(|view| {
+        let marks = view.watermarks();
+        (marks.log_start..=marks.high_watermark).contains(&requested.offset)
+    })
+}
+
+/// Authorizes and locates a partition that this broker serves to the consumer.
 fn find_view(
     incoming: &Incoming,
+    rack: ConsumerRack<'_>,
     key: &PartitionKey,
     requested: &RequestedPartition,
 ) -> Result<Arc<PartitionView>, ErrorCode> {
     let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
-    incoming.broker.locate_view(&topic, key.index, requested.leader_epoch)
+    rack.locate_view(&incoming.broker, &topic, key.index, requested.leader_epoch)
 }

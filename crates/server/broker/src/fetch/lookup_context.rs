@@ -8,7 +8,7 @@ use std::{
 
 use klamm_cluster::Cluster;
 use klamm_model::ShardId;
-use klamm_shard::ShardState;
+use klamm_shard::{Partitions, ShardState};
 
 use crate::{LocalShards, PartitionShard, Principal};
 
@@ -19,7 +19,44 @@ pub(super) struct LookupInputs<'a> {
     pub(super) principal: &'a Principal,
     pub(super) address: IpAddr,
     pub(super) read_committed: bool,
+    pub(super) rack: RackState,
 }
+
+/// The state on which the lookups depend if the consumer has a rack.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum RackState {
+    /// Only leaders serve the consumer.
+    None,
+    /// The consumer is in this other rack.
+    Other(String),
+    /// The consumer is in this broker's rack.
+    Same {
+        replicas: Vec<ServingReplica>,
+        /// Changes regularly, because only lookups keep a read replica from stopping as idle.
+        period: u64,
+    },
+}
+
+/// Identifies a read replica that serves fetches.
+#[derive(Clone)]
+pub(super) struct ServingReplica {
+    partitions: Weak<Partitions>,
+    state: ShardState,
+}
+
+impl ServingReplica {
+    pub(super) fn of(replica: &PartitionShard) -> Self {
+        Self { partitions: Arc::downgrade(&replica.view), state: replica.shard.state() }
+    }
+}
+
+impl PartialEq for ServingReplica {
+    fn eq(&self, other: &Self) -> bool {
+        self.partitions.ptr_eq(&other.partitions) && self.state == other.state
+    }
+}
+
+impl Eq for ServingReplica {}
 
 /// A snapshot of [`LookupInputs`]. Its references are weak, so an idle consumer keeps no old metadata or stopped shard alive.
 pub(super) struct LookupContext {
@@ -30,6 +67,7 @@ pub(super) struct LookupContext {
     principal: Principal,
     address: IpAddr,
     read_committed: bool,
+    rack: RackState,
 }
 
 impl LookupContext {
@@ -43,6 +81,7 @@ impl LookupContext {
             principal: inputs.principal.clone(),
             address: inputs.address,
             read_committed: inputs.read_committed,
+            rack: inputs.rack.clone(),
         }
     }
 
@@ -53,5 +92,6 @@ impl LookupContext {
             && shards.values().zip(&self.shard_states).all(|(served, state)| served.shard.state() == *state)
             && self.principal.has_same_rights_as(inputs.principal)
             && (self.address, self.read_committed) == (inputs.address, inputs.read_committed)
+            && self.rack == inputs.rack
     }
 }

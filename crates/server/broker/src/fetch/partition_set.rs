@@ -10,7 +10,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use indexmap::IndexMap;
-use klamm_protocol::{ErrorCode, FetchRequest, fetch::FetchPartition};
+use klamm_protocol::{CompactFetchPartition, CompactFetchRequest, ErrorCode};
 use klamm_shard::{ChangeTracker, PartitionView};
 
 use crate::fetch::{
@@ -55,6 +55,8 @@ struct Entry {
     /// The position of the partition that followed this one in the last request. Clients repeat their order, so this saves hashing.
     successor: u32,
     is_stale: bool,
+    /// Whether the consumer has received offsets of the partition. Unlike `reported`, this stays set while a full fetch omits it.
+    is_known: bool,
 }
 
 /// The partitions of a fetch session, or of a connection's fetches without a session. A partition is identified by its position.
@@ -108,8 +110,20 @@ impl PartitionSet {
         self.entries[position].reported
     }
 
+    /// Returns the listed partitions whose offsets the consumer has not received yet. Call this before [`Self::refresh`].
+    pub(super) fn unknown_to_consumer(&self) -> Vec<usize> {
+        let is_unknown = |position: &usize| {
+            let entry = &self.entries[*position];
+            !entry.is_known && entry.rank > self.unlisted_rank_max
+        };
+        match self.context {
+            Some(_) => self.stale.iter().copied().filter(is_unknown).collect(),
+            None => (0..self.len()).filter(is_unknown).collect(),
+        }
+    }
+
     /// Replaces the listed partitions with those of a full fetch. Returns their positions in the request's order, without repeats.
-    pub(crate) fn replace(&mut self, request: &FetchRequest<'_>) -> Vec<usize> {
+    pub(crate) fn replace(&mut self, request: &CompactFetchRequest<'_>) -> Vec<usize> {
         (self.unlisted_rank_max, self.listed) = (self.last_rank, 0);
         self.is_full_fetch = true;
         if !self.entries.is_empty() {
@@ -123,7 +137,7 @@ impl PartitionSet {
     }
 
     /// Adds or updates the partitions of an incremental fetch, and removes those that it lists as forgotten.
-    pub(crate) fn update(&mut self, request: &FetchRequest<'_>) {
+    pub(crate) fn update(&mut self, request: &CompactFetchRequest<'_>) {
         self.is_full_fetch = false;
         self.list_all(request);
         for topic in &request.forgotten_topics_data {
@@ -132,27 +146,34 @@ impl PartitionSet {
                 key.index = *index;
                 if let Some(entry) = self.entries.get_mut(&key) {
                     self.listed -= usize::from(entry.rank > self.unlisted_rank_max);
-                    (entry.rank, entry.reported) = (UNLISTED, None);
+                    (entry.rank, entry.reported, entry.is_known) = (UNLISTED, None, false);
                 }
             }
         }
     }
 
     /// Lists the request's partitions, and returns the positions of those that were not listed before.
-    fn list_all(&mut self, request: &FetchRequest<'_>) -> Vec<usize> {
+    fn list_all(&mut self, request: &CompactFetchRequest<'_>) -> Vec<usize> {
         // A cancelled fetch may have left pending partitions.
         if !self.pending.is_empty() {
             self.take_pending();
         }
         let mut added = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
-        let (mut previous, mut expected) = (None::<usize>, self.expected_first);
+        let mut previous = None::<usize>;
         for topic in &request.topics {
             let mut name: Option<Arc<str>> = None;
             for partition in &topic.partitions {
                 let (id, index) = (topic.topic_id, partition.partition);
-                let position = match self.entries.get_index(expected) {
-                    Some((key, _)) if key.index == index && key.is_of_topic(&topic.topic, id) => expected,
-                    _ => {
+                let is_at = |position: &usize| {
+                    let key = self.entries.get_index(*position).map(|(key, _)| key);
+                    key.is_some_and(|key| key.index == index && key.is_of_topic(&topic.topic, id))
+                };
+                // The next position is tried first, because the processor need not wait for a load to know it.
+                let next = previous.map_or(self.expected_first, |previous| previous + 1);
+                let successor = || previous.map(|previous| self.entries[previous].successor as usize);
+                let position = match Some(next).filter(is_at).or_else(|| successor().filter(is_at)) {
+                    Some(position) => position,
+                    None => {
                         let name = Arc::clone(name.get_or_insert_with(|| Arc::from(&*topic.topic)));
                         let position = self.find_or_insert(PartitionKey { name, id, index });
                         if let Some(previous) = previous {
@@ -164,7 +185,7 @@ impl PartitionSet {
                 if self.list(position, partition) {
                     added.push(position);
                 }
-                (previous, expected) = (Some(position), self.entries[position].successor as usize);
+                previous = Some(position);
             }
         }
         self.listed += added.len();
@@ -179,13 +200,20 @@ impl PartitionSet {
             self.name_bytes += key.name.len();
             self.may_have_derived |= key.may_be_derived();
             let requested = RequestedPartition::default();
-            Entry { requested, reported: None, rank: UNLISTED, successor: 0, is_stale: false }
+            Entry {
+                requested,
+                reported: None,
+                rank: UNLISTED,
+                successor: 0,
+                is_stale: false,
+                is_known: false,
+            }
         });
         position
     }
 
     /// Applies the request's fields for one partition. Returns true if the partition was not listed before.
-    fn list(&mut self, position: usize, partition: &FetchPartition) -> bool {
+    fn list(&mut self, position: usize, partition: &CompactFetchPartition) -> bool {
         let (entry, requested) = (&mut self.entries[position], RequestedPartition::from(partition));
         let is_added = entry.rank <= self.unlisted_rank_max;
         if is_added {
@@ -261,7 +289,7 @@ impl PartitionSet {
         };
         let is_at_end = !available.must_respond && entry.requested.offset >= params.readable_end(marks);
         if is_at_end && self.is_full_fetch {
-            entry.reported = Some(current);
+            (entry.reported, entry.is_known) = (Some(current), true);
         }
         (!is_at_end || entry.reported != Some(current)).then_some(available)
     }
@@ -298,7 +326,8 @@ impl PartitionSet {
     /// Remembers the offsets that a response reports, for the next fetch to compare with.
     pub(crate) fn record_reported_offsets(&mut self, results: &[PartitionResult]) {
         for result in results {
-            self.entries[result.position].reported = ReportedOffsets::of(result);
+            let entry = &mut self.entries[result.position];
+            (entry.reported, entry.is_known) = (ReportedOffsets::of(result), result.error.is_ok());
         }
     }
 
@@ -311,7 +340,7 @@ impl PartitionSet {
     /// Forgets the offsets of the unlisted partitions, so that a new session reports them when they are added to it.
     pub(crate) fn forget_unlisted(&mut self) {
         let unlisted = self.entries.values_mut().filter(|entry| entry.rank <= self.unlisted_rank_max);
-        unlisted.for_each(|entry| entry.reported = None);
+        unlisted.for_each(|entry| (entry.reported, entry.is_known) = (None, false));
     }
 
     /// Drops the unlisted partitions if they outnumber the listed ones. This changes the positions.

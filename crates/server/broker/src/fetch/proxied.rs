@@ -36,16 +36,11 @@ const REPLICA_ERRORS: [ErrorCode; 2] = [ErrorCode::NOT_LEADER_OR_FOLLOWER, Error
 
 /// Lets the read replicas catch up for the partitions whose offsets this connection or session has not received yet. Otherwise, a consumer
 /// that stops at the end could miss records that were acknowledged before it started.
-pub(super) async fn catch_up_new_partitions(
-    incoming: &Incoming,
-    partitions: &PartitionSet,
-    positions: &[usize],
-) {
+pub(super) async fn catch_up_new_partitions(incoming: &Incoming, partitions: &PartitionSet) {
     let mut owners = BTreeMap::new();
-    for &position in positions {
+    for position in partitions.unknown_to_consumer() {
         let key = partitions.key(position);
-        if partitions.reported(position).is_none()
-            && let Ok(topic) = incoming.topic(Operation::Read, &key.name, key.id)
+        if let Ok(topic) = incoming.topic(Operation::Read, &key.name, key.id)
             && let Some((shard, owner)) = incoming.proxied_owner(&topic, key.index)
         {
             owners.insert(shard, owner);

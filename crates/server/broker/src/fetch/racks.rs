@@ -14,7 +14,7 @@ use klamm_cluster::Topic;
 use klamm_model::{BrokerId, PartitionId, ShardId};
 use klamm_partition::MovePhase;
 use klamm_protocol::ErrorCode;
-use klamm_shard::Waiter;
+use klamm_shard::{PartitionView, Waiter};
 use tokio::time::timeout;
 
 use crate::{
@@ -22,7 +22,10 @@ use crate::{
     auth::authorizer::Operation,
     broker::LocatedPartition,
     fetch::{
-        long_poll, proxied,
+        long_poll,
+        lookup_context::RackState,
+        proxied,
+        read_replicas::IDLE_TIMEOUT,
         requested::{FetchParams, PartitionKey, RequestedPartition, RequestedPartitions},
         result::PartitionResult,
     },
@@ -32,15 +35,76 @@ use crate::{
 /// How long a fetch waits for a read replica to catch up with an offset that the consumer already reached at the leader.
 const REPLICA_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How often a consumer's idle partitions are looked up, which marks their read replicas as used.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(IDLE_TIMEOUT.as_secs() / 4);
+
 /// Errors that a read replica never returns to a client. It redirects the client to the leader, which has to confirm them.
 const LEADER_ONLY_ERRORS: [ErrorCode; 2] = [ErrorCode::OFFSET_OUT_OF_RANGE, ErrorCode::KAFKA_STORAGE_ERROR];
 
 /// The broker that the consumer should fetch each partition from next, keyed by the partition's position in the request.
 pub(crate) type PreferredReplicas = BTreeMap<usize, BrokerId>;
 
-/// Whether a consumer in this rack may be served by, or redirected to, a read replica.
-pub(super) fn may_use_replicas(incoming: &Incoming, rack: &str) -> bool {
-    incoming.may_proxy() || (!rack.is_empty() && incoming.broker.read_replicas.is_enabled())
+/// Where a consumer is, relative to this broker.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ConsumerRack<'a> {
+    /// The consumer has no rack, or this broker has no read replicas.
+    None,
+    /// The consumer may be redirected to a read replica in this rack.
+    Other(&'a str),
+    /// This broker's read replicas may serve the consumer.
+    Same,
+}
+
+impl<'a> ConsumerRack<'a> {
+    /// `rack` is empty if the request has no rack id.
+    pub(super) fn of(incoming: &Incoming, rack: &'a str) -> Self {
+        if incoming.may_proxy() {
+            Self::Same
+        } else if rack.is_empty() || !incoming.broker.read_replicas.is_enabled() {
+            Self::None
+        } else if incoming.broker.config.rack.as_deref() == Some(rack) {
+            Self::Same
+        } else {
+            Self::Other(rack)
+        }
+    }
+
+    /// Returns the state, besides the metadata and the broker's shards, on which [`Self::locate_view`] depends.
+    pub(super) fn state(self, broker: &Broker) -> RackState {
+        match self {
+            Self::None => RackState::None,
+            Self::Other(rack) => RackState::Other(rack.to_owned()),
+            Self::Same => {
+                let now = broker.env.clock.monotonic();
+                let is_cut_off = broker.local_shards.is_cut_off();
+                let replicas = if is_cut_off { Vec::new() } else { broker.read_replicas.all_serving(now) };
+                RackState::Same { replicas, period: now.as_secs() / KEEP_ALIVE_INTERVAL.as_secs() }
+            }
+        }
+    }
+
+    /// Locates a partition that this broker serves to the consumer, as its leader or from a read replica. Fails if the partition may need a
+    /// redirect.
+    pub(super) fn locate_view(
+        self,
+        broker: &Broker,
+        topic: &Topic,
+        index: i32,
+        client_epoch: i32,
+    ) -> Result<Arc<PartitionView>, ErrorCode> {
+        match (self, shard_of(topic, index)) {
+            (Self::Same, Some(shard)) if !broker.local_shards.serves(shard) => {
+                broker.read_replicas.touch(shard, broker.env.clock.monotonic());
+                Ok(broker.locate_in_read_replica(topic, index)?.view(client_epoch)?.0)
+            }
+            (Self::Other(rack), Some(shard))
+                if !broker.possible_followers(&broker.local_shards.image.load(), shard, rack).is_empty() =>
+            {
+                Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+            }
+            _ => broker.locate_view(topic, index, client_epoch),
+        }
+    }
 }
 
 /// Reads each partition from the leader or a read replica, or redirects the consumer. `rack` is empty if the request has no rack id.
@@ -50,18 +114,17 @@ pub(crate) async fn fetch(
     requested: &RequestedPartitions,
     params: &FetchParams,
 ) -> (Vec<PartitionResult>, PreferredReplicas) {
-    if !may_use_replicas(incoming, rack) {
-        (long_poll::fetch(incoming, requested, params).await, PreferredReplicas::new())
-    } else if incoming.may_proxy() {
-        let owners = proxied::start_replicas(incoming, requested).await;
-        let (mut results, mut preferred) = fetch_in_rack(incoming, requested, params).await;
-        proxied::complete_from_owners(incoming, &owners, (requested, params), &mut results).await;
-        preferred.retain(|position, _| !rack.is_empty() && !owners.contains_key(position));
-        (results, preferred)
-    } else if incoming.broker.config.rack.as_deref() == Some(rack) {
-        fetch_in_rack(incoming, requested, params).await
-    } else {
-        fetch_across_racks(incoming, rack, requested, params).await
+    match ConsumerRack::of(incoming, rack) {
+        ConsumerRack::None => (long_poll::fetch(incoming, requested, params).await, PreferredReplicas::new()),
+        ConsumerRack::Same if incoming.may_proxy() => {
+            let owners = proxied::start_replicas(incoming, requested).await;
+            let (mut results, mut preferred) = fetch_in_rack(incoming, requested, params).await;
+            proxied::complete_from_owners(incoming, &owners, (requested, params), &mut results).await;
+            preferred.retain(|position, _| !rack.is_empty() && !owners.contains_key(position));
+            (results, preferred)
+        }
+        ConsumerRack::Same => fetch_in_rack(incoming, requested, params).await,
+        ConsumerRack::Other(rack) => fetch_across_racks(incoming, rack, requested, params).await,
     }
 }
 

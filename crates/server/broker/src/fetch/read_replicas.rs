@@ -23,13 +23,16 @@ use tokio::{
 use crate::{
     Broker, PartitionShard,
     cluster::calls::{PollDurable, ReplicaPollRequest, StartReadReplicaRequest},
-    fetch::replica_calls::{CALL_TIMEOUT, can_follow},
+    fetch::{
+        lookup_context::ServingReplica,
+        replica_calls::{CALL_TIMEOUT, can_follow},
+    },
 };
 
 /// How long a read replica may serve fetches after a poll response. This bounds its lag behind the owner.
 const SERVING_LEASE: Duration = Duration::from_secs(10);
 /// A read replica stops after this time without a fetch.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for loading a read replica, and for reading the new entries that one poll reported.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// The limit on consecutive attempts to load a read replica. An attempt can fail because the owner trims the journal meanwhile.
@@ -89,17 +92,42 @@ struct FollowedShard {
     has_failed: bool,
 }
 
+impl FollowedShard {
+    /// Returns the read replica, if its lease is valid, it has not failed, and it has the required entries.
+    fn serving(&self, now: Duration) -> Option<&PartitionShard> {
+        let is_serving = self.published_end >= self.required_end && now < self.lease_end && !self.has_failed;
+        self.shard.as_ref().filter(|_| is_serving)
+    }
+}
+
 impl ReadReplicas {
     /// Whether `replica.selector.class` is set, or this broker can be a proxy.
     pub(crate) fn is_enabled(&self) -> bool {
         self.starts.get().is_some()
     }
 
-    /// Returns the read replica of a shard, if its lease is valid, it has not failed, and it has the required entries.
+    /// Returns the read replica of a shard, if it may serve fetches.
     pub(crate) fn serving(&self, shard: ShardId, now: Duration) -> Option<PartitionShard> {
-        let shards = self.shards.read();
-        let caught_up = shards.get(&shard).filter(|followed| followed.published_end >= followed.required_end);
-        caught_up.filter(|followed| now < followed.lease_end && !followed.has_failed)?.shard.clone()
+        self.shards.read().get(&shard)?.serving(now).cloned()
+    }
+
+    /// Lists the read replicas that may serve fetches.
+    pub(super) fn all_serving(&self, now: Duration) -> Vec<ServingReplica> {
+        self.shards
+            .read()
+            .values()
+            .filter_map(|followed| followed.serving(now))
+            .map(ServingReplica::of)
+            .collect()
+    }
+
+    /// Serves a shard as if it were a read replica.
+    #[cfg(test)]
+    pub(crate) fn insert(&self, id: ShardId, shard: PartitionShard) {
+        self.starts.get_or_init(|| mpsc::channel(1).0);
+        let followed =
+            FollowedShard { shard: Some(shard), lease_end: Duration::MAX, ..FollowedShard::default() };
+        self.shards.write().insert(id, followed);
     }
 
     /// Marks a read replica as used, so that it does not stop as idle.

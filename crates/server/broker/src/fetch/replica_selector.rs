@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use klamm_cluster::Cluster;
 use klamm_env::LogLimit;
 use klamm_model::{BrokerId, FormatLevel, ShardId};
 use klamm_peer::Refusal;
@@ -92,6 +93,13 @@ impl ReplicaSelector {
 }
 
 impl Broker {
+    /// Returns the other brokers in `rack` that could serve a read replica of `shard`.
+    pub(super) fn possible_followers(&self, image: &Cluster, shard: ShardId, rack: &str) -> Vec<BrokerId> {
+        let in_rack = image.brokers().filter(|broker| broker.registration.rack.as_deref() == Some(rack));
+        let ids = in_rack.map(|broker| broker.registration.id);
+        ids.filter(|id| *id != self.config.id && can_follow(image, shard, *id)).collect()
+    }
+
     /// Returns the broker in `rack` that serves a read replica of `shard`. If there is none yet, requests one in the background and returns
     /// None.
     pub(crate) fn preferred_replica(self: &Arc<Self>, shard: ShardId, rack: &str) -> Option<BrokerId> {
@@ -106,15 +114,8 @@ impl Broker {
             }
             return None;
         }
-        let in_rack = image.brokers().filter(|broker| broker.registration.rack.as_deref() == Some(rack));
-        let candidates: Vec<BrokerId> = in_rack
-            .map(|broker| broker.registration.id)
-            .filter(|id| {
-                *id != self.config.id
-                    && !self.local_shards.is_broker_down(*id)
-                    && can_follow(&image, shard, *id)
-            })
-            .collect();
+        let mut candidates = self.possible_followers(&image, shard, rack);
+        candidates.retain(|id| !self.local_shards.is_broker_down(*id));
         if let Some(follower) = selector.serving(shard, &candidates, now) {
             return Some(follower);
         }

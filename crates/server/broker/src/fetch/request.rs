@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_protocol::FetchRequest;
+use klamm_protocol::CompactFetchRequest;
 
 use crate::{
     auth::authorizer::Operation,
@@ -16,7 +16,7 @@ use crate::{
 /// Fails if the request lists too many unknown partitions.
 pub(crate) fn check_unknown_partitions(
     incoming: &Incoming,
-    request: &FetchRequest<'_>,
+    request: &CompactFetchRequest<'_>,
 ) -> Result<(), NoResponse> {
     if request.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() <= UNKNOWN_PARTITIONS_MAX {
         return Ok(());
@@ -36,7 +36,7 @@ pub(crate) fn check_unknown_partitions(
 /// Returns the request's limits, capped by the broker's configuration and the client's quota.
 pub(crate) fn fetch_params(
     incoming: &Incoming,
-    request: &FetchRequest<'_>,
+    request: &CompactFetchRequest<'_>,
     read_committed: bool,
 ) -> FetchParams {
     let quota_bytes = incoming.fetch_bytes_max();

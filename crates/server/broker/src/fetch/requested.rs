@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use klamm_protocol::{Uuid, fetch::FetchPartition};
+use klamm_protocol::{CompactFetchPartition, Uuid};
 use klamm_shard::Watermarks;
 
 use crate::offsets_topic;
@@ -39,8 +39,8 @@ pub(crate) struct RequestedPartition {
     pub(crate) from_replica: bool,
 }
 
-impl From<&FetchPartition> for RequestedPartition {
-    fn from(partition: &FetchPartition) -> Self {
+impl From<&CompactFetchPartition> for RequestedPartition {
+    fn from(partition: &CompactFetchPartition) -> Self {
         Self {
             leader_epoch: partition.current_leader_epoch,
             offset: partition.fetch_offset,

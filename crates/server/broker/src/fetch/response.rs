@@ -1,7 +1,7 @@
 //! Builds the Fetch response.
 
 use klamm_protocol::{
-    CompactFetchResponse, EmptyPartition, ErrorCode, FetchRequest, Records, Str,
+    CompactFetchRequest, CompactFetchResponse, EmptyPartition, ErrorCode, Records, Str,
     fetch::{AbortedTransaction, LeaderIdAndEpoch, NodeEndpoint, PartitionData},
 };
 
@@ -26,7 +26,7 @@ const UNKNOWN_PARTITION_ERRORS: [ErrorCode; 2] =
 /// The response to a request that fails as a whole. As in Kafka, versions up to 12 repeat the error for each partition.
 pub(crate) fn error_response<'a>(
     version: i16,
-    request: &FetchRequest<'a>,
+    request: &CompactFetchRequest<'a>,
     error_code: ErrorCode,
 ) -> CompactFetchResponse<'a> {
     let mut response = CompactFetchResponse::default();
@@ -57,7 +57,7 @@ pub(crate) fn build_response<'a>(
     results: Vec<PartitionResult>,
     preferred: &PreferredReplicas,
 ) -> CompactFetchResponse<'a> {
-    let mut response = CompactFetchResponse::with_capacity(positions.len());
+    let mut response = CompactFetchResponse::with_capacity(positions.len().saturating_sub(results.len()));
     let (mut results, mut hints) = (results.into_iter().peekable(), LeaderHints::new(incoming));
     let mut topic: Option<&PartitionKey> = None;
     for &position in positions {

@@ -133,10 +133,7 @@ impl FetchSessions {
 
 #[cfg(test)]
 mod tests {
-    use klamm_protocol::{
-        FetchRequest,
-        fetch::{FetchPartition, FetchTopic},
-    };
+    use klamm_protocol::{CompactFetchPartition, CompactFetchRequest, CompactFetchTopic};
 
     use super::*;
 
@@ -158,11 +155,11 @@ mod tests {
         assert_eq!(sessions.take(id, 3).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
     }
 
-    fn request(indexes: std::ops::Range<i32>) -> FetchRequest<'static> {
+    fn request(indexes: std::ops::Range<i32>) -> CompactFetchRequest<'static> {
         let partitions =
-            indexes.map(|partition| FetchPartition { partition, ..Default::default() }).collect();
-        let topic = FetchTopic { topic: "t".into(), partitions, ..Default::default() };
-        FetchRequest { topics: vec![topic], ..Default::default() }
+            indexes.map(|partition| CompactFetchPartition { partition, ..Default::default() }).collect();
+        let topic = CompactFetchTopic { topic: "t".into(), partitions, ..Default::default() };
+        CompactFetchRequest { topics: vec![topic], ..Default::default() }
     }
 
     fn partitions(indexes: std::ops::Range<i32>) -> PartitionSet {

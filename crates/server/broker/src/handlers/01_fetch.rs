@@ -5,7 +5,7 @@
 //! Left out: replication by fetches (a request with a replica id requires ClusterAction, and is then served like a consumer's), diverging
 //! epochs, and requests with more than 10,000 unknown partitions.
 
-use klamm_protocol::{CompactFetchResponse, ErrorCode, FetchRequest};
+use klamm_protocol::{CompactFetchRequest, CompactFetchResponse, ErrorCode};
 
 use crate::{
     auth::authorizer::{Operation, Resource},
@@ -30,7 +30,7 @@ const FINAL_SESSION_EPOCH: i32 = -1;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
-    request: FetchRequest<'a>,
+    request: CompactFetchRequest<'a>,
 ) -> Result<CompactFetchResponse<'a>, NoResponse> {
     // Check and authorize the request, and find its session.
     check_unknown_partitions(incoming, &request)?;
@@ -51,9 +51,8 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Authorizes a request with a replica id. Such a request claims to come from a broker, so it requires ClusterAction on the cluster.
-fn authorize_replica_fetch(incoming: &Incoming, request: &FetchRequest<'_>) -> Result<(), ErrorCode> {
-    let is_replica = request.replica_id >= 0 || request.replica_state.replica_id >= 0;
-    if is_replica && !incoming.authorize(Operation::ClusterAction, Resource::Cluster) {
+fn authorize_replica_fetch(incoming: &Incoming, request: &CompactFetchRequest<'_>) -> Result<(), ErrorCode> {
+    if request.replica_id >= 0 && !incoming.authorize(Operation::ClusterAction, Resource::Cluster) {
         return Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     }
     Ok(())
@@ -62,7 +61,7 @@ fn authorize_replica_fetch(incoming: &Incoming, request: &FetchRequest<'_>) -> R
 /// Takes the session of an incremental fetch out of the cache. A full fetch gets None, and closes the session whose id it carries.
 fn take_session(
     sessions: &FetchSessions,
-    request: &FetchRequest<'_>,
+    request: &CompactFetchRequest<'_>,
 ) -> Result<Option<FetchSession>, ErrorCode> {
     match request.session_epoch {
         INITIAL_SESSION_EPOCH | FINAL_SESSION_EPOCH => {
@@ -76,7 +75,7 @@ fn take_session(
 /// Responds for every requested partition, and creates a session if the client requests one and the cache has capacity.
 async fn full_fetch<'a>(
     incoming: &Incoming,
-    mut request: FetchRequest<'a>,
+    mut request: CompactFetchRequest<'a>,
     params: &FetchParams,
 ) -> CompactFetchResponse<'a> {
     let broker = &incoming.broker;
@@ -103,7 +102,7 @@ async fn full_fetch<'a>(
 /// Applies the request to its session, and responds for the session's partitions that have changed.
 async fn incremental_fetch<'a>(
     incoming: &Incoming,
-    mut request: FetchRequest<'a>,
+    mut request: CompactFetchRequest<'a>,
     params: &FetchParams,
     session: FetchSession,
 ) -> CompactFetchResponse<'a> {

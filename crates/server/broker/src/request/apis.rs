@@ -9,7 +9,7 @@ macro_rules! with_apis {
     ($callback:ident) => {
         $callback! {
             Produce = produce, ProduceRequest, overlaps: true;
-            Fetch = fetch, FetchRequest, overlaps: false;
+            Fetch = fetch, CompactFetchRequest, overlaps: false;
             ListOffsets = list_offsets, ListOffsetsRequest, overlaps: false;
             Metadata = metadata, MetadataRequest, overlaps: false;
             OffsetCommit = offset_commit, OffsetCommitRequest, overlaps: false;

@@ -43,7 +43,7 @@ impl Consumer {
     async fn start() -> Self {
         let (shards, authorizer) = (Stores::default().start().await, Arc::<CountingAuthorizer>::default());
         shards.cluster().unwrap().submit_one(new_topic(StorageClass::Disk, PARTITIONS)).await.unwrap();
-        let broker = broker(shards, authorizer.clone()).await;
+        let broker = broker_in_rack(shards, authorizer.clone(), Some("a")).await;
         let address = SocketAddr::from(([127, 0, 0, 1], 9092));
         let connection = Session::open(Arc::clone(&broker), Arc::default(), address, address);
         Self { broker, authorizer, connection }
@@ -55,6 +55,12 @@ impl Consumer {
             panic!("no response");
         };
         read::<FetchRequest<'_>>(VERSION, segments.concat().leak())
+    }
+
+    /// Returns the shard that has all partitions.
+    fn shard(&self) -> (ShardId, PartitionShard) {
+        let id = self.broker.topic("secret", klamm_protocol::Uuid::ZERO).unwrap().partitions[0].shard;
+        (id, self.broker.local_shards.shard(id).unwrap())
     }
 
     fn lookups(&self) -> usize {
@@ -115,6 +121,51 @@ async fn repeated_full_fetch_looks_up_only_the_changed_partition() {
     let expected: Vec<_> = rotated.map(|index| (index, if index == 7 { 2 } else { 0 })).collect();
     assert_eq!(high_watermarks(&response), expected);
     assert_eq!(consumer.lookups(), 2);
+}
+
+#[tokio::test]
+async fn consumer_with_a_rack_looks_up_only_the_changed_partition() {
+    // No broker is in the rack "b". In the rack "a", the partitions come from the leader or from a read replica.
+    for (rack, from_replica) in [("b", false), ("a", false), ("a", true)] {
+        let mut consumer = Consumer::start().await;
+        let broker = Arc::clone(&consumer.broker);
+        let (id, shard) = consumer.shard();
+        broker.read_replicas.insert(id, shard.clone());
+        let all = FetchRequest { rack_id: rack.into(), ..request((0..PARTITIONS).map(|index| (index, 0))) };
+        let set_leader = |is_leader: bool| broker.local_shards.set_shard(id, is_leader.then_some(&shard));
+        // Lookups are repeated at fixed times, so one attempt of two is free of them.
+        let mut lookups = Vec::new();
+        for _ in 0..2 {
+            set_leader(true);
+            append_to(&broker, 7).await;
+            set_leader(!from_replica);
+            for _ in 0..2 {
+                let response = consumer.fetch(&all).await;
+                assert!(
+                    response.responses[0].partitions.iter().all(|partition| partition.error_code.is_ok())
+                );
+                assert_eq!(high_watermarks(&response)[7], (7, 2 * lookups.len() as i64 + 2));
+            }
+            lookups.push(consumer.lookups());
+        }
+        assert_eq!(lookups.iter().min(), Some(&2), "rack {rack}");
+    }
+}
+
+#[tokio::test]
+async fn idle_partitions_leave_a_read_replica_that_stops_serving() {
+    let stops: [fn(&Broker, ShardId); 2] =
+        [|broker, id| broker.read_replicas.fail(id), |broker, _| broker.local_shards.set_cut_off(true)];
+    for stop in stops {
+        let mut consumer = Consumer::start().await;
+        let (id, shard) = consumer.shard();
+        consumer.broker.read_replicas.insert(id, shard);
+        consumer.broker.local_shards.set_shard(id, None);
+        let all = FetchRequest { rack_id: "a".into(), ..request((0..PARTITIONS).map(|index| (index, 0))) };
+        assert_all_fail(&consumer.fetch(&all).await, ErrorCode::NONE);
+        stop(&consumer.broker, id);
+        assert_all_fail(&consumer.fetch(&all).await, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
 }
 
 #[tokio::test]

@@ -1,9 +1,11 @@
 //! A Fetch response for a broker to send. A response to a client without a fetch session lists all its partitions, and most of them have
-//! no records. Such a partition takes a fifth of the memory of a [`PartitionData`] here, and is encoded with one write.
+//! no records. Such partitions are kept in their encoded form, so that a run of them is written with one copy.
 //!
 //! Invariant: the bytes equal those of the generated [`FetchResponse`](crate::FetchResponse). A test compares them in every version.
 
-use bytes::BufMut as _;
+use std::ops::Range;
+
+use bytes::{Buf as _, BufMut as _};
 
 use crate::{
     ApiKey, Encode, EncodeError, Encoder, ErrorCode, Message, Records, Str, Uuid,
@@ -16,8 +18,8 @@ const TOPIC_IDS_VERSION_MIN: i16 = 13;
 const NODE_ENDPOINTS_VERSION_MIN: i16 = 16;
 /// The size of an [`EmptyPartition`] in the flexible versions.
 const EMPTY_PARTITION_BYTES: usize = 37;
-/// The capacity that is reserved for the fields around the partitions.
-const ENVELOPE_BYTES: usize = 128;
+/// The capacity that is reserved for the fields around the partitions, and for a few small batches, which the encoder copies.
+const ENVELOPE_BYTES: usize = 1024;
 
 /// A partition without records, aborted transactions, a preferred replica or tagged fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,9 +38,12 @@ pub struct EmptyPartition {
     pub lists_aborted: bool,
 }
 
+/// Consecutive partitions of one topic.
 #[derive(Debug)]
-enum Partition<'a> {
-    Empty(EmptyPartition),
+enum Run<'a> {
+    /// A range of [`CompactFetchResponse::empty`], in which no partition has an error.
+    Empty(Range<usize>),
+    Failed(EmptyPartition),
     Full(Box<PartitionData<'a>>),
 }
 
@@ -46,7 +51,7 @@ enum Partition<'a> {
 struct Topic<'a> {
     name: Str<'a>,
     id: Uuid,
-    /// The index of the topic's first partition in the response.
+    /// The index of the topic's first run.
     start: usize,
 }
 
@@ -61,46 +66,76 @@ pub struct CompactFetchResponse<'a> {
     pub node_endpoints: Vec<NodeEndpoint<'a>>,
     throttle_time_ms: i32,
     topics: Vec<Topic<'a>>,
-    partitions: Vec<Partition<'a>>,
+    runs: Vec<Run<'a>>,
+    /// The empty partitions without an error, as the flexible versions encode them.
+    empty: Vec<[u8; EMPTY_PARTITION_BYTES]>,
+    /// The number of elements of `empty` that belong to a run. The others follow the last run.
+    empty_in_runs: usize,
 }
 
 impl<'a> CompactFetchResponse<'a> {
-    /// Creates a response with capacity for this many partitions.
+    /// Creates a response with capacity for this many empty partitions.
     pub fn with_capacity(partitions: usize) -> Self {
-        Self { partitions: Vec::with_capacity(partitions), ..Self::default() }
+        Self { empty: Vec::with_capacity(partitions), ..Self::default() }
     }
 
     /// Adds a topic, to which the following partitions belong. Call this before adding the first partition.
     pub fn start_topic(&mut self, name: Str<'a>, id: Uuid) {
-        self.topics.push(Topic { name, id, start: self.partitions.len() });
+        self.close_empty_run();
+        self.topics.push(Topic { name, id, start: self.runs.len() });
     }
 
     /// Adds a partition without records to the last topic.
     #[inline]
     pub fn push_empty(&mut self, partition: EmptyPartition) {
-        self.partitions.push(Partition::Empty(partition));
+        if partition.error_code.is_ok() {
+            self.empty.push(partition.flexible_bytes());
+        } else {
+            self.push_run(Run::Failed(partition));
+        }
     }
 
     /// Adds any partition to the last topic.
     pub fn push(&mut self, partition: PartitionData<'a>) {
-        self.partitions.push(Partition::Full(Box::new(partition)));
+        self.push_run(Run::Full(Box::new(partition)));
+    }
+
+    fn push_run(&mut self, run: Run<'a>) {
+        self.close_empty_run();
+        self.runs.push(run);
+    }
+
+    fn close_empty_run(&mut self) {
+        if self.empty_in_runs < self.empty.len() {
+            self.runs.push(Run::Empty(self.empty_in_runs..self.empty.len()));
+            self.empty_in_runs = self.empty.len();
+        }
     }
 
     fn encode_topic(&self, e: &mut Encoder, version: i16, index: usize) -> Result<(), EncodeError> {
         let (topic, flex) = (&self.topics[index], version >= FLEXIBLE_VERSION_MIN);
-        let end = self.topics.get(index + 1).map_or(self.partitions.len(), |next| next.start);
+        let (end, open_run) = match self.topics.get(index + 1) {
+            Some(next) => (next.start, None),
+            None => (self.runs.len(), Some(Run::Empty(self.empty_in_runs..self.empty.len()))),
+        };
+        let runs = || self.runs[topic.start..end].iter().chain(&open_run);
         if version >= TOPIC_IDS_VERSION_MIN {
             e.uuid(topic.id);
         } else {
             e.string(flex, &topic.name, "FetchableTopicResponse.topic")?;
         }
-        e.count(flex, end - topic.start, "FetchableTopicResponse.partitions")?;
-        for partition in &self.partitions[topic.start..end] {
-            match partition {
-                // An error takes the general path, on which the encoder remembers it.
-                Partition::Empty(empty) if flex && empty.error_code.is_ok() => e.put(empty.flexible_bytes()),
-                Partition::Empty(empty) => PartitionData::from(*empty).encode(e, version)?,
-                Partition::Full(full) => full.encode(e, version)?,
+        let count = runs().map(|run| if let Run::Empty(range) = run { range.len() } else { 1 }).sum();
+        e.count(flex, count, "FetchableTopicResponse.partitions")?;
+        for run in runs() {
+            match run {
+                Run::Empty(range) if flex => e.put_slice(self.empty[range.clone()].as_flattened()),
+                Run::Empty(range) => {
+                    for bytes in &self.empty[range.clone()] {
+                        PartitionData::from(EmptyPartition::from_flexible_bytes(bytes)).encode(e, version)?;
+                    }
+                }
+                Run::Failed(failed) => PartitionData::from(*failed).encode(e, version)?,
+                Run::Full(full) => full.encode(e, version)?,
             }
         }
         if flex {
@@ -131,7 +166,7 @@ impl<'a> CompactFetchResponse<'a> {
 impl Encode for CompactFetchResponse<'_> {
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError> {
         e.served(Self::API, version)?;
-        e.reserve(ENVELOPE_BYTES + self.partitions.len() * EMPTY_PARTITION_BYTES);
+        e.reserve(ENVELOPE_BYTES + (self.empty.len() + self.runs.len()) * EMPTY_PARTITION_BYTES);
         e.i32(self.throttle_time_ms);
         if version >= SESSIONS_VERSION_MIN {
             e.error(self.error_code);
@@ -158,6 +193,19 @@ impl Message for CompactFetchResponse<'_> {
 }
 
 impl EmptyPartition {
+    fn from_flexible_bytes(bytes: &[u8; EMPTY_PARTITION_BYTES]) -> Self {
+        let mut rest = &bytes[..];
+        Self {
+            partition_index: rest.get_i32(),
+            error_code: ErrorCode(rest.get_i16()),
+            high_watermark: rest.get_i64(),
+            last_stable_offset: rest.get_i64(),
+            log_start_offset: rest.get_i64(),
+            lists_aborted: rest.get_u8() != 0,
+        }
+    }
+
+    #[inline]
     fn flexible_bytes(&self) -> [u8; EMPTY_PARTITION_BYTES] {
         let mut bytes = [0; EMPTY_PARTITION_BYTES];
         let mut out = &mut bytes[..];
