@@ -74,6 +74,7 @@ impl Host {
             log_cleaner_backoff_ms: 500,
             klamm_erase_interval_ms: if seed % 2 == 1 { 2500 } else { 0 },
             klamm_reorder_after_ms: if seed % 4 >= 2 { 400 } else { 0 },
+            klamm_write_interval_ms: if seed % 3 == 2 { 4 } else { 0 },
             max_incremental_fetch_session_cache_slots: *dice.pick(&[1000, 1000, 1]),
             group_min_session_timeout_ms: 100,
             group_initial_rebalance_delay_ms: *dice.pick(&[0, 0, 100]),

@@ -82,12 +82,29 @@ pub(crate) struct Request<M: Machine> {
     pub(crate) ack: Ack,
     /// True if the request only ends the linger of the pending batch. See [`Shard::expedite`].
     pub(crate) expedites: bool,
+    /// The interval of the shard's writes that the request tolerates. See [`Shard::submit_revocable`].
+    pub(crate) write_interval: Duration,
     pub(crate) reply: oneshot::Sender<Vec<M::Reply>>,
 }
 
 type RevocableCommands<M> = Arc<Mutex<Vec<<M as Machine>::Command>>>;
 
 impl<M: Machine> Request<M> {
+    /// Creates a request without commands, and the receiver of its replies.
+    fn empty(ack: Ack) -> (Self, oneshot::Receiver<Vec<M::Reply>>) {
+        let (reply, replies) = oneshot::channel();
+        let request = Self {
+            commands: Vec::new(),
+            revocable: None,
+            pinned_bytes: 0,
+            ack,
+            expedites: false,
+            write_interval: Duration::ZERO,
+            reply,
+        };
+        (request, replies)
+    }
+
     /// Takes the revocable commands, so that the caller can no longer withdraw them. A request that was already withdrawn stays empty.
     pub(crate) fn claim(&mut self) {
         if let Some(revocable) = self.revocable.take() {
@@ -222,25 +239,26 @@ impl<M: Machine> Shard<M> {
         ack: Ack,
         pinned_bytes: usize,
     ) -> Result<Vec<M::Reply>, ShardError> {
-        let (reply, replies_received) = oneshot::channel();
-        self.enqueue(Request { commands, revocable: None, pinned_bytes, ack, expedites: false, reply })
-            .await?;
+        let (request, replies_received) = Request::empty(ack);
+        self.enqueue(Request { commands, pinned_bytes, ..request }).await?;
         replies_received.await.map_err(|_| ShardError::NotServing)
     }
 
     /// Like [`Self::submit_shared`], for a caller that may be canceled. If the future is dropped before the commands are decided, they have
     /// no effect, and their memory is freed at once.
+    ///
+    /// If the shard has just written other such commands, these wait up to `write_interval` to share an entry with later ones.
     pub async fn submit_revocable(
         &self,
         commands: Vec<M::Command>,
         ack: Ack,
         pinned_bytes: usize,
+        write_interval: Duration,
     ) -> Result<Vec<M::Reply>, ShardError> {
-        let (reply, replies_received) = oneshot::channel();
+        let (request, replies_received) = Request::empty(ack);
         let guard = RevokeOnDrop::<M>(Arc::new(Mutex::new(commands)));
         let revocable = Some(Arc::clone(&guard.0));
-        self.enqueue(Request { commands: Vec::new(), revocable, pinned_bytes, ack, expedites: false, reply })
-            .await?;
+        self.enqueue(Request { revocable, pinned_bytes, write_interval, ..request }).await?;
         replies_received.await.map_err(|_| ShardError::NotServing)
     }
 
@@ -270,15 +288,7 @@ impl<M: Machine> Shard<M> {
 
     /// Makes the shard write the requests submitted so far as soon as no entry is in flight, without lingering for more.
     pub fn expedite(&self) {
-        let (reply, _) = oneshot::channel();
-        let request = Request {
-            commands: Vec::new(),
-            revocable: None,
-            pinned_bytes: 0,
-            ack: Ack::Written,
-            expedites: true,
-            reply,
-        };
+        let request = Request { expedites: true, ..Request::empty(Ack::Written).0 };
         // A full queue needs no hint, because the shard already has enough requests to fill an entry.
         let _ = self.queue.try_send(request);
     }

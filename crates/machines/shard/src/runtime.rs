@@ -1,7 +1,8 @@
 //! The task of a shard. [`run`] takes the shard over, serves it, and reloads it after a failed append. [`Owner::serve`] is the event
 //! loop, in which a request passes through these steps:
 //!
-//! 1. It is received from the queue, and stays pending while a batch forms (`gathering`, `group_commit`, `put_budget`, `backlog`).
+//! 1. It is received from the queue, and stays pending while a batch forms (`gathering`, `group_commit`, `write_interval`,
+//!    `put_budget`, `backlog`).
 //! 2. The state machine decides its commands and replays their records (`deciding`).
 //! 3. The records are appended to the journal. Several entries can be in flight (`appending`).
 //! 4. When the entry is durable, its records are published to the view and the replies are released (`appending`).
@@ -15,6 +16,7 @@ mod deciding;
 mod gathering;
 mod group_commit;
 mod put_budget;
+mod write_interval;
 
 use std::{collections::VecDeque, future::poll_fn, pin::pin, sync::Arc, time::Duration};
 
@@ -32,6 +34,7 @@ use self::{
     gathering::BatchLinger,
     group_commit::GroupCommit,
     put_budget::BudgetGate,
+    write_interval::WriteInterval,
 };
 use crate::{
     PartitionsView, Shard, ShardState, TakeoverPermit, View,
@@ -252,6 +255,7 @@ struct Owner<'a, M: Machine, V> {
     backlog: BacklogThrottle,
     gathering: BatchLinger,
     group_commit: GroupCommit,
+    write_interval: WriteInterval,
     budget: BudgetGate,
     /// The wall time of the last entry of an earlier owner, in milliseconds.
     inherited_time_ms: i64,
@@ -315,6 +319,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             file_first_write: Some(context.env.clock.monotonic()),
             gathering: BatchLinger::new(context.store.pace, context.config.recent_writes.clone()),
             group_commit: GroupCommit::default(),
+            write_interval: WriteInterval::default(),
             budget: BudgetGate::new(context.store.journal.gate()),
             backlog: BacklogThrottle::default(),
             inherited_time_ms: last_time_ms,
@@ -407,7 +412,10 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
         let can_receive = !is_stopping && can_append && !is_batch_full && throttle.is_zero();
 
         let linger = match self.budget.admission(can_append && !is_stopping) {
-            Admission::Unlimited if !is_stopping => Some(self.gathering.remaining_linger(now, is_idle)),
+            Admission::Unlimited if !is_stopping => {
+                let until_next_period = self.write_interval.remaining(now, self.gathering.bytes());
+                Some(self.gathering.remaining_linger(now, is_idle).max(until_next_period))
+            }
             Admission::Unlimited | Admission::Granted => Some(Duration::ZERO),
             Admission::Waiting => None,
         };
@@ -429,6 +437,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
     fn on_requests_received(&mut self, received: &[Request<M>]) {
         self.gathering.add(received.iter().map(|request| request.pinned_bytes).sum());
         self.budget.add(received);
+        received.iter().for_each(|request| self.write_interval.add(request.write_interval));
         if received.iter().any(|request| request.expedites) {
             self.gathering.expedite();
         }

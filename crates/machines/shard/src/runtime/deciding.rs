@@ -61,6 +61,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     ) -> Result<(), AppendError> {
         let started = self.now();
         self.gathering.on_batch_written(started);
+        self.write_interval.on_batch_written(started);
         self.group_commit.on_batch_written(started, self.in_flight.is_empty());
         self.roll_if_full().await?;
 

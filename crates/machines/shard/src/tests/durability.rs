@@ -177,8 +177,14 @@ async fn image_keeps_its_state_during_a_reload() {
 async fn a_request_whose_caller_is_gone_is_not_written() {
     let running = serve(&memory_store(), 1 << 20, 1 << 20).await;
     running.create(1).await;
-    let submit =
-        |value| running.shard.submit_revocable(vec![produce(0, batch(value, 0, None))], Ack::Durable, 0);
+    let submit = |value| {
+        running.shard.submit_revocable(
+            vec![produce(0, batch(value, 0, None))],
+            Ack::Durable,
+            0,
+            std::time::Duration::ZERO,
+        )
+    };
     // The first poll queues the request, and the shard's task does not run before the future is dropped.
     assert!(futures_util::FutureExt::now_or_never(submit("withdrawn")).is_none());
     submit("awaited").await.unwrap();

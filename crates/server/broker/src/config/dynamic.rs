@@ -32,6 +32,8 @@ pub struct Tunables {
     pub transactional_id_expiration_ms: i64,
     /// The maximum size of a fetch response, in bytes.
     pub fetch_bytes_max: usize,
+    /// The interval at which a busy shard writes small produce requests; zero for no delay.
+    pub write_interval: Duration,
     /// The policy for moving shards to balance load. Applies while this broker is the controller.
     pub balancing: Policy,
     /// The rate limits for copying partitions. They apply while this broker is the controller.
@@ -74,6 +76,7 @@ impl Default for Tunables {
             transaction_timeout_max_ms: 900_000,
             transactional_id_expiration_ms: 7 * 86_400_000,
             fetch_bytes_max: 55 << 20,
+            write_interval: Duration::ZERO,
             balancing: Policy::default(),
             copy_rates: CopyRates::default(),
             settings: Vec::new(),

@@ -39,6 +39,7 @@ struct SubmitOptions {
     pinned_bytes: usize,
     /// How long to wait for the replicas that `min.insync.replicas` requires beyond a majority.
     replication_timeout: Duration,
+    write_interval: Duration,
 }
 
 /// The outcome of one shard's batches.
@@ -69,6 +70,7 @@ pub(crate) async fn append<'a>(
         ack: if acks == -1 { Ack::Durable } else { Ack::Written },
         pinned_bytes: incoming.frame.len() / (shards.len() + relayed.len()).max(1),
         replication_timeout: Duration::from_millis(timeout_ms.max(0) as u64),
+        write_interval: incoming.broker.tunables().write_interval,
     };
 
     // Queue the batches by polling each submission once. This does not yield.
@@ -173,7 +175,8 @@ fn submit(batches: ShardBatches, options: SubmitOptions) -> impl Future<Output =
         replicas_required,
     } = batches;
     async move {
-        let replies = shard.submit_revocable(commands, options.ack, options.pinned_bytes).await;
+        let replies =
+            shard.submit_revocable(commands, options.ack, options.pinned_bytes, options.write_interval).await;
         let is_replicated = match &replication {
             Some(replication) if replicas_required > 0 => {
                 timeout(options.replication_timeout, replication.reach(replicas_required)).await.is_ok()

@@ -142,7 +142,12 @@ impl Broker {
             submissions.iter_mut().map(|each| std::mem::take(&mut each.commands)).collect();
         let mut appends = Vec::new();
         for (submission, commands) in submissions.iter().zip(commands) {
-            appends.push(submission.shard.shard.submit_revocable(commands, Ack::Durable, pinned_bytes));
+            appends.push(submission.shard.shard.submit_revocable(
+                commands,
+                Ack::Durable,
+                pinned_bytes,
+                Duration::ZERO,
+            ));
         }
         // The first poll queues the batches. They have lingered at the proxy, so only a put budget may hold them again.
         let mut appends = pin!(unconstrained(join_all(appends)));

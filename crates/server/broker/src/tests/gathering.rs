@@ -1,4 +1,4 @@
-//! Tests that an object store's journal batches requests together without limiting a producer's throughput.
+//! Tests that a journal batches small requests together, without limiting the throughput of large ones.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ use klamm_store_blobs::BlockCache;
 use tokio::time::Instant;
 
 use super::{Stores, TOPIC, broker, frame, new_topic, read, two_records};
-use crate::{NoAclAuthorizer, ResponseAction, Session};
+use crate::{NoAclAuthorizer, ResponseAction, Session, Tunables};
 
 /// A clock that follows Tokio's paused time.
 struct PausedClock(Instant);
@@ -31,17 +31,18 @@ impl Clock for PausedClock {
 }
 
 /// Returns the simulated time that an idempotent producer needs for 30 requests, with five in flight.
-async fn time_to_produce(request_bytes: usize) -> Duration {
+async fn time_to_produce(request_bytes: usize, pace: Pace, write_interval: Duration) -> Duration {
     let remote = |id| {
         let (journal, cache) = (Arc::new(MemoryStore::default()), BlockCache::new(1 << 20));
         let blobs: Arc<dyn Blobs> = Arc::new(MemoryBlobs::default());
-        (id, klamm_store_blobs::open(id, journal, Arc::clone(&blobs), blobs, cache, Pace::OBJECT))
+        (id, klamm_store_blobs::open(id, journal, Arc::clone(&blobs), blobs, cache, pace))
     };
     let mut stores = Stores((0..4).map(ShardId).map(remote).collect());
     #[expect(clippy::disallowed_methods, reason = "this is the clock")]
     let clock: Arc<dyn Clock> = Arc::new(PausedClock(Instant::now()));
     let env = Env { clock: Arc::clone(&clock), ..Env::os() };
     let broker = broker(stores.start_in(env).await, Arc::new(NoAclAuthorizer)).await;
+    broker.set_tunables(Tunables { write_interval, ..Tunables::default() });
     broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let mut session = Session::open(broker, Arc::default(), address(9092), address(50_000));
@@ -63,10 +64,20 @@ async fn time_to_produce(request_bytes: usize) -> Duration {
 
 #[tokio::test(start_paused = true)]
 async fn a_producer_with_full_requests_does_not_wait_for_the_interval() {
-    assert!(time_to_produce(1_000_000).await <= Pace::OBJECT.interval);
+    assert!(time_to_produce(1_000_000, Pace::OBJECT, Duration::ZERO).await <= Pace::OBJECT.interval);
 }
 
 #[tokio::test(start_paused = true)]
 async fn smaller_requests_wait_to_be_batched() {
-    assert!(time_to_produce(400_000).await >= 4 * Pace::OBJECT.interval);
+    assert!(time_to_produce(400_000, Pace::OBJECT, Duration::ZERO).await >= 4 * Pace::OBJECT.interval);
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_interval_delays_only_small_requests() {
+    let interval = Duration::from_millis(10);
+    // The first five requests do not wait, and each further five take one interval.
+    let paced = time_to_produce(100, Pace::DATABASE, interval).await;
+    assert!((4 * interval..=6 * interval).contains(&paced), "{paced:?}");
+    assert_eq!(time_to_produce(100_000, Pace::DATABASE, interval).await, Duration::ZERO);
+    assert_eq!(time_to_produce(100, Pace::DATABASE, Duration::ZERO).await, Duration::ZERO);
 }

@@ -8,6 +8,7 @@ const DYNAMIC_KEYS: &[&str] = &[
     "klamm.balance.interval.ms",
     "klamm.balance.min.bytes",
     "klamm.put.interval.ms",
+    "klamm.write.interval.ms",
     "klamm.price.million.writes",
     "klamm.price.million.reads",
     "klamm.price.gb.month",
