@@ -1,6 +1,6 @@
 //! Rows in memory, as Parquet's columns of levels and values.
 
-use std::{mem, sync::Arc};
+use std::{iter, mem, sync::Arc};
 
 use crate::{
     layout::{Layout, Leaf, Levels},
@@ -22,6 +22,7 @@ pub struct Columns {
 pub(crate) struct Column {
     pub(crate) leaf: Leaf,
     pub(crate) definitions: Vec<i16>,
+    /// Empty unless the leaf is in a list or a map.
     pub(crate) repetitions: Vec<i16>,
     /// An integer, the bits of an `f64`, or the end of a value in `data`.
     pub(crate) words: Vec<i64>,
@@ -43,14 +44,16 @@ impl Column {
         Self { leaf, definitions, repetitions, words, data, rows: 0 }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push_levels(&mut self, levels: Levels) {
         self.definitions.push(levels.definition);
-        self.repetitions.push(levels.repetition);
+        if self.leaf.max.repetition > 0 {
+            self.repetitions.push(levels.repetition);
+        }
         self.rows += usize::from(levels.repetition == 0);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push_cell(&mut self, cell: Cell<'_>) {
         self.words.push(match cell {
             Cell::Word(word) => word,
@@ -64,14 +67,22 @@ impl Column {
     /// Iterates over the levels, each with its value unless that is null.
     pub(crate) fn cells(&self) -> impl Iterator<Item = (Levels, Option<Cell<'_>>)> {
         let (mut words, mut start, has_bytes) = (self.words.iter(), 0, self.leaf.primitive.has_bytes());
-        self.definitions.iter().zip(&self.repetitions).map(move |(&definition, &repetition)| {
-            let word = if definition == self.leaf.max.definition { words.next() } else { None };
-            let cell = word.map(|&word| match has_bytes {
-                true => Cell::Bytes(&self.data[mem::replace(&mut start, word as usize)..word as usize]),
-                false => Cell::Word(word),
-            });
-            (Levels { definition, repetition }, cell)
-        })
+        self.definitions.iter().zip(self.repetitions.iter().chain(iter::repeat(&0))).map(
+            move |(&definition, &repetition)| {
+                let word = if definition == self.leaf.max.definition { words.next() } else { None };
+                let cell = word.map(|&word| match has_bytes {
+                    true => Cell::Bytes(&self.data[mem::replace(&mut start, word as usize)..word as usize]),
+                    false => Cell::Word(word),
+                });
+                (Levels { definition, repetition }, cell)
+            },
+        )
+    }
+
+    /// Iterates over the values of a column of byte arrays, without the nulls.
+    pub(crate) fn slices(&self) -> impl Iterator<Item = &[u8]> + Clone {
+        let mut start = 0;
+        self.words.iter().map(move |&end| &self.data[mem::replace(&mut start, end as usize)..end as usize])
     }
 
     fn truncate(&mut self, rows: usize) {
@@ -79,7 +90,7 @@ impl Column {
             if self.definitions.pop() == Some(self.leaf.max.definition) {
                 self.words.pop();
             }
-            self.rows -= usize::from(self.repetitions.pop() == Some(0));
+            self.rows -= usize::from(self.repetitions.pop().unwrap_or(0) == 0);
         }
         if self.leaf.primitive.has_bytes() {
             self.data.truncate(self.words.last().map_or(0, |end| *end as usize));
@@ -128,6 +139,22 @@ impl Columns {
     /// Returns the rows, and leaves none.
     pub fn take(&mut self) -> Self {
         mem::replace(self, Self::new(&self.layout))
+    }
+
+    /// Removes all rows, and keeps at most twice their memory for the next ones.
+    pub fn clear(&mut self) {
+        fn clear<T>(values: &mut Vec<T>) {
+            values.shrink_to(2 * values.len());
+            values.clear();
+        }
+        for column in &mut self.columns {
+            clear(&mut column.definitions);
+            clear(&mut column.repetitions);
+            clear(&mut column.words);
+            clear(&mut column.data);
+            column.rows = 0;
+        }
+        (self.rows, self.bytes) = (0, 0);
     }
 
     #[inline(always)]

@@ -144,7 +144,7 @@ fn read_column(reader: &mut ColumnReader, rows: usize, column: &mut Column) -> R
         )?;
         // Parquet does not store levels that are always zero.
         column.definitions.resize(levels, 0);
-        column.repetitions.resize(levels, 0);
+        column.repetitions.resize(if column.leaf.max.repetition > 0 { levels } else { 0 }, 0);
         values.into_iter().for_each(|value| push(column, value));
         if read_rows == rows { Ok(()) } else { Err(FormatError::Invalid("number of rows")) }
     }

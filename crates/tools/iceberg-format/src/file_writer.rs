@@ -4,29 +4,24 @@ use std::{mem, sync::Arc};
 
 use bytes::Bytes;
 use parquet::{
-    basic::{Compression, ZstdLevel},
-    column::writer::{ColumnWriter, ColumnWriterImpl},
-    data_type::{ByteArray, DataType},
+    column::writer::ColumnCloseResult,
     errors::ParquetError,
-    file::{
-        properties::{EnabledStatistics, WriterProperties},
-        writer::SerializedFileWriter,
-    },
-    schema::types::SchemaDescriptor,
+    file::{properties::WriterProperties, writer::SerializedFileWriter},
 };
+use zstd::bulk::Compressor;
 
 use crate::{
-    FormatError,
-    columns::{Column, Columns},
+    FormatError, chunk,
+    columns::Columns,
     layout::Layout,
     manifest::ColumnStats,
-    stats::StatsBuilder,
+    stats::{StatsBuilder, chunk_statistics},
 };
 
 /// Manifests have statistics for this many columns, as Iceberg's own writer does by default.
 const STATS_COLUMNS_MAX: usize = 100;
-/// A column with more distinct bytes gains little from a dictionary, and pays for hashing them.
-const DICTIONARY_BYTES_MAX: usize = 64 << 10;
+/// The level of Zstandard. Lower ones omit the entropy coding of literals, which makes files far larger.
+const COMPRESSION_LEVEL: i32 = 1;
 /// The approximate memory of a column chunk's metadata.
 const CHUNK_METADATA_BYTES: usize = 1 << 10;
 
@@ -53,28 +48,12 @@ pub struct EncodedFile {
 impl FileWriter {
     /// Starts a file.
     pub fn new(layout: &Arc<Layout>) -> Self {
-        let mut properties = WriterProperties::builder()
-            .set_compression(Compression::ZSTD(ZstdLevel::default()))
-            .set_dictionary_page_size_limit(DICTIONARY_BYTES_MAX)
-            .set_statistics_enabled(EnabledStatistics::None)
-            .set_offset_index_disabled(true);
-        let (schema, mut stats) = (SchemaDescriptor::new(Arc::clone(&layout.parquet)), Vec::new());
-        for (index, leaf) in layout
-            .leaves
-            .iter()
-            .enumerate()
-            .filter(|(_, leaf)| leaf.max.repetition == 0)
+        let properties = WriterProperties::builder().set_offset_index_disabled(true);
+        let flat_leaves = layout.leaves.iter().enumerate().filter(|(_, leaf)| leaf.max.repetition == 0);
+        let stats = flat_leaves
             .take(STATS_COLUMNS_MAX)
-        {
-            stats.push((index, StatsBuilder::new(*leaf)));
-            // Parquet's bounds of a byte array would keep each row group's uncompressed values in memory until the file is complete.
-            if !leaf.primitive.has_bytes() {
-                properties = properties.set_column_statistics_enabled(
-                    schema.column(index).path().clone(),
-                    EnabledStatistics::Chunk,
-                );
-            }
-        }
+            .map(|(index, leaf)| (index, StatsBuilder::new(*leaf)))
+            .collect();
         let writer =
             SerializedFileWriter::new(Vec::new(), Arc::clone(&layout.parquet), Arc::new(properties.build()));
         Self {
@@ -97,17 +76,40 @@ impl FileWriter {
     }
 
     /// Appends the rows as a row group, if there are any.
-    pub fn write(&mut self, columns: Columns) -> Result<(), FormatError> {
+    pub fn write(&mut self, columns: &Columns) -> Result<(), FormatError> {
         if columns.rows == 0 {
             return Ok(());
         }
         self.rows += columns.rows;
         self.stats.iter_mut().for_each(|(index, stats)| stats.add(&columns.columns[*index]));
+        let (mut compressor, mut chunks) =
+            (Compressor::new(COMPRESSION_LEVEL).map_err(ParquetError::from)?, Vec::new());
+        for (index, column) in columns.columns.iter().enumerate() {
+            let descriptor = self.writer.schema_descr().column(index);
+            let physical = descriptor.physical_type();
+            let (bytes, mut metadata) = chunk::encode(column, descriptor, &mut compressor)?;
+            if self.stats.binary_search_by_key(&index, |(index, _)| *index).is_ok()
+                && let Some(statistics) = chunk_statistics(column, physical)
+            {
+                metadata = metadata.set_statistics(statistics);
+            }
+            chunks.push((bytes, metadata.build()?));
+        }
+        let magic_bytes = if self.pieces.is_empty() { self.writer.bytes_written() } else { 0 };
+        self.writer
+            .inner_mut()
+            .reserve_exact(magic_bytes + chunks.iter().map(|(bytes, _)| bytes.len()).sum::<usize>());
         let mut group = self.writer.next_row_group()?;
-        for column in columns.columns {
-            let mut writer = group.next_column()?.expect("the rows have the file's layout");
-            write_column(column, writer.untyped())?;
-            writer.close()?;
+        for (bytes, metadata) in chunks {
+            let result = ColumnCloseResult {
+                bytes_written: bytes.len() as u64,
+                rows_written: columns.rows as u64,
+                metadata,
+                bloom_filter: None,
+                column_index: None,
+                offset_index: None,
+            };
+            group.append_column(&bytes, result)?;
         }
         group.close()?;
         self.take_piece()
@@ -125,32 +127,5 @@ impl FileWriter {
         self.take_piece()?;
         let stats = self.stats.iter().map(|(_, stats)| stats.finish());
         Ok(EncodedFile { stats: stats.collect(), pieces: self.pieces, rows: self.rows })
-    }
-}
-
-fn write_column(mut column: Column, writer: &mut ColumnWriter<'_>) -> Result<usize, ParquetError> {
-    fn write<T: DataType>(
-        writer: &mut ColumnWriterImpl<'_, T>,
-        column: &Column,
-        convert: impl FnMut(i64) -> T::T,
-    ) -> Result<usize, ParquetError> {
-        let values: Vec<_> = column.words.iter().copied().map(convert).collect();
-        writer.write_batch(&values, Some(&column.definitions), Some(&column.repetitions))
-    }
-    let (data, mut start) = (Bytes::from(mem::take(&mut column.data)), 0);
-    let mut next_bytes =
-        |end: i64| ByteArray::from(data.slice(mem::replace(&mut start, end as usize)..end as usize));
-    let float = |word: i64| f64::from_bits(word.cast_unsigned());
-    match writer {
-        ColumnWriter::BoolColumnWriter(writer) => write(writer, &column, |word| word != 0),
-        ColumnWriter::Int32ColumnWriter(writer) => write(writer, &column, |word| word as i32),
-        ColumnWriter::Int64ColumnWriter(writer) => write(writer, &column, |word| word),
-        ColumnWriter::FloatColumnWriter(writer) => write(writer, &column, |word| float(word) as f32),
-        ColumnWriter::DoubleColumnWriter(writer) => write(writer, &column, float),
-        ColumnWriter::ByteArrayColumnWriter(writer) => write(writer, &column, next_bytes),
-        ColumnWriter::FixedLenByteArrayColumnWriter(writer) => {
-            write(writer, &column, |end| next_bytes(end).into())
-        }
-        ColumnWriter::Int96ColumnWriter(_) => unreachable!("no layout has this type"),
     }
 }

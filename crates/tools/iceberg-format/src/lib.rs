@@ -4,6 +4,7 @@
 //! [`FileWriter`] encodes those as Parquet. [`manifest`] and [`metadata`] have the files that describe a table. The readers accept only
 //! files that this crate wrote.
 
+mod chunk;
 mod columns;
 mod convert;
 mod decoder;
@@ -16,6 +17,7 @@ mod mapping;
 pub mod metadata;
 mod partitioning;
 mod rejection;
+mod rle;
 mod schema;
 mod shred;
 mod source;

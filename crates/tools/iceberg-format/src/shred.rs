@@ -108,9 +108,25 @@ impl<'a> Shredder<'a> {
         Ok(())
     }
 
+    /// Appends the next value. The most frequent kinds need no call.
+    #[inline(always)]
     fn value(&mut self, step: &Step, repetition: i16) -> Result<(), Mismatch> {
-        let present = Levels { repetition, ..step.field.max };
+        let leaf = step.field.leaves.start;
         match (&step.kind, self.next_datum()) {
+            (StepKind::Leaf(_), Datum::Bytes(bytes)) => {
+                self.columns.push(leaf, repetition, Cell::Bytes(bytes))
+            }
+            (StepKind::Leaf(primitive), &Datum::Integer(number)) if *primitive != Primitive::Double => {
+                self.columns.push(leaf, repetition, Cell::Word(number))
+            }
+            (_, datum) => return self.other_value(step, datum, repetition),
+        }
+        Ok(())
+    }
+
+    fn other_value(&mut self, step: &Step, datum: &Datum<'_>, repetition: i16) -> Result<(), Mismatch> {
+        let present = Levels { repetition, ..step.field.max };
+        match (&step.kind, datum) {
             (_, Datum::Null) => self
                 .columns
                 .push_nulls(step.leaves(), Levels { definition: present.definition - 1, repetition }),
@@ -154,7 +170,6 @@ impl<'a> Shredder<'a> {
         let leaf = step.field.leaves.start;
         let float = |number: f64| Cell::Word(number.to_bits().cast_signed());
         let cell = match (datum, primitive) {
-            (Datum::Bytes(bytes), _) => Cell::Bytes(bytes),
             (&Datum::Float(number), _) => float(number),
             (&Datum::Integer(number), Primitive::Double) if number as f64 as i128 == i128::from(number) => {
                 float(number as f64)
@@ -162,7 +177,6 @@ impl<'a> Shredder<'a> {
             (Datum::Integer(number), Primitive::Double) => {
                 return Err(Mismatch::new(format!("a double can't hold {number} exactly")));
             }
-            (&Datum::Integer(number), _) => Cell::Word(number),
             (&Datum::Decimal(number), Primitive::Decimal { precision, .. }) => {
                 if number.unsigned_abs() >= 10u128.pow(precision) {
                     return Err(Mismatch::new(format!("the number has more than {precision} digits")));

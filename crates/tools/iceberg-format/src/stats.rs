@@ -1,7 +1,9 @@
-//! Computes the statistics that a manifest has for a column.
+//! Computes the statistics that manifests and Parquet footers have for a column.
+
+use parquet::{basic::Type as Physical, file::statistics::Statistics};
 
 use crate::{
-    columns::{Cell, Column, signed_number},
+    columns::{Column, signed_number},
     layout::Leaf,
     manifest::ColumnStats,
     schema::Primitive,
@@ -24,6 +26,28 @@ fn min_max<T: Ord + Copy>(mut values: impl Iterator<Item = T>) -> Option<[T; 2]>
     Some(values.fold([first; 2], |[min, max], value| [min.min(value), max.max(value)]))
 }
 
+/// Returns the statistics of a column chunk of integers or booleans.
+pub(crate) fn chunk_statistics(column: &Column, physical: Physical) -> Option<Statistics> {
+    let nulls = Some((column.definitions.len() - column.words.len()) as u64);
+    let integers = || min_max(column.words.iter().copied()).map_or([None; 2], |both| both.map(Some));
+    Some(match physical {
+        Physical::BOOLEAN => {
+            let [min, max] = integers().map(|bound| bound.map(|word| word != 0));
+            Statistics::boolean(min, max, None, nulls, false)
+        }
+        Physical::INT32 => {
+            let [min, max] = integers().map(|bound| bound.map(|word| word as i32));
+            Statistics::int32(min, max, None, nulls, false)
+        }
+        Physical::INT64 => {
+            let [min, max] = integers();
+            Statistics::int64(min, max, None, nulls, false)
+        }
+        // Floats have no bounds, as in the manifests.
+        _ => return None,
+    })
+}
+
 impl StatsBuilder {
     pub(crate) fn new(leaf: Leaf) -> Self {
         Self { leaf, nulls: 0, numbers: None, prefixes: None }
@@ -36,9 +60,7 @@ impl StatsBuilder {
 
     pub(crate) fn add(&mut self, column: &Column) {
         self.nulls += column.definitions.len() - column.words.len();
-        let bytes = column
-            .cells()
-            .filter_map(|(_, cell)| if let Cell::Bytes(bytes) = cell? { Some(bytes) } else { None });
+        let bytes = column.slices();
         let numbers = match self.leaf.primitive {
             // Readers would skip files that have NaNs beyond the bounds.
             Primitive::Float | Primitive::Double => None,
@@ -107,7 +129,7 @@ fn truncated_bounds_enclose_all_row_groups() {
         let mut stats = StatsBuilder::new(layout.leaves[0]);
         for value in values {
             let mut columns = crate::Columns::new(&layout);
-            columns.push(0, 0, Cell::Bytes(value));
+            columns.push(0, 0, crate::columns::Cell::Bytes(value));
             stats.add(&columns.columns[0]);
         }
         stats.finish().bounds

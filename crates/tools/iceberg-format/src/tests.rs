@@ -8,7 +8,7 @@ use parquet::file::reader::{FileReader as _, SerializedFileReader};
 
 use crate::{metadata::TableMetadata, system_columns::KafkaRecord, *};
 
-fn encode(columns: Columns) -> Bytes {
+fn encode(columns: &Columns) -> Bytes {
     let mut writer = FileWriter::new(&columns.layout);
     writer.write(columns).unwrap();
     writer.finish().unwrap().pieces.concat().into()
@@ -29,7 +29,7 @@ fn export(kind: SchemaType, policy: OnIncompatible, records: &[(&str, &str)]) ->
             match converter.convert(&KafkaRecord { value: Some(&value), ..Default::default() }, &mut columns)
             {
                 Ok(Outcome::Rejected(reason)) => break Err(reason.to_string()),
-                Ok(_) => break Ok(encode(columns)),
+                Ok(_) => break Ok(encode(&columns)),
                 Err(Interruption::NeedsSubject(side)) => converter.set_has_subject(side, true),
                 Err(Interruption::Incompatible(_, reason)) => break Err(reason.to_string()),
                 Err(other) => assert_eq!(other, Interruption::LayoutChanged),
@@ -49,7 +49,7 @@ fn export(kind: SchemaType, policy: OnIncompatible, records: &[(&str, &str)]) ->
             .unwrap();
         copy.append_except(&columns, &[true]);
         copy.append_except(&columns, &[false]);
-        let reader = SerializedFileReader::new(encode(copy)).unwrap();
+        let reader = SerializedFileReader::new(encode(&copy)).unwrap();
         let row = reader.get_row_iter(None).unwrap().next().unwrap().unwrap();
         row.get_column_iter()
             .skip(5)

@@ -66,6 +66,11 @@ impl<'a> Batch<'a> {
         (result, row)
     }
 
+    /// Returns true if the batch has rows, and all of them are in stored files.
+    pub(crate) fn is_stored(&self) -> bool {
+        self.open.is_empty() && !self.files.is_empty()
+    }
+
     pub(crate) fn is_over_limit(&self) -> bool {
         self.buffered_bytes > self.limits.buffer_bytes || self.encoded_bytes > self.limits.file_bytes
     }
@@ -87,9 +92,12 @@ impl<'a> Batch<'a> {
     #[klamm_env::boxed]
     pub(crate) async fn free_memory(&mut self) -> Result<()> {
         if self.buffered_bytes > self.limits.buffer_bytes {
+            let is_single = self.open.len() == 1;
             for partition in self.larger_half(self.buffered_bytes, |file| file.buffer.bytes()) {
                 let file = self.open.get_mut(&partition).expect("the file is open");
-                busy(|| file.writer.write(file.buffer.take()))?;
+                busy(|| file.writer.write(&file.buffer))?;
+                // The limits don't count spare capacity, so only a single buffer may keep it.
+                if is_single { file.buffer.clear() } else { drop(file.buffer.take()) }
             }
             self.recount();
         }
@@ -124,7 +132,7 @@ impl<'a> Batch<'a> {
                 let OpenFile { name, mut writer, buffer } =
                     self.open.remove(&value).expect("the file is open");
                 if writer.rows() + buffer.rows() > 0 {
-                    let encoded = busy(|| writer.write(buffer).and_then(|()| writer.finish()))?;
+                    let encoded = busy(|| writer.write(&buffer).and_then(|()| writer.finish()))?;
                     let partition = Partition { spec_id: self.table.metadata.default_spec_id, value };
                     puts.push(self.table.put_file(name, Content::Data, partition, encoded));
                 }

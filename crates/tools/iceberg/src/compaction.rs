@@ -64,7 +64,7 @@ impl Table {
             if let Some(index) = &mut index {
                 index.set_rows(RowId { file: name.id, position: writer.rows() as u32 }, &columns, &[])?;
             }
-            Ok(writer.write(columns)?)
+            Ok(writer.write(&columns)?)
         };
         let flags = self.deletion_flags(group).await?;
         let mut copy = |first: RowId, columns: &Columns| {

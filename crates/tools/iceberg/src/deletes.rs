@@ -28,11 +28,11 @@ fn encode(rows: &RowsByPath<'_>) -> Result<EncodedFile, FormatError> {
         for row in *rows {
             append_delete(path, row.position, &mut columns);
             if columns.rows() == ROWS_PER_GROUP {
-                writer.write(columns.take())?;
+                writer.write(&columns.take())?;
             }
         }
     }
-    writer.write(columns)?;
+    writer.write(&columns)?;
     writer.finish()
 }
 

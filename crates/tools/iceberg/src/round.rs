@@ -214,7 +214,11 @@ impl Round<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.rows.files.len() >= FILES_MAX || size_of_val(&*self.replaced) >= self.memory.limits.buffer_bytes
+        // A file that starts late would stay small, and compaction would write its rows again.
+        let is_late = |deadline| self.host.client.env().clock.monotonic() + READ_TIME_MAX / 2 > deadline;
+        (self.rows.is_stored() && self.deadline.is_some_and(is_late))
+            || self.rows.files.len() >= FILES_MAX
+            || size_of_val(&*self.replaced) >= self.memory.limits.buffer_bytes
     }
 
     /// Returns the next response, after skipping any gaps.

@@ -66,7 +66,7 @@ impl ValueChecker<'_> {
             Kind::Long => self.check_number(value_type, input.long()?),
             Kind::Float => input.take(4).map(drop),
             Kind::Double => input.take(8).map(drop),
-            Kind::String if self.checks_content => self.check_bytes(value_type, input.string()?.as_bytes()),
+            Kind::String if self.checks_content => self.check_bytes(value_type, input.string_bytes()?),
             Kind::Bytes | Kind::String => self.check_bytes(value_type, input.bytes()?),
             Kind::Fixed(_, size) => self.check_bytes(value_type, input.take(*size)?),
             Kind::Enum(enumeration) => input.select_by_index(&enumeration.symbols.list, "symbol").map(drop),

@@ -34,8 +34,21 @@ struct Flattener<'a, 'o> {
 }
 
 impl<'a> Flattener<'a, '_> {
-    /// The recursion follows `shape`, whose depth is limited.
+    /// Appends the next value. The most frequent kinds need no call.
+    #[inline(always)]
     fn value(&mut self, id: TypeId, shape: &Shape) -> Result<(), Mismatch> {
+        let value_type = &self.table[id];
+        match (&value_type.kind, &value_type.logical, shape) {
+            (_, _, Shape::Json) => return self.any_value(id, shape),
+            (Kind::String, ..) => self.out.push(Datum::Bytes(self.input.string_bytes()?.into())),
+            (Kind::Long, None, _) => self.out.push(Datum::Integer(self.input.long()?)),
+            _ => return self.any_value(id, shape),
+        }
+        Ok(())
+    }
+
+    /// The recursion follows `shape`, whose depth is limited.
+    fn any_value(&mut self, id: TypeId, shape: &Shape) -> Result<(), Mismatch> {
         let table = self.table;
         let value_type = &table[id];
         let datum = match (&value_type.kind, shape) {
@@ -46,7 +59,7 @@ impl<'a> Flattener<'a, '_> {
             (Kind::Long, _) => number_datum(value_type, self.input.long()?)?,
             (Kind::Float, _) => Datum::Float(f32::from_le_bytes(self.input.array()?).into()),
             (Kind::Double, _) => Datum::Float(f64::from_le_bytes(self.input.array()?)),
-            (Kind::String, _) => Datum::Bytes(self.input.string()?.as_bytes().into()),
+            (Kind::String, _) => Datum::Bytes(self.input.string_bytes()?.into()),
             (Kind::Bytes, _) => bytes_datum(value_type, self.input.bytes()?)?,
             (Kind::Fixed(..), Shape::Record(members)) => {
                 // A duration.
@@ -106,7 +119,7 @@ impl<'a> Flattener<'a, '_> {
                     return Err(Mismatch::new(format!("the record has more than {DATUMS_MAX} values")));
                 }
                 if has_keys {
-                    self.out.push(Datum::Bytes(self.input.string()?.as_bytes().into()));
+                    self.out.push(Datum::Bytes(self.input.string_bytes()?.into()));
                 }
                 self.value(id, shape).map_err(|error| error.in_item(count))?;
                 count += 1;

@@ -17,15 +17,16 @@ pub(super) struct BlockHeader {
 }
 
 impl<'a> Cursor<'a> {
+    #[inline]
     pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], Mismatch> {
-        let Some((taken, rest)) = self.0.split_at_checked(count) else {
-            return Err(Mismatch::new(format!(
-                "it needs {count} bytes, and the record has {} left",
-                self.0.len()
-            )));
-        };
+        let (taken, rest) = self.0.split_at_checked(count).ok_or_else(|| self.truncated(count))?;
         self.0 = rest;
         Ok(taken)
+    }
+
+    #[cold]
+    fn truncated(&self, count: usize) -> Mismatch {
+        Mismatch::new(format!("it needs {count} bytes, and the record has {} left", self.0.len()))
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Mismatch> {
@@ -50,6 +51,15 @@ impl<'a> Cursor<'a> {
 
     #[inline]
     pub(super) fn long(&mut self) -> Result<i64, Mismatch> {
+        // Most lengths and indexes have one byte.
+        if let [byte @ ..0x80, ref rest @ ..] = *self.0 {
+            self.0 = rest;
+            return Ok(i64::from(byte >> 1) ^ -i64::from(byte & 1));
+        }
+        self.long_of_any_size()
+    }
+
+    fn long_of_any_size(&mut self) -> Result<i64, Mismatch> {
         let mut zigzag = 0;
         for (index, &byte) in self.0.iter().enumerate() {
             if index == 9 && byte > 1 {
@@ -69,11 +79,13 @@ impl<'a> Cursor<'a> {
         number.try_into().map_err(|_| Mismatch::new(format!("{number} is out of range for an int")))
     }
 
+    #[inline]
     fn length(&mut self) -> Result<usize, Mismatch> {
         let length = self.long()?;
         length.try_into().map_err(|_| Mismatch::new(format!("{length} is not a valid length")))
     }
 
+    #[inline]
     pub(super) fn bytes(&mut self) -> Result<&'a [u8], Mismatch> {
         let length = self.length()?;
         self.take(length)
@@ -81,6 +93,13 @@ impl<'a> Cursor<'a> {
 
     pub(super) fn string(&mut self) -> Result<&'a str, Mismatch> {
         utf8(self.bytes()?)
+    }
+
+    /// Like [`Self::string`], and faster for a caller that needs only the bytes.
+    #[inline]
+    pub(super) fn string_bytes(&mut self) -> Result<&'a [u8], Mismatch> {
+        let bytes = self.bytes()?;
+        if bytes.is_ascii() { Ok(bytes) } else { utf8(bytes).map(str::as_bytes) }
     }
 
     /// Reads the index of a union branch or enum symbol, and returns that element of `choices`. `noun` names the element in an error.
