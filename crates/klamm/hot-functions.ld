@@ -46,13 +46,10 @@ OVERWRITE_SECTIONS { .text : {
 *gimli-*(
   .text._RNvMs2_NtCs*_5alloc7raw_vecNtB5_11RawVecInner10deallocateCs*_5gimli
 )
-*java_properties-*(
-  .text.unlikely._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
-)
 *klamm_broker-*(
   .text._RNvXsZ_NtCs*_5alloc6stringNtB5_6StringNtNtCs*_4core3fmt5Write9write_str
   .text._ZN104_$LT$alloc..collections..btree..set..Iter$LT$T$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
-  .text._ZN116_$LT$core..iter..adapters..flatten..FlattenCompat$LT$I$C$U$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$8try_fold7flatten28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN11klamm_shard6handle14Shard$LT$M$GT$16submit_revocable28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard6handle14Shard$LT$M$GT$7enqueue28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN124_$LT$arc_swap..strategy..hybrid..HybridStrategy$LT$Cfg$GT$$u20$as$u20$arc_swap..strategy..sealed..InnerStrategy$LT$T$GT$$GT$4load28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_broker13observability11request_log10RequestLog13log_completed17h*
@@ -72,6 +69,8 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_broker5fetch16connection_cache20ConnectionFetchCache4take17h*
   .text._ZN12klamm_broker5fetch16connection_cache20ConnectionFetchCache8put_back17h*
   .text._ZN12klamm_broker5fetch4read15StateBeforeRead11into_result17h*
+  .text._ZN12klamm_broker5fetch5racks12ConsumerRack2of17h*
+  .text._ZN12klamm_broker5fetch5racks12ConsumerRack5state17h*
   .text._ZN12klamm_broker5fetch7batches21without_empty_batches17h*
   .text._ZN12klamm_broker5fetch7changed13wait_for_data28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_broker5fetch7changed14read_in_memory17h*
@@ -82,6 +81,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_broker5fetch8sessions12SessionCache6insert17h*
   .text._ZN12klamm_broker5fetch8sessions12SessionCache6remove17h*
   .text._ZN12klamm_broker5fetch9long_poll11apply_quota17h*
+  .text._ZN12klamm_broker5zones7proxies58_$LT$impl$u20$klamm_broker..request..context..Incoming$GT$13proxied_owner17h*
   .text._ZN12klamm_broker6broker12serving_view17h*
   .text._ZN12klamm_broker6broker6Broker18shard_of_partition17h*
   .text._ZN12klamm_broker6broker6Broker5topic17h*
@@ -96,10 +96,14 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_broker7produce10validation12LogValidator20decompress_and_check17h*
   .text._ZN12klamm_broker7produce10validation12LogValidator21correct_max_timestamp17h*
   .text._ZN12klamm_broker7produce10validation12LogValidator8validate17h*
+  .text._ZN12klamm_broker7produce14failed_batches13BatchSequence2of17h*
   .text._ZN12klamm_broker7produce14failed_batches13FailedBatches14record_failure17h*
+  .text._ZN12klamm_broker7produce14failed_batches13FailedBatches14record_outcome17h*
   .text._ZN12klamm_broker7produce4plan10AppendPlan19with_topic_capacity17h*
   .text._ZN12klamm_broker7produce4plan10AppendPlan21record_failed_batches17h*
   .text._ZN12klamm_broker7produce4plan10AppendPlan3add17h*
+  .text._ZN12klamm_broker7produce4plan15produce_command17h*
+  .text._ZN12klamm_broker7produce6append11apply_reply17h*
   .text._ZN12klamm_broker7produce6append18apply_shard_result17h*
   .text._ZN12klamm_broker7produce6append23track_in_flight_request17h*
   .text._ZN12klamm_broker7produce6append26record_idempotent_outcomes17h*
@@ -109,6 +113,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_broker7produce9admission14BatchAdmission11check_batch17h*
   .text._ZN12klamm_broker7produce9admission14BatchAdmission11sequence_of17h*
   .text._ZN12klamm_broker7produce9admission14BatchAdmission17check_predecessor17h*
+  .text._ZN12klamm_broker7produce9admission15locate_writable17h*
   .text._ZN12klamm_broker7produce9admission17required_replicas17h*
   .text._ZN12klamm_broker7produce9admission23merge_duplicate_entries17h*
   .text._ZN12klamm_broker7request10throttling58_$LT$impl$u20$klamm_broker..request..context..Incoming$GT$14throttle_delay17h*
@@ -124,6 +129,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_broker7request7session7Session11extra_bytes17h*
   .text._ZN12klamm_broker7request7session7Session15frame_bytes_max17h*
   .text._ZN12klamm_broker7request7session7Session15is_before_login17h*
+  .text._ZN12klamm_broker7request7session7Session18allows_empty_frame17h*
   .text._ZN12klamm_broker7request7session7Session4call17h*
   .text._ZN12klamm_broker7request8dispatch8dispatch17h*
   .text._ZN12klamm_broker7request9restoring26unfinished_restore_message17h*
@@ -133,7 +139,11 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_broker8handlers7produce13request_error17h*
   .text._ZN12klamm_broker8handlers7produce27authorized_transactional_id17h*
   .text._ZN12klamm_broker8handlers7produce6handle28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN4core3ptr100drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..compact_fetch_request..CompactFetchTopic$GT$$GT$17h*
+  .text._ZN4core3ptr100drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..generated..produce..TopicProduceResponse$GT$$GT$17h*
   .text._ZN4core3ptr100drop_in_place$LT$klamm_broker..produce..response..with_leader_hints..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr101drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..generated..create_acls..AclCreationResult$GT$$GT$17h*
+  .text._ZN4core3ptr104drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..generated..produce..PartitionProduceResponse$GT$$GT$17h*
   .text._ZN4core3ptr104drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$klamm_broker..fetch..result..PartitionResult$GT$$GT$17h*
   .text._ZN4core3ptr105drop_in_place$LT$klamm_broker..produce..loading..wait_for_loading_shards..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr108drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..generated..share_group_describe..TopicPartitions$GT$$GT$17h*
@@ -145,28 +155,25 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr129drop_in_place$LT$klamm_shard..handle..Shard$LT$klamm_partition..machine..Partitions$GT$..enqueue..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr138drop_in_place$LT$klamm_shard..handle..Shard$LT$klamm_partition..machine..Partitions$GT$..submit_revocable..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr148drop_in_place$LT$imbl..vector..GenericVector$LT$klamm_partition..transactions..AbortedTransaction$C$archery..shared_pointer..kind..arc..ArcK$GT$$GT$17h*
+  .text._ZN4core3ptr175drop_in_place$LT$$u5b$$LP$alloc..vec..Vec$LT$klamm_broker..produce..response..ResponseIndex$GT$$C$klamm_broker..produce..relay..relay..$u7b$$u7b$closure$u7d$$u7d$$RP$$u5d$$GT$17h*
   .text._ZN4core3ptr195drop_in_place$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$$u5b$futures_util..future..maybe_done..MaybeDone$LT$klamm_broker..produce..append..submit..$u7b$$u7b$closure$u7d$$u7d$$GT$$u5d$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr216drop_in_place$LT$klamm_broker..request..context..Incoming..wait_for$LT$bool$C$klamm_broker..fetch..changed..wait_for_data..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr218drop_in_place$LT$core..iter..adapters..filter..Filter$LT$alloc..vec..into_iter..IntoIter$LT$klamm_broker..cluster..nodes..Node$GT$$C$klamm_broker..cluster..nodes..LeaderHints..nodes..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
-  .text._ZN4core3ptr61drop_in_place$LT$klamm_protocol..compact_fetch..Partition$GT$17h*
   .text._ZN4core3ptr62drop_in_place$LT$$u5b$klamm_partition..command..Reply$u5d$$GT$17h*
   .text._ZN4core3ptr63drop_in_place$LT$alloc..vec..Vec$LT$bytes..bytes..Bytes$GT$$GT$17h*
   .text._ZN4core3ptr64drop_in_place$LT$klamm_partition..transactions..Transactions$GT$17h*
+  .text._ZN4core3ptr64drop_in_place$LT$klamm_protocol..compact_fetch_response..Run$GT$17h*
   .text._ZN4core3ptr65drop_in_place$LT$$u5b$klamm_broker..cluster..nodes..Node$u5d$$GT$17h*
   .text._ZN4core3ptr65drop_in_place$LT$tokio..sync..oneshot..Sender$LT$$LP$$RP$$GT$$GT$17h*
-  .text._ZN4core3ptr67drop_in_place$LT$klamm_protocol..generated..fetch..FetchRequest$GT$17h*
   .text._ZN4core3ptr67drop_in_place$LT$tokio..sync..oneshot..Receiver$LT$$LP$$RP$$GT$$GT$17h*
   .text._ZN4core3ptr70drop_in_place$LT$core..option..Option$LT$tokio..runtime..Timer$GT$$GT$17h*
-  .text._ZN4core3ptr72drop_in_place$LT$klamm_protocol..compact_fetch..CompactFetchResponse$GT$17h*
-  .text._ZN4core3ptr72drop_in_place$LT$klamm_protocol..generated..produce..ProduceResponse$GT$17h*
-  .text._ZN4core3ptr77drop_in_place$LT$klamm_protocol..generated..produce..TopicProduceResponse$GT$17h*
-  .text._ZN4core3ptr81drop_in_place$LT$klamm_protocol..generated..produce..PartitionProduceResponse$GT$17h*
+  .text._ZN4core3ptr81drop_in_place$LT$klamm_protocol..compact_fetch_response..CompactFetchResponse$GT$17h*
   .text._ZN4core3ptr83drop_in_place$LT$$u5b$klamm_protocol..generated..produce..TopicProduceData$u5d$$GT$17h*
-  .text._ZN4core3ptr84drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..compact_fetch..Partition$GT$$GT$17h*
   .text._ZN4core3ptr85drop_in_place$LT$klamm_broker..fetch..changed..fetch..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr87drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..compact_fetch_response..Run$GT$$GT$17h*
+  .text._ZN4core3ptr87drop_in_place$LT$klamm_broker..handlers..fetch..handle..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr87drop_in_place$LT$klamm_broker..produce..append..append..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr87drop_in_place$LT$klamm_broker..produce..append..submit..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr88drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..generated..fetch..FetchTopic$GT$$GT$17h*
   .text._ZN4core3ptr89drop_in_place$LT$core..option..Option$LT$klamm_broker..auth..principal..Principal$GT$$GT$17h*
   .text._ZN4core3ptr89drop_in_place$LT$klamm_broker..handlers..produce..handle..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr91drop_in_place$LT$klamm_broker..handlers..fetch..full_fetch..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
@@ -176,11 +183,13 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr98drop_in_place$LT$klamm_shard..handle..RevokeOnDrop$LT$klamm_partition..machine..Partitions$GT$$GT$17h*
   .text._ZN4core4hash11BuildHasher8hash_one17h*
   .text._ZN4core4iter6traits8iterator8Iterator3any17h*
+  .text._ZN4core4iter6traits8iterator8Iterator3any5check28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$6retain28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN5tokio4sync4mpsc4list11Tx$LT$T$GT$10find_block17h*
   .text._ZN5tokio4sync4mpsc7bounded15Sender$LT$T$GT$8try_send17h*
   .text._ZN5tokio4sync7oneshot7channel17h*
   .text._ZN71_$LT$core..hash..sip..Hasher$LT$S$GT$$u20$as$u20$core..hash..Hasher$GT$5write17h*
+  .text._ZN87_$LT$klamm_broker..fetch..lookup_context..RackState$u20$as$u20$core..cmp..PartialEq$GT$2eq17h*
   .text._ZN88_$LT$klamm_broker..fetch..incremental..SessionGuard$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN88_$LT$tokio..sync..oneshot..Receiver$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN8arc_swap4debt4list9LocalNode4with17h*
@@ -230,6 +239,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN80_$LT$klamm_env..steady_clock..SteadyClock$u20$as$u20$klamm_env..clock..Clock$GT$7wall_ms17h*
   .text._ZN80_$LT$klamm_env..steady_clock..SteadyClock$u20$as$u20$klamm_env..clock..Clock$GT$9monotonic17h*
   .text._ZN80_$LT$klamm_env..steady_clock..SteadyClock$u20$as$u20$klamm_env..clock..Clock$GT$9steady_ms17h*
+  .text._ZN94_$LT$klamm_env..platform..linux..Linux$u20$as$u20$klamm_env..platform..interface..Platform$GT$12write_blocks17h*
   .text._ZN9klamm_env12steady_clock12ClockOffsets21observe_system_offset17h*
   .text._ZN9klamm_env5chain4Task11start_chain17h*
   .text._ZN9klamm_env5chain4Task11start_chain28_$u7b$$u7b$closure$u7d$$u7d$17h*
@@ -270,6 +280,9 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5alloc11collections5btree8navigate235_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$C$alloc..collections..btree..node..marker..KV$GT$$GT$14next_leaf_edge17h*
   .text._ZN5alloc11collections5btree8navigate39LazyLeafRange$LT$BorrowType$C$K$C$V$GT$10init_front17h*
   .text._ZN9klamm_env5watch17Receiver$LT$T$GT$6borrow17h*
+)
+*klamm_mirror-*(
+  .text._ZN82_$LT$parking_lot..raw_rwlock..RawRwLock$u20$as$u20$lock_api..rwlock..RawRwLock$GT$13unlock_shared17h*
 )
 *klamm_model-*(
   .text._ZN11klamm_model3ids11PartitionId10from_bytes17h*
@@ -364,19 +377,20 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN9klamm_env5chain9supervise28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
 )
 *klamm_protocol-*(
-  .text._ZN100_$LT$klamm_protocol..generated..fetch..FetchPartition$u20$as$u20$klamm_protocol..message..Decode$GT$6decode17h*
   .text._ZN101_$LT$klamm_protocol..generated..headers..RequestHeader$u20$as$u20$klamm_protocol..message..Decode$GT$6decode17h*
   .text._ZN102_$LT$klamm_protocol..generated..headers..ResponseHeader$u20$as$u20$klamm_protocol..message..Encode$GT$6encode17h*
   .text._ZN102_$LT$klamm_protocol..generated..produce..ProduceRequest$u20$as$u20$klamm_protocol..message..Decode$GT$6decode17h*
-  .text._ZN103_$LT$klamm_protocol..compact_fetch..CompactFetchResponse$u20$as$u20$klamm_protocol..message..Encode$GT$6encode17h*
   .text._ZN103_$LT$klamm_protocol..generated..produce..ProduceResponse$u20$as$u20$klamm_protocol..message..Encode$GT$6encode17h*
   .text._ZN104_$LT$klamm_protocol..generated..produce..TopicProduceData$u20$as$u20$klamm_protocol..message..Decode$GT$6decode17h*
   .text._ZN108_$LT$klamm_protocol..generated..produce..PartitionProduceData$u20$as$u20$klamm_protocol..message..Decode$GT$6decode17h*
   .text._ZN108_$LT$klamm_protocol..generated..produce..TopicProduceResponse$u20$as$u20$klamm_protocol..message..Encode$GT$6encode17h*
+  .text._ZN110_$LT$klamm_protocol..compact_fetch_request..CompactFetchRequest$u20$as$u20$klamm_protocol..message..Decode$GT$6decode17h*
+  .text._ZN112_$LT$klamm_protocol..compact_fetch_response..CompactFetchResponse$u20$as$u20$klamm_protocol..message..Encode$GT$6encode17h*
   .text._ZN112_$LT$klamm_protocol..generated..produce..PartitionProduceResponse$u20$as$u20$klamm_protocol..message..Encode$GT$6encode17h*
-  .text._ZN14klamm_protocol13compact_fetch20CompactFetchResponse11start_topic17h*
-  .text._ZN14klamm_protocol13compact_fetch20CompactFetchResponse13with_capacity17h*
-  .text._ZN14klamm_protocol13compact_fetch20CompactFetchResponse4push17h*
+  .text._ZN14klamm_protocol22compact_fetch_response20CompactFetchResponse11start_topic17h*
+  .text._ZN14klamm_protocol22compact_fetch_response20CompactFetchResponse13with_capacity17h*
+  .text._ZN14klamm_protocol22compact_fetch_response20CompactFetchResponse4push17h*
+  .text._ZN14klamm_protocol22compact_fetch_response20CompactFetchResponse8push_run17h*
   .text._ZN14klamm_protocol3api106_$LT$impl$u20$core..convert..TryFrom$LT$i16$GT$$u20$for$u20$klamm_protocol..generated..api_key..ApiKey$GT$8try_from17h*
   .text._ZN14klamm_protocol3api60_$LT$impl$u20$klamm_protocol..generated..api_key..ApiKey$GT$23response_header_version17h*
   .text._ZN14klamm_protocol3api60_$LT$impl$u20$klamm_protocol..generated..api_key..ApiKey$GT$4name17h*
@@ -399,13 +413,11 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN14klamm_protocol7encoder7Encoder7records17h*
   .text._ZN14klamm_protocol7encoder7Encoder7uvarint17h*
   .text._ZN14klamm_protocol9generated7api_key6ApiKey4info17h*
+  .text._ZN4core3ptr100drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..compact_fetch_request..CompactFetchTopic$GT$$GT$17h*
   .text._ZN4core3ptr100drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..generated..produce..PartitionProduceData$GT$$GT$17h*
   .text._ZN4core3ptr108drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..generated..share_group_describe..TopicPartitions$GT$$GT$17h*
   .text._ZN4core3ptr208drop_in_place$LT$core..iter..adapters..map..Map$LT$alloc..vec..into_iter..IntoIter$LT$klamm_protocol..encoder..OutputSegment$GT$$C$klamm_protocol..encoder..Encoder..finish..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
-  .text._ZN4core3ptr88drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..generated..fetch..FetchTopic$GT$$GT$17h*
   .text._ZN4core3ptr96drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..generated..produce..TopicProduceData$GT$$GT$17h*
-  .text._ZN96_$LT$klamm_protocol..generated..fetch..FetchTopic$u20$as$u20$klamm_protocol..message..Decode$GT$6decode17h*
-  .text._ZN98_$LT$klamm_protocol..generated..fetch..FetchRequest$u20$as$u20$klamm_protocol..message..Decode$GT$6decode17h*
   .text._ZN99_$LT$klamm_protocol..generated..fetch..PartitionData$u20$as$u20$klamm_protocol..message..Encode$GT$6encode17h*
   .text.unlikely._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
 )
@@ -445,6 +457,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN11klamm_shard10partitions9partition13PartitionView15available_bytes17h*
   .text._ZN11klamm_shard10partitions9partition13PartitionView5phase17h*
   .text._ZN11klamm_shard7runtime12group_commit11GroupCommit16on_batch_written17h*
+  .text._ZN11klamm_shard7runtime14write_interval13WriteInterval9remaining17h*
   .text._ZN11klamm_shard7runtime17sleep_unless_zero28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard7runtime18Owner$LT$M$C$V$GT$5serve28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard7runtime3run28_$u7b$$u7b$closure$u7d$$u7d$17h*
@@ -468,7 +481,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr116drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$$LP$klamm_partition..record..PartitionRecord$C$usize$RP$$GT$$GT$17h*
   .text._ZN4core3ptr125drop_in_place$LT$alloc..vec..drain..Drain$LT$klamm_shard..handle..Request$LT$klamm_partition..machine..Partitions$GT$$GT$$GT$17h*
   .text._ZN4core3ptr134drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$klamm_shard..pipeline..Waiting$LT$klamm_partition..machine..Partitions$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr1455drop_in_place$LT$$LP$futures_util..stream..stream..next..Next$LT$futures_util..stream..futures_ordered..FuturesOrdered$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$core..future..future..Future$u2b$Output$u20$$u3d$$u20$core..result..Result$LT$$LP$$RP$$C$klamm_store..journal..AppendError$GT$$u2b$core..marker..Send$GT$$GT$$GT$$GT$$C$core..future..poll_fn..PollFn$LT$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$..serve..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$..serve..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..cleaning..SegmentCleaner..wait_for_job..$u7b$$u7b$closure$u7d$$u7d$$C$$RF$mut$u20$core..pin..Pin$LT$$RF$mut$u20$klamm_shard..runtime..stop_requested..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$core..pin..Pin$LT$$RF$mut$u20$tokio..time..sleep..Sleep$GT$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$tokio..sync..mpsc..bounded..Receiver$LT$klamm_shard..handle..Request$LT$klamm_partition..machine..Partitions$GT$$GT$..recv_many..$u7b$$u7b$closure$u7d$$u7d$$RP$$GT$17h*
+  .text._ZN4core3ptr1540drop_in_place$LT$$LP$futures_util..stream..stream..next..Next$LT$futures_util..stream..futures_ordered..FuturesOrdered$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$core..future..future..Future$u2b$Output$u20$$u3d$$u20$core..result..Result$LT$$LP$$RP$$C$klamm_store..journal..AppendError$GT$$u2b$core..marker..Send$GT$$GT$$GT$$GT$$C$core..future..poll_fn..PollFn$LT$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$..serve..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$..serve..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..cleaning..SegmentCleaner..wait_for_job..$u7b$$u7b$closure$u7d$$u7d$$C$$RF$mut$u20$core..pin..Pin$LT$$RF$mut$u20$klamm_shard..runtime..stop_requested..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..runtime..put_budget..BudgetGate..changed..$u7b$$u7b$closure$u7d$$u7d$$C$core..pin..Pin$LT$$RF$mut$u20$tokio..time..sleep..Sleep$GT$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$tokio..sync..mpsc..bounded..Receiver$LT$klamm_shard..handle..Request$LT$klamm_partition..machine..Partitions$GT$$GT$..recv_many..$u7b$$u7b$closure$u7d$$u7d$$RP$$GT$17h*
   .text._ZN4core3ptr227drop_in_place$LT$klamm_shard..runtime..appending..$LT$impl$u20$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$$GT$..append..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr235drop_in_place$LT$klamm_shard..runtime..appending..$LT$impl$u20$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$$GT$..append_records..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr237drop_in_place$LT$klamm_shard..runtime..deciding..$LT$impl$u20$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$$GT$..decide_and_append..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
@@ -501,6 +514,9 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN11klamm_store6driver7Written4tell17h*
   .text._ZN11klamm_store6driver7Written9is_wanted17h*
   .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9drop_slow17h*
+)
+*klamm_store_bundles-*(
+  .text.unlikely._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
 )
 *klamm_store_file-*(
   .text._ZN11klamm_store7carrier16Carrier$LT$D$GT$23put_until_outcome_known28_$u7b$$u7b$closure$u7d$$u7d$17h*
@@ -563,7 +579,6 @@ OVERWRITE_SECTIONS { .text : {
 )
 *object_store-*(
   .text._ZN12object_store4path4Path7is_root17h*
-  .text._ZN82_$LT$parking_lot..raw_rwlock..RawRwLock$u20$as$u20$lock_api..rwlock..RawRwLock$GT$13unlock_shared17h*
 )
 *redis-*(
   .text._ZN89_$LT$tokio..net..tcp..stream..TcpStream$u20$as$u20$tokio..io..async_write..AsyncWrite$GT$10poll_flush17h*
@@ -616,7 +631,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._rjem_je_ecache_alloc_grow
   .text._rjem_je_ecache_evict
   .text._rjem_je_edata_avail_first
-  .text._rjem_je_edata_avail_insert
   .text._rjem_je_edata_cache_get
   .text._rjem_je_edata_cache_put
   .text._rjem_je_edata_heap_empty
@@ -624,9 +638,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._rjem_je_edata_heap_insert
   .text._rjem_je_edata_heap_remove
   .text._rjem_je_edata_heap_remove_first
-  .text._rjem_je_ehooks_default_merge_impl
-  .text._rjem_je_emap_merge_commit
-  .text._rjem_je_emap_merge_prepare
   .text._rjem_je_emap_register_interior
   .text._rjem_je_emap_remap
   .text._rjem_je_emap_split_commit
@@ -638,7 +649,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._rjem_je_eset_npages_get
   .text._rjem_je_eset_remove
   .text._rjem_je_extent_commit_zero
-  .text._rjem_je_extent_dss_mergeable
   .text._rjem_je_extent_record
   .text._rjem_je_hook_invoke_alloc
   .text._rjem_je_hook_invoke_dalloc
@@ -669,7 +679,6 @@ OVERWRITE_SECTIONS { .text : {
   .text.emap_rtree_leaf_elms_lookup
   .text.emap_rtree_write_acquired.constprop.0
   .text.emap_try_acquire_edata_neighbor_impl
-  .text.extent_merge_impl.constprop.0
   .text.extent_recycle
   .text.extent_split_impl.constprop.0
   .text.extent_split_interior.constprop.0
@@ -714,11 +723,15 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5tokio7runtime2io6driver6Driver4turn17h*
   .text._ZN5tokio7runtime4park10drop_waker17h*
   .text._ZN5tokio7runtime4park16CachedParkThread5waker17h*
+  .text._ZN5tokio7runtime4task3raw7RawTask21drop_join_handle_slow17h*
   .text._ZN5tokio7runtime4task4core11TaskIdGuard5enter17h*
+  .text._ZN5tokio7runtime4task4core7Trailer9set_waker17h*
   .text._ZN5tokio7runtime4task5state5State21drop_join_handle_fast17h*
   .text._ZN5tokio7runtime4task5state5State21transition_to_running17h*
   .text._ZN5tokio7runtime4task5state5State22transition_to_complete17h*
   .text._ZN5tokio7runtime4task5state5State22transition_to_terminal17h*
+  .text._ZN5tokio7runtime4task5state5State33transition_to_join_handle_dropped17h*
+  .text._ZN5tokio7runtime4task5state5State7ref_dec17h*
   .text._ZN5tokio7runtime4time54_$LT$impl$u20$tokio..runtime..time..handle..Handle$GT$10reregister17h*
   .text._ZN5tokio7runtime4time54_$LT$impl$u20$tokio..runtime..time..handle..Handle$GT$15process_at_time17h*
   .text._ZN5tokio7runtime4time5entry1_91_$LT$impl$u20$core..ops..drop..Drop$u20$for$u20$tokio..runtime..time..entry..TimerEntry$GT$4drop17h*
@@ -789,6 +802,9 @@ OVERWRITE_SECTIONS { .text : {
   .text._RNvMsu_NtNtCs*_4core3str7patternNtB5_11StrSearcher3new
   .text._RNvNtCs*_4core3fmt5write
 )
+*der-*(
+  .text._RNvMNtCs*_5alloc5allocNtB2_6Global18alloc_impl_runtime
+)
 *gimli-*(
   .text._RINvNtNtNtCs*_5alloc11collections5btree4node12slice_insertyECs*_5gimli
   .text._RINvNtNtNtCs*_5alloc11collections5btree4node13move_to_sliceINtNtNtCs*_4core3ptr8non_null7NonNullINtB2_8LeafNodeyNtNtNtCs*_5gimli4read6abbrev12AbbreviationEEEB2c_
@@ -821,8 +837,10 @@ OVERWRITE_SECTIONS { .text : {
   .text._RNvMsv_NtCs*_4core3numj16from_ascii_radix
   .text._ZN12klamm_broker6config10log_config9LogConfig3set17h*
   .text._ZN12klamm_broker7cluster12local_shards11LocalShards10is_cut_off17h*
+  .text._ZN12klamm_broker7cluster12local_shards11LocalShards17proxy_waits_since17h*
   .text._ZN12klamm_broker7produce6append23expedite_stalled_shards17h*
   .text._ZN4core3str21_$LT$impl$u20$str$GT$12trim_matches17h*
+  .text._ZN4core5slice29_$LT$impl$u20$$u5b$T$u5d$$GT$20sort_unstable_by_key28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN86_$LT$klamm_broker..produce..window..InFlightGuard$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 )
 *klamm_client-*(
@@ -860,9 +878,11 @@ OVERWRITE_SECTIONS { .text : {
   .text.unlikely._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
 )
 *klamm_env-*(
-  .text._ZN68_$LT$klamm_env..os_disk..OsFile$u20$as$u20$klamm_env..disk..File$GT$7read_at28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN4core3ptr55drop_in_place$LT$tokio..net..tcp..stream..TcpStream$GT$17h*
   .text._ZN74_$LT$klamm_env..os_net..OsListener$u20$as$u20$klamm_env..net..Listener$GT$6accept17h*
+  .text._ZN9klamm_env12steady_clock11SteadyClock12cluster_time17h*
   .text._ZN9klamm_env12steady_clock11SteadyClock15local_steady_ms17h*
+  .text._ZN9klamm_env12steady_clock11SteadyClock16set_cluster_time17h*
 )
 *klamm_grpc-*(
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$3get17h*
@@ -871,6 +891,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5alloc11collections5btree6search91_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$Type$GT$$GT$14find_key_index17h*
   .text._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
   .text._ZN5tokio4sync4mpsc4list11Tx$LT$T$GT$10find_block17h*
+  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN82_$LT$tokio..sync..mpsc..chan..Tx$LT$T$C$S$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN85_$LT$tokio..sync..mpsc..bounded..Permit$LT$T$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 )
@@ -908,6 +929,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN10klamm_peer5peers5Peers4call28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer5peers5Peers4send28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer5peers5Peers7request28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN10klamm_peer6server5serve28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer6stream11FrameWriter5write28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer7serving10read_calls28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN110_$LT$alloc..collections..btree..map..Values$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
@@ -919,6 +941,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN11klamm_shard6handle14Shard$LT$M$GT$10submit_one28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard6handle14Shard$LT$M$GT$11waits_since17h*
   .text._ZN11klamm_shard6handle14Shard$LT$M$GT$5state17h*
+  .text._ZN11klamm_shard6handle14Shard$LT$M$GT$6submit28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard7runtime17sleep_unless_zero28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard7runtime8deciding58_$LT$impl$u20$klamm_shard..runtime..Owner$LT$M$C$V$GT$$GT$14decide_command17h*
   .text._ZN11klamm_shard7runtime8deciding58_$LT$impl$u20$klamm_shard..runtime..Owner$LT$M$C$V$GT$$GT$14decide_request17h*
@@ -935,6 +958,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN124_$LT$arc_swap..strategy..hybrid..HybridStrategy$LT$Cfg$GT$$u20$as$u20$arc_swap..strategy..sealed..InnerStrategy$LT$T$GT$$GT$4load28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12futures_util6future6future9FutureExt5boxed17h*
   .text._ZN12futures_util6future8join_all8join_all17h*
+  .text._ZN12futures_util6stream17futures_unordered18ready_to_run_queue26ReadyToRunQueue$LT$Fut$GT$7dequeue17h*
   .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$28atomic_load_head_and_len_all17h*
   .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$4push17h*
   .text._ZN12klamm_member10controller10Controller12report_loads17h*
@@ -943,6 +967,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_member10controller10Controller22longest_broker_silence17h*
   .text._ZN12klamm_member10controller10Controller22longest_broker_silence28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_member10controller10Controller25brokers_stalled_on_stores17h*
+  .text._ZN12klamm_member10controller10Controller28fence_brokers_without_stores28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_member10controller10Controller7urgency17h*
   .text._ZN12klamm_member10controller14is_only_broker17h*
   .text._ZN12klamm_member4host12RunningShard11waits_since17h*
@@ -984,10 +1009,12 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr58drop_in_place$LT$tokio..sync..batch_semaphore..Acquire$GT$17h*
   .text._ZN4core3ptr70drop_in_place$LT$core..option..Option$LT$tokio..runtime..Timer$GT$$GT$17h*
   .text._ZN4core3ptr74drop_in_place$LT$core..option..Option$LT$tokio..time..sleep..Sleep$GT$$GT$17h*
+  .text._ZN4core3ptr84drop_in_place$LT$alloc..sync..Arc$LT$dyn$u20$klamm_store..segments..Segments$GT$$GT$17h*
   .text._ZN4core4iter6traits8iterator8Iterator6max_by4fold28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN4core4sync6atomic11atomic_load17h*
   .text._ZN4core5slice4sort6shared9smallsort25insertion_sort_shift_left17h*
   .text._ZN4core5tuple58_$LT$impl$u20$core..cmp..Ord$u20$for$u20$$LP$U$C$T$RP$$GT$3cmp17h*
+  .text._ZN4core6result19Result$LT$T$C$E$GT$6expect17h*
   .text._ZN4core6result19Result$LT$T$C$E$GT$9unwrap_or17h*
   .text._ZN4imbl5nodes5btree23Cursor$LT$K$C$V$C$P$GT$13seek_to_first17h*
   .text._ZN4imbl5nodes5btree23Cursor$LT$K$C$V$C$P$GT$4next17h*
@@ -1024,11 +1051,13 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5prost8encoding6uint325merge17h*
   .text._ZN5prost8encoding6varint13decode_varint17h*
   .text._ZN5tokio4sync4mpsc4chan15Rx$LT$T$C$S$GT$4recv17h*
+  .text._ZN5tokio4sync4mpsc4chan15Rx$LT$T$C$S$GT$9recv_many17h*
   .text._ZN5tokio4sync4mpsc4list11Rx$LT$T$GT$14reclaim_blocks17h*
   .text._ZN5tokio4sync4mpsc4list11Rx$LT$T$GT$18try_advancing_head17h*
   .text._ZN5tokio4sync4mpsc4list11Rx$LT$T$GT$3pop17h*
   .text._ZN5tokio4sync4mpsc4list11Tx$LT$T$GT$4push17h*
   .text._ZN5tokio4sync4mpsc5block14Block$LT$T$GT$4read17h*
+  .text._ZN5tokio4sync4mpsc7bounded15Sender$LT$T$GT$8try_send17h*
   .text._ZN5tokio4sync7oneshot7channel17h*
   .text._ZN5tokio4task5spawn11spawn_inner17h*
   .text._ZN5tokio4task8join_set16JoinSet$LT$T$GT$14poll_join_next17h*
@@ -1061,6 +1090,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN91_$LT$klamm_shard..image..ImageView$LT$M$GT$$u20$as$u20$klamm_shard..view..View$LT$M$GT$$GT$7publish17h*
   .text._ZN97_$LT$futures_util..future..join_all..JoinAll$LT$F$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN98_$LT$imbl..ord..map..Values$LT$K$C$V$C$P$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN99_$LT$futures_util..stream..stream..next..Next$LT$St$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN9klamm_env5watch17Receiver$LT$T$GT$7changed28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text.unlikely._ZN4imbl5nodes5btree21Iter$LT$K$C$V$C$P$GT$12peek_initial17h*
 )
@@ -1068,6 +1098,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_mirror7service7Service3run28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_mirror7service7Service9reconcile17h*
   .text._ZN3std6thread5local17LocalKey$LT$T$GT$8try_with17h*
+  .text._ZN4core3ops8function6FnOnce9call_once17h*
   .text._ZN4core3ptr74drop_in_place$LT$alloc..sync..Arc$LT$klamm_cluster..state..Cluster$GT$$GT$17h*
   .text._ZN4core3ptr79drop_in_place$LT$alloc..sync..Arc$LT$klamm_shard..handle..ShardProgress$GT$$GT$17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$5entry17h*
@@ -1077,6 +1108,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5alloc11collections5btree8navigate235_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$C$alloc..collections..btree..node..marker..KV$GT$$GT$14next_leaf_edge17h*
   .text._ZN5alloc11collections5btree8navigate263_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$17deallocating_next17h*
   .text._ZN5alloc11collections5btree8navigate39LazyLeafRange$LT$BorrowType$C$K$C$V$GT$10init_front17h*
+  .text._ZN5tokio4time7timeout7timeout17h*
   .text._ZN5tokio6macros7support21poll_budget_available17h*
   .text._ZN9klamm_env5watch15Shared$LT$T$GT$7read_if17h*
 )
@@ -1089,9 +1121,13 @@ OVERWRITE_SECTIONS { .text : {
 *klamm_node-*(
   .text._ZN106_$LT$core..iter..adapters..chain..Chain$LT$A$C$B$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$8try_fold17h*
   .text._ZN10klamm_node14dynamic_config15ClientOverrides2of17h*
+  .text._ZN10klamm_node6stores4plan15without_secrets17h*
   .text._ZN10klamm_node6stores6Stores12replicas_for17h*
+  .text._ZN10klamm_node7iceberg14IcebergService15follow_metadata28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN10klamm_node7iceberg14IcebergService6update17h*
   .text._ZN136_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..collect..FromIterator$LT$$LP$K$C$V$RP$$GT$$GT$9from_iter17h*
   .text._ZN3std4sync6poison5mutex14Mutex$LT$T$GT$4lock17h*
+  .text._ZN4core3str7pattern14TwoWaySearcher4next17h*
   .text._ZN5alloc11collections5btree8navigate263_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$16deallocating_end17h*
   .text._ZN5alloc11collections5btree8navigate263_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$17deallocating_next17h*
   .text._ZN5alloc11collections5btree8navigate39LazyLeafRange$LT$BorrowType$C$K$C$V$GT$10init_front17h*
@@ -1139,7 +1175,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr88drop_in_place$LT$klamm_peer..stream..FrameWriter..write..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core4iter6traits8iterator8Iterator3sum17h*
   .text._ZN4core5slice29_$LT$impl$u20$$u5b$T$u5d$$GT$8align_to17h*
-  .text._ZN4core5slice5index5range17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$12remove_entry17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$3get17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$5entry17h*
@@ -1170,6 +1205,8 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5tokio4sync4mpsc7bounded17Receiver$LT$T$GT$8try_recv17h*
   .text._ZN5tokio4sync7oneshot15Sender$LT$T$GT$4send17h*
   .text._ZN5tokio4sync7oneshot15Sender$LT$T$GT$9is_closed17h*
+  .text._ZN5tokio4sync7oneshot7channel17h*
+  .text._ZN5tokio4task5spawn11spawn_inner17h*
   .text._ZN5tokio7runtime4task4core17Cell$LT$T$C$S$GT$3new17h*
   .text._ZN61_$LT$$u5b$V$u5d$$u20$as$u20$alloc..slice..Concat$LT$T$GT$$GT$6concat17h*
   .text._ZN62_$LT$$RF$mut$u20$F$u20$as$u20$core..future..future..Future$GT$4poll17h*
@@ -1186,6 +1223,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN97_$LT$klamm_peer..shared_port..ReplayingConnection$u20$as$u20$tokio..io..async_read..AsyncRead$GT$9poll_read17h*
 )
 *klamm_recovery-*(
+  .text._RNvNtCs*_5alloc5boxed14box_new_uninit
   .text._ZN102_$LT$core..iter..adapters..map..Map$LT$I$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
   .text._ZN137_$LT$alloc..collections..btree..dedup_sorted_iter..DedupSortedIter$LT$K$C$V$C$I$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
   .text._ZN4core5slice4sort6shared9smallsort11insert_tail17h*
@@ -1208,13 +1246,18 @@ OVERWRITE_SECTIONS { .text : {
 *klamm_store_blobs-*(
   .text._ZN102_$LT$core..iter..adapters..map..Map$LT$I$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
   .text._ZN103_$LT$alloc..vec..into_iter..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
+  .text._ZN11klamm_store11unconfirmed18UnconfirmedHeaders7confirm28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_store7carrier16Carrier$LT$D$GT$23put_until_outcome_known28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_store7carrier16Carrier$LT$D$GT$6decode17h*
   .text._ZN12futures_util6stream17futures_unordered18ready_to_run_queue26ReadyToRunQueue$LT$Fut$GT$7dequeue17h*
+  .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$3new17h*
+  .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$4push17h*
   .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$6unlink17h*
   .text._ZN17klamm_store_blobs7entries10EntryCache6insert17h*
+  .text._ZN17klamm_store_blobs8segments55_$LT$impl$u20$klamm_store_blobs..shard..RemoteShard$GT$22start_epoch_with_table17h*
   .text._ZN17klamm_store_blobs8segments99_$LT$impl$u20$klamm_store..segments..Segments$u20$for$u20$klamm_store_blobs..shard..RemoteShard$GT$12active_bytes17h*
   .text._ZN17klamm_store_blobs8segments99_$LT$impl$u20$klamm_store..segments..Segments$u20$for$u20$klamm_store_blobs..shard..RemoteShard$GT$4room17h*
+  .text._ZN17klamm_store_blobs8segments99_$LT$impl$u20$klamm_store..segments..Segments$u20$for$u20$klamm_store_blobs..shard..RemoteShard$GT$5begin28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN17klamm_store_blobs8segments99_$LT$impl$u20$klamm_store..segments..Segments$u20$for$u20$klamm_store_blobs..shard..RemoteShard$GT$8pressure17h*
   .text._ZN4core3ptr139drop_in_place$LT$$LT$klamm_store_blobs..shard..RemoteShard$u20$as$u20$klamm_store..driver..Driver$GT$..put..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr149drop_in_place$LT$klamm_store..carrier..Carrier$LT$klamm_store_blobs..shard..RemoteShard$GT$..put_until_outcome_known..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
@@ -1247,10 +1290,12 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN72_$LT$alloc..sync..Weak$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN73_$LT$alloc..sync..Arc$LT$D$GT$$u20$as$u20$klamm_store..driver..Driver$GT$3put17h*
   .text._ZN73_$LT$alloc..sync..Arc$LT$D$GT$$u20$as$u20$klamm_store..driver..Driver$GT$3put28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN85_$LT$klamm_store_blobs..shard..RemoteShard$u20$as$u20$klamm_store..driver..Driver$GT$3put17h*
   .text._ZN85_$LT$klamm_store_blobs..shard..RemoteShard$u20$as$u20$klamm_store..driver..Driver$GT$3put28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN87_$LT$tokio..time..timeout..Timeout$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN88_$LT$klamm_store..carrier..Carrier$LT$D$GT$$u20$as$u20$klamm_store..journal..Journal$GT$4read17h*
+  .text._ZN88_$LT$klamm_store..carrier..Carrier$LT$D$GT$$u20$as$u20$klamm_store..journal..Journal$GT$4read28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN88_$LT$klamm_store..carrier..Carrier$LT$D$GT$$u20$as$u20$klamm_store..journal..Journal$GT$6append17h*
   .text._ZN88_$LT$klamm_store..carrier..Carrier$LT$D$GT$$u20$as$u20$klamm_store..journal..Journal$GT$6append28_$u7b$$u7b$closure$u7d$$u7d$17h*
 )
@@ -1258,9 +1303,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN11klamm_store5ahead18ReadAhead$LT$D$GT$13get_unbounded17h*
   .text._ZN4core3ptr70drop_in_place$LT$core..option..Option$LT$tokio..runtime..Timer$GT$$GT$17h*
   .text._ZN88_$LT$klamm_store..carrier..Carrier$LT$D$GT$$u20$as$u20$klamm_store..journal..Journal$GT$4read17h*
-)
-*klamm_store_object-*(
-  .text._ZN5tokio4time7timeout7timeout17h*
 )
 *klamm_store_postgres-*(
   .text._ZN5tokio4time7timeout7timeout17h*
@@ -1348,6 +1390,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN16klamm_store_raft12full_replica100_$LT$impl$u20$klamm_store_raft..network..PausedReplicas$u20$for$u20$klamm_store_raft..node..Node$GT$8contains17h*
   .text._ZN16klamm_store_raft12full_replica46_$LT$impl$u20$klamm_store_raft..node..Node$GT$17is_replica_paused17h*
   .text._ZN16klamm_store_raft12full_replica46_$LT$impl$u20$klamm_store_raft..node..Node$GT$17is_replica_paused28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN16klamm_store_raft2gc46_$LT$impl$u20$klamm_store_raft..node..Node$GT$15collect_garbage28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft2gc46_$LT$impl$u20$klamm_store_raft..node..Node$GT$6run_gc28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft3log6append12AppendPermit17append_signalling17h*
   .text._ZN16klamm_store_raft3log6append50_$LT$impl$u20$klamm_store_raft..log..SharedLog$GT$7reserve28_$u7b$$u7b$closure$u7d$$u7d$17h*
@@ -1364,6 +1407,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN16klamm_store_raft3rpc205_$LT$impl$u20$klamm_peer..call..WireEncoding$LT$klamm_store_raft..rpc..Kind$GT$$u20$for$u20$openraft..raft..message..append_entries_response..AppendEntriesResponse$LT$klamm_store_raft..types..Types$GT$$GT$9read_from17h*
   .text._ZN16klamm_store_raft3rpc4Kind11from_number17h*
   .text._ZN16klamm_store_raft3rpc7peer_at17h*
+  .text._ZN16klamm_store_raft4node4Node13known_cluster17h*
   .text._ZN16klamm_store_raft4node4Node13running_group17h*
   .text._ZN16klamm_store_raft4node4Node14running_groups17h*
   .text._ZN16klamm_store_raft4node4Node19should_have_replica17h*
@@ -1375,7 +1419,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN16klamm_store_raft4wire9read_vote17h*
   .text._ZN16klamm_store_raft5group5Group11connections17h*
   .text._ZN16klamm_store_raft5group5Group11fatal_error17h*
-  .text._ZN16klamm_store_raft5group5Group12commit_index28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft5group5Group7members17h*
   .text._ZN16klamm_store_raft5state5State17first_needed_slot17h*
   .text._ZN16klamm_store_raft5state5State5apply17h*
@@ -1618,8 +1661,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5alloc11collections5btree4node210Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$10insert_fit17h*
   .text._ZN5alloc11collections5btree4node210Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$16insert_recursing17h*
   .text._ZN5alloc11collections5btree4node210Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$6insert17h*
-  .text._ZN5alloc11collections5btree4node214Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$alloc..collections..btree..node..marker..Internal$GT$$C$alloc..collections..btree..node..marker..Edge$GT$10insert_fit17h*
-  .text._ZN5alloc11collections5btree4node214Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$alloc..collections..btree..node..marker..Internal$GT$$C$alloc..collections..btree..node..marker..Edge$GT$6insert17h*
   .text._ZN5alloc11collections5btree6append178_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Owned$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$9bulk_push17h*
   .text._ZN5alloc11collections5btree6search142_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$11search_tree17h*
   .text._ZN5alloc11collections5btree6search142_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$27search_tree_for_bifurcation17h*
@@ -1640,6 +1681,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$16extend_desugared17h*
   .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$16into_boxed_slice17h*
   .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$6remove17h*
+  .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$7reserve17h*
   .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9downgrade17h*
   .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9drop_slow17h*
   .text._ZN5alloc4sync17Weak$LT$T$C$A$GT$7upgrade17h*
@@ -1654,7 +1696,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5tokio4sync4mpsc7bounded15Sender$LT$T$GT$4send28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN5tokio4sync4mpsc7bounded17Receiver$LT$T$GT$8try_recv17h*
   .text._ZN5tokio4sync5mutex14Mutex$LT$T$GT$4lock28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN5tokio4sync7oneshot14Inner$LT$T$GT$8complete17h*
   .text._ZN5tokio4sync7oneshot14Inner$LT$T$GT$9poll_recv17h*
   .text._ZN5tokio4sync7oneshot15Sender$LT$T$GT$4send17h*
   .text._ZN5tokio4sync7oneshot7channel17h*
@@ -1671,8 +1712,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN73_$LT$klamm_store_raft..command..Command$u20$as$u20$core..clone..Clone$GT$5clone17h*
   .text._ZN73_$LT$openraft..raft..Raft$LT$C$C$SM$GT$$u20$as$u20$core..clone..Clone$GT$5clone17h*
   .text._ZN76_$LT$klamm_store_raft..Replicas$u20$as$u20$klamm_store..backend..Backend$GT$11replication17h*
-  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
-  .text._ZN78_$LT$tokio..sync..oneshot..Inner$LT$T$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN81_$LT$klamm_store_raft..follower..SpawnOnDrop$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN81_$LT$tokio..sync..oneshot..Receiver$LT$T$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN82_$LT$tokio..sync..mpsc..chan..Tx$LT$T$C$S$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
@@ -1692,6 +1731,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN8crc_fast5crc326fusion3x865iscsi13sse_pclmulqdq22crc32_iscsi_sse_v4s3x317h*
   .text._ZN8openraft10membership10membership25Membership$LT$NID$C$N$GT$9voter_ids17h*
   .text._ZN8openraft10raft_state16log_state_reader14LogStateReader10has_log_id17h*
+  .text._ZN8openraft10raft_state16membership_state37MembershipState$LT$CLID$C$NID$C$N$GT$34is_voter_in_effective_or_committed17h*
   .text._ZN8openraft10raft_state16membership_state37MembershipState$LT$CLID$C$NID$C$N$GT$6commit17h*
   .text._ZN8openraft10raft_state18RaftState$LT$C$GT$10is_leading17h*
   .text._ZN8openraft10raft_state18RaftState$LT$C$GT$13accept_log_io17h*
@@ -1774,9 +1814,11 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN8openraft4raft3api3app15AppApi$LT$C$GT$12client_write28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft4raft3api8protocol25ProtocolApi$LT$C$C$SM$GT$14append_entries28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft4raft7message22append_entries_request29AppendEntriesRequest$LT$C$GT$11last_log_id17h*
+  .text._ZN8openraft5utime19Leased$LT$T$C$I$GT$10is_expired17h*
   .text._ZN8openraft6config6config14SnapshotPolicy15should_snapshot17h*
   .text._ZN8openraft6engine11engine_impl20Engine$LT$C$C$SM$GT$14append_entries17h*
   .text._ZN8openraft6engine11engine_impl20Engine$LT$C$C$SM$GT$18try_leader_handler17h*
+  .text._ZN8openraft6engine11engine_impl20Engine$LT$C$C$SM$GT$20is_there_greater_log17h*
   .text._ZN8openraft6engine11engine_impl20Engine$LT$C$C$SM$GT$21handle_append_entries17h*
   .text._ZN8openraft6engine11engine_impl20Engine$LT$C$C$SM$GT$28next_progress_driven_command17h*
   .text._ZN8openraft6engine11log_id_list21LogIdList$LT$CLID$GT$15push_key_log_id17h*
@@ -1867,14 +1909,14 @@ OVERWRITE_SECTIONS { .text : {
 )
 *mio-*(
   .text._ZN3mio3net3tcp8listener11TcpListener6accept17h*
+  .text._ZN71_$LT$mio..net..udp..UdpSocket$u20$as$u20$mio..event..source..Source$GT$10deregister17h*
   .text._ZN71_$LT$mio..net..udp..UdpSocket$u20$as$u20$mio..event..source..Source$GT$8register17h*
 )
 *openraft-*(
   .text._ZN14base2histogram9histogram9histogram18Histogram$LT$T$GT$6record17h*
   .text._ZN4core3ptr42drop_in_place$LT$alloc..string..String$GT$17h*
-  .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$7reserve17h*
+  .text._ZN4core5slice5index5range17h*
   .text._ZN70_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
-  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN8openraft11replication13backoff_state12BackoffState10on_success17h*
   .text._ZN8openraft4core22shared_replicate_batch20SharedReplicateBatch6record17h*
   .text._ZN8openraft4core8raft_msg13raft_msg_name11RaftMsgName5index17h*
@@ -1891,9 +1933,6 @@ OVERWRITE_SECTIONS { .text : {
 )
 *std-*(
   .text._RNvMNtCs*_3std4timeNtB2_7Instant11checked_add
-  .text._RNvMs8_NtCs*_3std4pathNtB5_10Components25parse_next_component_back
-  .text._RNvNtCs*_3std4path18compare_components
-  .text._RNvXsi_NtCs*_3std4pathNtB5_10ComponentsNtNtNtNtCs*_4core4iter6traits8iterator8Iterator4next
 )
 *stringprep-*(
   .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
@@ -1915,6 +1954,8 @@ OVERWRITE_SECTIONS { .text : {
   .text.arena_decay_impl
   .text.arena_maybe_do_deferred_work.isra.0
   .text.background_thread_sleep.constprop.0
+  .text.eset_enumerate_search
+  .text.os_pages_map.constprop.0
   .text.pac_dalloc_impl
   .text.pac_time_until_deferred_work
 )
@@ -1928,15 +1969,14 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5tokio4time7instant7Instant7elapsed17h*
   .text._ZN5tokio4time7timeout10poll_delay17h*
   .text._ZN5tokio7runtime2io16registration_set15RegistrationSet8allocate17h*
-  .text._ZN5tokio7runtime4task3raw7RawTask21drop_join_handle_slow17h*
-  .text._ZN5tokio7runtime4task4core7Trailer9set_waker17h*
+  .text._ZN5tokio7runtime4task4core7Trailer9wake_join17h*
   .text._ZN5tokio7runtime4task5state5State18transition_to_idle17h*
-  .text._ZN5tokio7runtime4task5state5State33transition_to_join_handle_dropped17h*
-  .text._ZN5tokio7runtime4task5state5State7ref_dec17h*
+  .text._ZN5tokio7runtime4task5state5State26unset_waker_after_complete17h*
   .text._ZN5tokio7runtime4task5waker11clone_waker17h*
+  .text._ZN5tokio7runtime4task5waker11wake_by_ref17h*
   .text._ZN5tokio7runtime4task5waker11wake_by_val17h*
+  .text._ZN5tokio7runtime4task7harness14set_join_waker17h*
   .text._ZN5tokio7runtime4task7harness15can_read_output17h*
-  .text._ZN5tokio7runtime6driver6Driver12park_timeout17h*
   .text._ZN5tokio7runtime6handle6Handle11try_current17h*
   .text._ZN5tokio7runtime9scheduler12multi_thread6handle140_$LT$impl$u20$tokio..runtime..task..Schedule$u20$for$u20$alloc..sync..Arc$LT$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$$GT$8schedule17h*
   .text._ZN71_$LT$tokio..time..instant..Instant$u20$as$u20$core..ops..arith..Sub$GT$3sub17h*
@@ -1973,6 +2013,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5alloc11collections5btree8navigate235_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$C$alloc..collections..btree..node..marker..KV$GT$$GT$14next_leaf_edge17h*
   .text._ZN5alloc11collections5btree8navigate39LazyLeafRange$LT$BorrowType$C$K$C$V$GT$10init_front17h*
   .text._ZN5alloc11collections5btree8navigate75LazyLeafRange$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$GT$10take_front17h*
+  .text._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
   .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 )
 *(.text .text.*)
