@@ -133,7 +133,9 @@ impl Backend for Connected {
 
     fn driver(&self, shard: ShardId) -> Arc<dyn Driver> {
         let prefix = Path::from(format!("klamm/shard/{shard}"));
-        let driver = ObjectDriver::new(Arc::clone(&self.store), prefix).with_deadline(self.remote.deadline);
+        let driver = ObjectDriver::new(Arc::clone(&self.store), prefix)
+            .with_deadline(self.remote.deadline)
+            .with_retained_entries(true);
         match self.remote.sends_again {
             true => Arc::new(driver.with_clock(Arc::clone(&self.clock))),
             false => Arc::new(driver),

@@ -68,6 +68,8 @@ impl FormatLevel {
     pub const BUNDLES: Self = Self(3);
     /// The calls with which a broker serves the clients of its zone for partitions that it does not own (`docs/adr/0074`).
     pub const ZONES: Self = Self(3);
+    /// Journal entries that are retained as parts of segments (`docs/adr/0080`).
+    pub const RETAINED_ENTRIES: Self = Self(3);
     /// The topic configurations `klamm.iceberg.*`.
     pub const ICEBERG: Self = Self(3);
     /// Streams groups (KIP-1071), and the group configurations `streams.*` (`docs/adr/0076`).

@@ -111,6 +111,8 @@ pub enum Bug {
     RelayOutOfOrder,
     /// A proxy acknowledges batches whose call to the owner got no response.
     RelayAssumesSuccess,
+    /// A trim deletes the journal entries that are parts of segments.
+    TrimRetainedEntries,
 }
 
 impl Bug {
@@ -135,7 +137,7 @@ impl Bug {
     ];
 
     /// The bugs that appear when several owners compete for shards in an object store.
-    pub const OBJECTS: [Self; 12] = [
+    pub const OBJECTS: [Self; 13] = [
         Self::AnswerEarly,
         Self::ForgetProducerWindow,
         Self::ReuseOffset,
@@ -146,6 +148,7 @@ impl Bug {
         Self::UnknownIsDone,
         Self::NameBeforeDurable,
         Self::SweepWhatIsNamed,
+        Self::TrimRetainedEntries,
         Self::DeleteMergedEarly,
         Self::CopyWithoutTail,
     ];
@@ -272,7 +275,8 @@ pub const fn duplicate_calls_enabled() -> bool {
 #[cfg(feature = "planted")]
 static COMBINING: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
 
-/// Makes remote shards of any size combine their segments, a few at a time. Simulated shards are otherwise too small to do so.
+/// Makes remote shards of any size combine their segments, a few at a time, and retain small entries as parts. Simulated shards are
+/// otherwise too small to do so.
 #[cfg(feature = "planted")]
 pub fn enable_early_segment_combining() {
     COMBINING.store(true, std::sync::atomic::Ordering::Relaxed);

@@ -17,6 +17,7 @@ mod multipart;
 mod read_replica;
 mod reading;
 mod remote;
+mod retained;
 mod retention;
 mod transactions;
 

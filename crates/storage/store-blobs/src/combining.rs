@@ -12,7 +12,7 @@ use klamm_store::{
 
 use crate::{
     RemoteShard,
-    parts::{BlobName, Part},
+    parts::{BlobName, Part, byte_range},
     segments::{MergeBuffer, io},
     table::StoredSegment,
 };
@@ -25,20 +25,39 @@ const EXTENTS_PER_YIELD: usize = 32;
 /// Batches of a part, sorted by partition and offset.
 pub(crate) type PartBatches = Vec<(PartitionId, BatchAt)>;
 
-/// The merged segment under construction.
-struct SegmentBuilder {
+/// A multipart segment under construction.
+pub(crate) struct SegmentBuilder {
     id: SegmentId,
     slots: Range<Slot>,
     parts: Vec<Part>,
     /// The batches of `parts`, at their positions in this segment.
     index: BTreeMap<PartitionId, Vec<BatchAt>>,
-    /// Copied batches that follow those of `parts`, and are not stored yet. They become the next part.
-    copied: Vec<((PartitionId, BatchAt), Value)>,
+    /// Copied batches that are not stored yet. They become the next part.
+    pub(crate) copied: Vec<((PartitionId, BatchAt), Value)>,
     /// The names of the new parts that were put, or may have been. They are deleted if the merge fails.
-    new_parts: Vec<String>,
+    pub(crate) new_parts: Vec<String>,
 }
 
 impl SegmentBuilder {
+    pub(crate) fn new(id: SegmentId, slots: Range<Slot>) -> Self {
+        let (parts, index, copied, new_parts) = Default::default();
+        Self { id, slots, parts, index, copied, new_parts }
+    }
+
+    /// Appends a part that is already stored, with all its batches.
+    pub(crate) fn reuse(&mut self, part: &Part, batches: &[(PartitionId, BatchAt)]) {
+        if !part.is_entry() {
+            return self.push(part.blob_name.clone(), batches);
+        }
+        let start = self.parts.last().map_or(0, Part::end);
+        for (partition, batch) in batches {
+            let place =
+                Place::Segment { id: self.id, position: start + byte_range(batch).start - part.start };
+            self.index.entry(*partition).or_default().push(BatchAt { place, ..*batch });
+        }
+        self.parts.push(Part { start, ..part.clone() });
+    }
+
     /// Appends a part that consists of these batches.
     fn push(&mut self, blob_name: BlobName, batches: &[(PartitionId, BatchAt)]) {
         let start = self.parts.last().map_or(0, Part::end);
@@ -69,23 +88,13 @@ fn total_batch_bytes(batches: &[(PartitionId, BatchAt)]) -> u64 {
     batches.iter().map(|(_, batch)| u64::from(batch.bytes)).sum()
 }
 
-/// Returns true if these batches fill the part completely, so that the merge drops none of it.
-fn fills_part(part: &Part, batches: &[(PartitionId, BatchAt)]) -> bool {
-    let mut end = part.start;
-    let follows = |(_, batch): &(PartitionId, BatchAt)| {
-        let start = end;
-        end += u64::from(batch.bytes);
-        matches!(batch.place, Place::Segment { position, .. } if position == start)
-    };
-    batches.iter().all(follows) && end == part.end()
-}
-
 /// Returns the base offsets of each partition's first and last batch.
 fn first_and_last_base_offsets(by_part: &[PartBatches]) -> BTreeMap<PartitionId, [Offset; 2]> {
     let mut ends = BTreeMap::new();
     for run in by_part.iter().flat_map(|batches| batches.chunk_by(|one, other| one.0 == other.0)) {
         let ((partition, first), (_, last)) = (run[0], run[run.len() - 1]);
-        ends.entry(partition).or_insert([first.base_offset; 2])[1] = last.base_offset;
+        let [lowest, highest] = ends.entry(partition).or_insert([first.base_offset; 2]);
+        (*lowest, *highest) = (first.base_offset.min(*lowest), last.base_offset.max(*highest));
     }
     ends
 }
@@ -143,8 +152,7 @@ impl RemoteShard {
         };
         merge.check_inputs(&inputs.iter().map(summary).collect::<Vec<_>>(), self.head())?;
         let slots = inputs[0].info.slots.start..inputs[inputs.len() - 1].info.slots.end;
-        let (parts, index, copied, new_parts) = Default::default();
-        let mut output = SegmentBuilder { id: merge.output()?, slots, parts, index, copied, new_parts };
+        let mut output = SegmentBuilder::new(merge.output()?, slots);
         let result = match self.add_parts(&mut output, merge, inputs).await {
             Ok(()) => self.finish(&mut output, &merge.inputs).await,
             Err(error) => Err(error),
@@ -174,8 +182,8 @@ impl RemoteShard {
         let mut last_offsets = BTreeMap::<PartitionId, Offset>::new();
         for (stored, by_part) in inputs.iter().zip(kept) {
             let ends = first_and_last_base_offsets(&by_part);
+            check_offset_order(stored.info.id, &by_part, &mut last_offsets)?;
             for (part, batches) in stored.parts.iter().zip(by_part) {
-                check_offset_order(stored.info.id, &batches, &mut last_offsets)?;
                 let changed = match self.replacement_batches(merge, stored, part, &batches, &ends).await {
                     Err(error)
                         if error.is_damage(self)
@@ -194,7 +202,7 @@ impl RemoteShard {
                     }
                     None => {
                         self.put_copied_batches(output).await?;
-                        output.push(part.blob_name.clone(), &batches);
+                        output.reuse(part, &batches);
                     }
                 }
                 tokio::task::yield_now().await;
@@ -226,7 +234,7 @@ impl RemoteShard {
         kept: &[(PartitionId, BatchAt)],
         ends: &BTreeMap<PartitionId, [Offset; 2]>,
     ) -> Result<Option<MergeBuffer>, SegmentError> {
-        let (mut sink, mut is_changed) = (MergeBuffer::default(), !fills_part(part, kept));
+        let (mut sink, mut is_changed) = (MergeBuffer::default(), !part.is_filled_by(kept));
         let runs: Vec<_> = kept.chunk_by(|one, other| one.0 == other.0).collect();
         for is_rewritten in [true, false] {
             for run in &runs {
@@ -271,9 +279,21 @@ impl RemoteShard {
             }
             return self.write(id, slots, &batches, values, replaces).await.map(Some);
         }
+        self.write_multipart(output, replaces).await.map(Some)
+    }
+
+    /// Like [`Self::finish`], for a segment that already has a part.
+    pub(crate) async fn write_multipart(
+        &self,
+        output: &mut SegmentBuilder,
+        replaces: &[SegmentId],
+    ) -> Result<SegmentInfo, SegmentError> {
+        let (id, slots) = (output.id, output.slots.clone());
         self.put_copied_batches(output).await?;
         let (mut index, mut extents) = (Vec::new(), Vec::with_capacity(output.index.len()));
-        while let Some((partition, batches)) = output.index.pop_first() {
+        while let Some((partition, mut batches)) = output.index.pop_first() {
+            // The batches between retained entries share one part, so parts need not be in the order of their offsets.
+            batches.sort_unstable_by_key(|batch| batch.base_offset);
             let batches: PartBatches = batches.into_iter().map(|batch| (partition, batch)).collect();
             let (block, extent) = encode_blocks(index.len() as u64, &batches);
             index.extend(block);
@@ -287,23 +307,27 @@ impl RemoteShard {
         let parts = std::mem::take(&mut output.parts);
         let info = SegmentInfo { id, slots, bytes: parts.last().map_or(0, Part::end) + index_bytes, extents };
         self.table.lock().insert(StoredSegment::with_parts(&info, blob_name, parts, index_bytes), replaces);
-        Ok(Some(info))
+        Ok(info)
     }
 }
 
-/// Checks that each partition's batches in a part follow those in the earlier parts, and updates `last_offsets`.
+/// Checks that each partition's batches in a segment follow those in the earlier segments, and updates `last_offsets`.
 fn check_offset_order(
     id: SegmentId,
-    batches: &[(PartitionId, BatchAt)],
+    by_part: &[PartBatches],
     last_offsets: &mut BTreeMap<PartitionId, Offset>,
 ) -> Result<(), SegmentError> {
-    for run in batches.chunk_by(|one, other| one.0 == other.0) {
-        let ((partition, first), (_, last)) = (run[0], run[run.len() - 1]);
-        if last_offsets.insert(partition, last.last_offset) >= Some(first.base_offset) {
+    let runs = || by_part.iter().flat_map(|batches| batches.chunk_by(|one, other| one.0 == other.0));
+    for (partition, first) in runs().map(|run| run[0]) {
+        if last_offsets.get(&partition) >= Some(&first.base_offset) {
             let what =
                 format!("it has offset {} of {partition}, which another segment has too", first.base_offset);
             return Err(SegmentError::Damaged { id, what });
         }
+    }
+    for (partition, last) in runs().map(|run| run[run.len() - 1]) {
+        let highest = last_offsets.entry(partition).or_insert(last.last_offset);
+        *highest = last.last_offset.max(*highest);
     }
     Ok(())
 }

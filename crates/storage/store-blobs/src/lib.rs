@@ -1,7 +1,7 @@
 //! Shard storage on remote stores: object stores and databases.
 //!
 //! ```text
-//! log store     the journal's entries, one by one, until they are sealed
+//! log store     the journal's entries, one by one, until they are sealed; large ones can stay as parts of a segment
 //!               shard-0001/segments/<slots>-<epoch>-<serial>        batches, sorted by partition and offset
 //! index store   shard-0001/indexes/<the same name>                  the position of each batch in its segment
 //!               shard-0001/snapshots/<chunk>                        machine state, and the list of segments
@@ -11,7 +11,8 @@
 //! - [`RemoteShard`] implements the journal's driver and the segments.
 //! - `entries` caches journal entries in memory until they are trimmed.
 //! - `table` tracks the segments, and encodes them for a checkpoint's manifest.
-//! - `parts` describes the blobs of a segment, and `combining` creates multipart segments.
+//! - `parts` describes the blobs of a segment, `part_stores` locates them, and `combining` creates multipart segments.
+//! - `retained` keeps large journal entries as parts, so that their batches are not uploaded again.
 //! - `blocks` is the read cache, which `prefetch` fills. `local` bypasses it for replicas on this broker's disk.
 //! - `tiers` moves segments from a near store to a far one.
 //! - [`BlobSnapshots`] stores snapshots.
@@ -26,8 +27,10 @@ mod blocks;
 mod combining;
 mod entries;
 mod local;
+mod part_stores;
 mod parts;
 mod prefetch;
+mod retained;
 mod segments;
 mod shard;
 mod snapshots;

@@ -1,16 +1,20 @@
 //! The parts of a segment, which are the blobs that hold its batches, and their names (`docs/adr/0036`). This module does no I/O.
 //!
-//! Invariants: A segment's parts are in the order of their offsets, and its positions run through them without a gap. Within a part,
-//! batches are sorted by partition and offset. No part is empty.
+//! Invariants: A segment's positions run through its parts without a gap, and no part is empty. A blob consists of batches, sorted by
+//! partition and offset. A retained journal entry (`docs/adr/0080`) has them in write order, with headers in between.
 
 use std::{fmt, ops::Range};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use klamm_model::{Epoch, FormatLevel, record_format_level_use};
-use klamm_store::index::IndexError;
+use klamm_model::{Epoch, FormatLevel, PartitionId, Slot, record_format_level_use};
+use klamm_store::{BatchAt, Key, Place, entry::HEADER_BYTES, index::IndexError};
 
 const MAGIC: [u8; 4] = *b"KLP1";
 const ENCODED_PART_BYTES: usize = 40;
+/// The serial number that marks a name as that of a retained journal entry.
+const ENTRY_SERIAL: u32 = u32::MAX;
+/// The largest gap between two batches of a part. It fits the prefix of a batch in a journal entry, but not even an empty batch.
+pub(crate) const BATCH_GAP_BYTES_MAX: u64 = 60;
 /// The number of equal cells into which [`Part::boundaries`] divides a part.
 const BOUNDARY_CELLS_PER_PART: u64 = u64::BITS as u64;
 
@@ -33,6 +37,17 @@ impl fmt::Display for BlobName {
 }
 
 impl BlobName {
+    /// Returns the name under which a manifest lists a retained journal entry.
+    pub(crate) fn of_entry(Key { epoch, slot }: Key) -> Self {
+        Self { first: slot.0, end: slot.0, epoch, serial: ENTRY_SERIAL }
+    }
+
+    /// Returns the entry's key if this is the name of a retained journal entry. A blob's range of slots is never empty.
+    pub(crate) fn entry_key(&self) -> Option<Key> {
+        let is_entry = self.serial == ENTRY_SERIAL && self.first == self.end;
+        is_entry.then_some(Key { epoch: self.epoch, slot: Slot(self.first) })
+    }
+
     /// Parses a name. Returns `None` if it does not have the exact format.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let mut parts = name.split('-').map(|part| u64::from_str_radix(part, 16).ok());
@@ -68,6 +83,20 @@ impl Part {
         part
     }
 
+    pub(crate) fn is_entry(&self) -> bool {
+        self.blob_name.entry_key().is_some()
+    }
+
+    /// Returns true if the part has no other batches than these.
+    pub(crate) fn is_filled_by(&self, batches: &[(PartitionId, BatchAt)]) -> bool {
+        let (header, gap) = if self.is_entry() { (HEADER_BYTES as u64, BATCH_GAP_BYTES_MAX) } else { (0, 0) };
+        let mut batches: Vec<_> = batches.iter().map(|(_, batch)| byte_range(batch)).collect();
+        batches.sort_unstable_by_key(|batch| batch.start);
+        let ends = [self.start + header].into_iter().chain(batches.iter().map(|batch| batch.end));
+        let starts = batches.iter().map(|batch| batch.start).chain([self.end()]);
+        ends.zip(starts).all(|(end, start)| (end..=end + gap).contains(&start))
+    }
+
     /// Returns the position in the segment just after the part.
     pub(crate) fn end(&self) -> u64 {
         self.start + self.bytes
@@ -92,6 +121,14 @@ impl Part {
     }
 }
 
+/// Returns the positions of a batch in its segment. The range is empty for a batch that is not sealed.
+pub(crate) fn byte_range(batch: &BatchAt) -> Range<u64> {
+    match batch.place {
+        Place::Segment { position, .. } => position..position + u64::from(batch.bytes),
+        Place::Journal { .. } => 0..0,
+    }
+}
+
 /// Returns the number of bytes that [`encode`] writes.
 pub(crate) fn encoded_bytes(parts: &[Part]) -> usize {
     MAGIC.len() + 4 + parts.len() * ENCODED_PART_BYTES
@@ -100,6 +137,9 @@ pub(crate) fn encoded_bytes(parts: &[Part]) -> usize {
 /// Encodes the parts of a multipart segment. In the segment's manifest entry, they precede the directory.
 pub(crate) fn encode(parts: &[Part], out: &mut BytesMut) {
     record_format_level_use(FormatLevel::MULTIPART_SEGMENTS);
+    if parts.iter().any(Part::is_entry) {
+        record_format_level_use(FormatLevel::RETAINED_ENTRIES);
+    }
     out.put_slice(&MAGIC);
     out.put_u32(u32::try_from(parts.len()).expect("a segment has fewer parts than batches"));
     for Part { blob_name, bytes, boundaries, start: _ } in parts {

@@ -23,7 +23,7 @@ use klamm_store::{
 use crate::{
     RemoteShard,
     blocks::{BlockError, ReadRequest},
-    parts::{BlobName, Part},
+    parts::{BATCH_GAP_BYTES_MAX, BlobName, Part, byte_range},
     table::{ManifestEntryError, SegmentTable, StoredSegment},
 };
 
@@ -34,13 +34,9 @@ pub(crate) fn io(error: BlobError) -> SegmentError {
     SegmentError::Io(error.0)
 }
 
-pub(crate) fn part_name(folder: &str, blob_name: &BlobName) -> Arc<str> {
-    format!("{folder}/segments/{blob_name}").into()
-}
-
 impl RemoteShard {
     pub(crate) fn segment_name(&self, blob_name: &BlobName) -> Arc<str> {
-        part_name(&self.folder, blob_name)
+        self.part_stores.name(blob_name)
     }
 
     pub(crate) fn index_name(&self, blob_name: &BlobName) -> Arc<str> {
@@ -189,20 +185,21 @@ impl RemoteShard {
         let part = &stored.parts[stored.part_at(position)?];
         let mut end = position;
         let run = batches.iter().take_while(|batch| {
-            let follows = batch.place == Place::Segment { id, position: end } && end < part.end();
-            end += if follows { u64::from(batch.bytes) } else { 0 };
+            let range = byte_range(batch);
+            let starts = end..part.end().min(end + BATCH_GAP_BYTES_MAX + 1);
+            let follows = batch.segment() == Some(id) && starts.contains(&range.start);
+            end = if follows { range.end } else { end };
             follows
         });
         let run = &batches[..run.count()];
         let range = position - part.start..end - part.start;
         let request =
             ReadRequest { within: stored.partition_range_around(part, &range), range, total: part.bytes };
-        let pieces = self.read_cached(&self.log, id, &self.segment_name(&part.blob_name), request).await?;
-        let mut at = 0;
+        let store = self.part_stores.store(&part.blob_name);
+        let pieces = self.read_cached(store, id, &self.segment_name(&part.blob_name), request).await?;
         let values = run.iter().map(|batch| {
-            let value = slice(&pieces, at, batch.bytes as usize).expect("the whole run was read");
-            at += batch.bytes as usize;
-            value
+            let at = (byte_range(batch).start - position) as usize;
+            slice(&pieces, at, batch.bytes as usize).expect("the whole run was read")
         });
         Ok(values.collect())
     }
@@ -216,7 +213,7 @@ impl RemoteShard {
         let mut is_healed = false;
         if let Some(part) = part {
             let name = self.segment_name(&part.blob_name);
-            is_healed |= self.log.heal(&name).await.map_err(io)?;
+            is_healed |= self.part_stores.store(&part.blob_name).heal(&name).await.map_err(io)?;
             self.cache.evict(&name, part.bytes);
         }
         let index = self.index_name(&stored.blob_name);
@@ -264,7 +261,9 @@ impl RemoteShard {
     /// be followed by a few entries that this owner had in flight.
     async fn has_later_owner(&self) -> Result<bool, DriverError> {
         let own = Key { epoch: self.epoch(), slot: Slot(0) };
-        let names = self.driver.list(Listing::EntriesFrom(own)).await?;
+        let retained = self.table.lock().last_retained_below(self.head());
+        let names =
+            self.driver.list(Listing::EntriesFrom(retained.map_or(own, |last| own.max(last)))).await?;
         for name in names.into_iter().rev().take(ENTRIES_IN_FLIGHT_MAX + 1) {
             let Name::Entry(key) = name else { continue };
             let entry = self.get(name).await?.map(flatten);
@@ -388,6 +387,10 @@ impl Segments for RemoteShard {
         slots: Range<Slot>,
         batches: Vec<(PartitionId, BatchAt)>,
     ) -> Result<SegmentInfo, SegmentError> {
+        let retained = self.choose_retained_entries(SegmentId::sealed(slots.start), &batches);
+        if !retained.is_empty() {
+            return self.seal_with_retained_entries(slots, batches, retained).await;
+        }
         let (mut values, mut entries) = (Vec::with_capacity(batches.len()), BTreeMap::new());
         for (_, batch) in &batches {
             values.push(self.read_from_journal(batch, &mut entries).await?);
@@ -442,14 +445,18 @@ impl Segments for RemoteShard {
     }
 
     fn count_in_first_part(&self, batches: &[BatchAt]) -> usize {
-        let part_end = |batch: &BatchAt| {
+        let part_range = |batch: &BatchAt| {
             let Place::Segment { id, position } = batch.place else { return None };
             let stored = self.table.lock().get(id).ok()?;
-            Some(stored.parts[stored.part_at(position).ok()?].end())
+            let part = &stored.parts[stored.part_at(position).ok()?];
+            Some(part.start..part.end())
         };
-        let Some(end) = batches.first().and_then(part_end) else { return batches.len() };
-        batches
-            .partition_point(|batch| matches!(batch.place, Place::Segment { position, .. } if position < end))
+        let Some(part) = batches.first().and_then(part_range) else { return batches.len() };
+        batches.iter().take_while(|batch| part.contains(&byte_range(batch).start)).count()
+    }
+
+    fn prefetch_scattered(&self, batches: &[BatchAt]) -> bool {
+        self.prefetch_retained(batches)
     }
 
     fn prefetch(&self, id: SegmentId, extent: &Extent, from: Offset) {
@@ -502,18 +509,19 @@ impl Segments for RemoteShard {
         if stored.data_bytes > 0 {
             self.index.delete(&[self.index_name(&stored.blob_name).to_string()]).await.map_err(io)?;
         }
-        let unshared: Vec<String> = {
-            let table = self.table.lock();
-            let is_unshared = |part: &&Part| table.reference_count(&part.blob_name) == 1;
-            stored
-                .parts
-                .iter()
-                .filter(is_unshared)
-                .map(|part| self.segment_name(&part.blob_name).to_string())
-                .collect()
-        };
-        if !unshared.is_empty() {
-            self.log.delete(&unshared).await.map_err(io)?;
+        let (mut blobs, mut entries) = (Vec::new(), Vec::new());
+        for part in stored.parts.iter().filter(|part| self.table.lock().reference_count(&part.blob_name) == 1)
+        {
+            match part.blob_name.entry_key() {
+                Some(key) => entries.push(Name::Entry(key)),
+                None => blobs.push(self.segment_name(&part.blob_name).to_string()),
+            }
+        }
+        if !blobs.is_empty() {
+            self.log.delete(&blobs).await.map_err(io)?;
+        }
+        if !entries.is_empty() {
+            self.driver.delete(&entries).await.map_err(|error| SegmentError::Io(error.0))?;
         }
         self.table.lock().remove(id);
         self.cache.evict(&self.index_name(&stored.blob_name), stored.index_bytes);
@@ -531,7 +539,11 @@ impl Segments for RemoteShard {
         let mut check = StorageCheck { segments: live.len(), bytes, ..StorageCheck::default() };
         for (blobs, folder, is_index) in [(&self.log, "segments", false), (&self.index, "indexes", true)] {
             let all = blobs.list(&format!("{}/{folder}", self.folder)).await.map_err(io)?;
-            let present: BTreeSet<_> = all.into_iter().map(|info| info.name).collect();
+            let mut present: BTreeSet<_> = all.into_iter().map(|info| info.name).collect();
+            if !is_index {
+                let entries = self.list_entries_if_any_is_retained(Slot(u64::MAX)).await?.into_iter();
+                present.extend(entries.map(|key| self.segment_name(&BlobName::of_entry(key)).to_string()));
+            }
             let expected =
                 live.iter().filter(|stored| stored.data_bytes > 0).flat_map(|stored| match is_index {
                     true => vec![self.index_name(&stored.blob_name)],
@@ -556,6 +568,7 @@ impl Segments for RemoteShard {
     }
 
     async fn sweep(&self) -> Result<(), SegmentError> {
+        self.sweep_entries().await?;
         let left_over = self.check().await?.left_over;
         if left_over.is_empty() {
             return Ok(());

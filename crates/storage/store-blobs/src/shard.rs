@@ -16,7 +16,7 @@ use klamm_store::{
 };
 use parking_lot::Mutex;
 
-use crate::{BlockCache, entries::EntryCache, table::SegmentTable, tiers::Tiers};
+use crate::{BlockCache, entries::EntryCache, part_stores::PartStores, table::SegmentTable, tiers::Tiers};
 
 /// The journal driver and segments of a shard on remote stores. The crate's documentation describes the layout.
 pub struct RemoteShard {
@@ -24,6 +24,7 @@ pub struct RemoteShard {
     pub(crate) log: Arc<dyn Blobs>,
     pub(crate) index: Arc<dyn Blobs>,
     pub(crate) cache: Arc<BlockCache>,
+    pub(crate) part_stores: PartStores,
     pub(crate) folder: String,
     pub(crate) entries: EntryCache,
     pub(crate) table: Mutex<SegmentTable>,
@@ -56,6 +57,7 @@ impl RemoteShard {
         let (head, epoch, serial, abandoned) = Default::default();
         let tiers = None;
         Self {
+            part_stores: PartStores::new(shard, &log, &driver),
             driver,
             log,
             index,
@@ -127,7 +129,10 @@ impl Driver for RemoteShard {
     }
 
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
-        self.driver.list(listing).await
+        match listing {
+            Listing::EntriesBelow(end) => self.list_trimmable_entries(end).await,
+            Listing::Heads | Listing::EntriesFrom(_) => self.driver.list(listing).await,
+        }
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {

@@ -13,7 +13,7 @@ use std::{
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use klamm_model::{Bug, Epoch, Slot, planted};
 use klamm_store::{
-    CompressedSegment, ManifestEntry, SegmentError, SegmentId, SegmentInfo,
+    CompressedSegment, Key, ManifestEntry, SegmentError, SegmentId, SegmentInfo,
     index::{IndexError, decode_directory, directory_bytes, encode_directory},
 };
 
@@ -113,6 +113,10 @@ impl StoredSegment {
         self.parts.first().is_some_and(|part| part.blob_name != self.blob_name)
     }
 
+    pub(crate) fn has_retained_entries(&self) -> bool {
+        self.parts.iter().any(Part::is_entry)
+    }
+
     /// Returns the index in `parts` of the part that contains this position of the segment.
     pub(crate) fn part_at(&self, position: u64) -> Result<usize, SegmentError> {
         let number = self.parts.partition_point(|part| part.end() <= position);
@@ -125,6 +129,9 @@ impl StoredSegment {
 
     /// Returns the range of `part` that a reader of `range` is likely to need: the batches of the same partition.
     pub(crate) fn partition_range_around(&self, part: &Part, range: &Range<u64>) -> Range<u64> {
+        if part.is_entry() {
+            return range.clone();
+        }
         if self.is_multipart() {
             return part.extend_to_partition_end(range);
         }
@@ -159,6 +166,8 @@ pub(crate) struct SegmentTable {
     segments: BTreeMap<SegmentId, Arc<StoredSegment>>,
     /// The number of segments that reference each part.
     part_references: BTreeMap<BlobName, u32>,
+    /// The number of parts that are journal entries.
+    retained_count: usize,
     /// The segments that a merge replaced, and that are not deleted yet.
     replaced: BTreeSet<SegmentId>,
     /// The segments that the head checkpoint references.
@@ -227,7 +236,9 @@ impl SegmentTable {
 
     fn insert_shared(&mut self, stored: Arc<StoredSegment>) {
         for part in &stored.parts {
-            *self.part_references.entry(part.blob_name.clone()).or_default() += 1;
+            let users = self.part_references.entry(part.blob_name.clone()).or_default();
+            self.retained_count += usize::from(*users == 0 && part.is_entry());
+            *users += 1;
         }
         if let Some(old) = self.segments.insert(stored.info.id, stored) {
             self.release_parts(&old);
@@ -247,6 +258,7 @@ impl SegmentTable {
                 *users.get_mut() -= 1;
                 if *users.get() == 0 {
                     users.remove();
+                    self.retained_count -= usize::from(part.is_entry());
                 }
             }
         }
@@ -255,6 +267,24 @@ impl SegmentTable {
     /// Returns the number of segments that reference this part, including replaced segments.
     pub(crate) fn reference_count(&self, part: &BlobName) -> u32 {
         self.part_references.get(part).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn retained_count(&self) -> usize {
+        self.retained_count
+    }
+
+    /// Returns true if a journal entry is part of a segment.
+    pub(crate) fn retains(&self, key: Key) -> bool {
+        self.part_references.contains_key(&BlobName::of_entry(key))
+    }
+
+    /// Returns the key of the last retained entry below a slot.
+    pub(crate) fn last_retained_below(&self, slot: Slot) -> Option<Key> {
+        if self.retained_count == 0 {
+            return None;
+        }
+        let names = self.part_references.keys().rev();
+        names.filter_map(BlobName::entry_key).find(|key| key.slot < slot)
     }
 
     /// Returns all segments except those that a merge replaced.

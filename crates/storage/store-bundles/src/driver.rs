@@ -11,8 +11,9 @@ use std::{
 };
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use klamm_model::{Bug, ShardId, Slot, planted};
+use klamm_model::{Bug, FormatLevel, ShardId, Slot, planted};
 use klamm_store::{
     Driver, DriverError, EntryKind, Head, Header, Key, LARGE_PUT_BYTES, Listing, Name, PutError, Small,
     SpacePressure, Staged, Value, WriteGate, Written, flatten, value_bytes,
@@ -43,6 +44,8 @@ struct JournalIndex {
     /// For each log that was read, the number of the next bundle to read.
     cursors: BTreeMap<LogId, u32>,
     entries: BTreeMap<Key, EntryLocation>,
+    /// The entries that this driver has put directly and without a link, so that their objects hold nothing else.
+    unlinked: BTreeSet<Key>,
     /// The bundles whose directories can't be read.
     damaged: BTreeSet<(LogId, u32)>,
     /// Bundled entries below this key count as trimmed.
@@ -81,6 +84,7 @@ impl JournalIndex {
         self.links = self.links.split_off(&head);
         self.links.extend(link.map(|log| (head, log)));
         self.entries = self.entries.split_off(&head);
+        self.unlinked = self.unlinked.split_off(&head);
         self.cursors.retain(|log, _| self.links.values().any(|linked| linked == log));
     }
 }
@@ -246,7 +250,22 @@ impl Driver for BundlingDriver {
                 },
             },
         };
-        self.direct.put(name, add_link(link, value), written).await
+        self.direct.put(name, add_link(link, value), written).await?;
+        if let (Name::Entry(key), None) = (name, link) {
+            self.index.lock().unlinked.insert(key);
+        }
+        Ok(())
+    }
+
+    fn can_retain(&self, key: Key) -> bool {
+        // The writer starts at the format level that also allows retained entries.
+        const _: () = assert!(FormatLevel::BUNDLES.0 >= FormatLevel::RETAINED_ENTRIES.0);
+        let is_allowed = self.shared.state.lock().is_started;
+        is_allowed && self.index.lock().unlinked.contains(&key) && self.direct.can_retain(key)
+    }
+
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+        self.direct.get_entry_range(key, range).await
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {

@@ -159,7 +159,10 @@ impl Backend for ObjectBackend {
     }
 
     fn driver(&self, shard: ShardId) -> Arc<dyn Driver> {
-        Arc::new(ObjectDriver::from_client(self.client.clone(), self.folder("shard").join(shard.to_string())))
+        let driver =
+            ObjectDriver::from_client(self.client.clone(), self.folder("shard").join(shard.to_string()));
+        // Each listing of a local directory reads all its names.
+        Arc::new(driver.with_retained_entries(self.address.kind != StoreKind::Folder))
     }
 
     fn blobs(&self) -> Arc<dyn Blobs> {

@@ -1,13 +1,14 @@
 //! The journal driver for object stores. Invariant: the outcome of a put is `Unknown` unless the store responded with success, with
 //! "already exists", or with a refusal.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use klamm_env::Backoff;
 use klamm_env::Clock;
 use klamm_model::Slot;
-use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written};
+use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten};
 use object_store::{ObjectStore, path::Path};
 use tokio::time::sleep;
 
@@ -27,6 +28,7 @@ const CONCURRENT_GETS_MAX: usize = 16;
 pub struct ObjectDriver {
     client: Client,
     prefix: Path,
+    can_retain: bool,
 }
 
 impl ObjectDriver {
@@ -36,7 +38,12 @@ impl ObjectDriver {
     }
 
     pub(crate) fn from_client(client: Client, prefix: Path) -> Self {
-        Self { client, prefix }
+        Self { client, prefix, can_retain: false }
+    }
+
+    /// Sets whether entries may stay as parts of segments. Enable it only for a store that can start a listing at a given name.
+    pub fn with_retained_entries(self, can_retain: bool) -> Self {
+        Self { can_retain, ..self }
     }
 
     /// Sets the base timeout of each call.
@@ -86,11 +93,22 @@ impl Driver for ObjectDriver {
         Ok(self.client.get(&names::path(&self.prefix, name), None, bytes_max as u64).await?)
     }
 
+    fn can_retain(&self, _: Key) -> bool {
+        self.can_retain
+    }
+
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+        match self.client.get(&names::path(&self.prefix, Name::Entry(key)), Some(range), u64::MAX).await? {
+            Small::Value(value) => Ok(value.map(flatten)),
+            Small::Larger => unreachable!("no object is so large"),
+        }
+    }
+
     /// Lists names, then filters and sorts them: the store may return more than was requested, and in any order.
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         let (folder, after) = match listing {
             Listing::Heads => (names::heads_folder(&self.prefix), None),
-            // The folder holds only takeovers and the untrimmed journal, so listing all of it costs no more than a scan.
+            // Names sort by key-epoch first, so this lists the whole folder.
             Listing::EntriesBelow(_) => (names::entries_folder(&self.prefix), None),
             Listing::EntriesFrom(Key { epoch, slot }) => {
                 let before = match slot.0.checked_sub(1) {

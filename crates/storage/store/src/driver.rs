@@ -3,7 +3,7 @@
 //! Contract: `put` is an atomic put-if-absent. After it returns `Ok`, the value is durable and `get` sees it. A deleted name reads as
 //! absent. A driver knows nothing about the journal protocol, which [`crate::Carrier`] implements.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -160,6 +160,19 @@ pub trait Driver: Send + Sync + 'static {
     /// Lets the driver drop what it keeps in memory about the entries below a checkpoint's slot. The caller never scans the journal again.
     fn forget_below(&self, _slot: Slot) {}
 
+    /// Returns true if a durable entry may stay in the store as part of a segment (`docs/adr/0080`). The store must read ranges of it
+    /// directly, and serve [`Listing::EntriesFrom`] without a scan of the earlier entries.
+    fn can_retain(&self, _key: Key) -> bool {
+        false
+    }
+
+    /// Returns a byte range of a retained entry, truncated at its end, or `None` if the entry is absent.
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+        let Some(entry) = self.get(Name::Entry(key)).await?.map(flatten) else { return Ok(None) };
+        let [start, end] = [range.start, range.end].map(|at| at.min(entry.len() as u64) as usize);
+        Ok(Some(entry.slice(start..end)))
+    }
+
     /// Returns `Some` while the store's disks are short of space.
     fn pressure(&self) -> Option<crate::SpacePressure> {
         None
@@ -197,6 +210,14 @@ impl<D: Driver + ?Sized> Driver for Arc<D> {
 
     fn forget_below(&self, slot: Slot) {
         (**self).forget_below(slot);
+    }
+
+    fn can_retain(&self, key: Key) -> bool {
+        (**self).can_retain(key)
+    }
+
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+        (**self).get_entry_range(key, range).await
     }
 
     fn pressure(&self) -> Option<crate::SpacePressure> {

@@ -362,6 +362,12 @@ pub trait Segments: Send + Sync + 'static {
     fn prefetch(&self, id: SegmentId, extent: &Extent, from: Offset) {
         let _ = (id, extent, from);
     }
+    /// Hints that a reader is about to read these batches of an extent, in order. A remote store starts to load the first ones if they are
+    /// scattered over several objects, and then returns true.
+    fn prefetch_scattered(&self, batches: &[BatchAt]) -> bool {
+        let _ = batches;
+        false
+    }
     /// Hints that a consumer is reading up to the batch `last`, and will continue with the next `bytes` of its partition. `extents` starts
     /// with the extent of that batch. A local disk starts to load the parts that are sorted by partition into the page cache.
     fn read_ahead(&self, last: &BatchAt, extents: &[(SegmentId, Extent)], bytes: u64) {

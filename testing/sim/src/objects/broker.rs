@@ -114,7 +114,9 @@ impl Broker {
         for number in 0..settings.shards {
             let shard_id = ShardId(1 + number as u32);
             let prefix = Path::from(format!("cluster/shard/{shard_id}"));
-            let mut driver = ObjectDriver::new(Arc::clone(store), prefix).with_deadline(settings.deadline);
+            let mut driver = ObjectDriver::new(Arc::clone(store), prefix)
+                .with_deadline(settings.deadline)
+                .with_retained_entries(true);
             if settings.sends_again {
                 driver = driver.with_clock(Arc::clone(&env.clock));
             }

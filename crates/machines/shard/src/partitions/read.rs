@@ -229,7 +229,11 @@ impl Partitions {
         let count = count_fitting_batches(part, stored_max).max(usize::from(at_least_one));
         let ends_soon = count > 0
             && count_fitting_batches(&part[count..], PREFETCH_THRESHOLD_BYTES) == part.len() - count;
-        if ends_soon
+        if count > 0 && self.segments.prefetch_scattered(&batches) {
+            if count_fitting_batches(&batches, PREFETCH_THRESHOLD_BYTES) == batches.len() {
+                self.prefetch(view, batches[batches.len() - 1].last_offset + 1);
+            }
+        } else if ends_soon
             && count_fitting_batches(part, PREFETCH_RUN_BYTES_MIN) < part.len()
             && part[0].segment().is_some()
         {

@@ -1,11 +1,17 @@
 //! Opens shards for read replicas. Their journals refuse every put and delete.
 
-use std::sync::{Arc, Weak};
+use std::{
+    ops::Range,
+    sync::{Arc, Weak},
+};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use klamm_broker::ReplicaStores;
 use klamm_model::{ShardId, Slot, StorageClass};
-use klamm_store::{Backend, Driver, DriverError, Listing, Name, PutError, ShardStore, Small, Value, Written};
+use klamm_store::{
+    Backend, Driver, DriverError, Key, Listing, Name, PutError, ShardStore, Small, Value, Written,
+};
 
 use super::{StoreLocation, Stores};
 
@@ -75,6 +81,10 @@ impl Driver for ReadOnlyDriver {
 
     async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
         self.inner().get_small(name, bytes_max).await
+    }
+
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+        self.inner().get_entry_range(key, range).await
     }
 
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {

@@ -1,0 +1,121 @@
+//! Keeps large journal entries in the store as parts of a segment, instead of uploading their batches again (`docs/adr/0080`).
+//!
+//! Invariants: A trim never sees an entry that a segment in the table references. An entry is retained only if the segment's index lists all
+//! its batches, so erasure finds every record in it.
+
+mod policy;
+
+use std::{collections::BTreeMap, ops::Range};
+
+use klamm_model::{Bug, PartitionId, Slot, planted};
+use klamm_store::{
+    BatchAt, Driver as _, DriverError, EntryKind, Header, Key, Listing, Name, Place, SegmentError, SegmentId,
+    SegmentInfo, entry::HEADER_BYTES, flatten, value_bytes,
+};
+
+use self::policy::{RETAINED_ENTRIES_MAX, is_worth_retaining};
+use crate::{
+    RemoteShard,
+    combining::{PartBatches, SegmentBuilder},
+    parts::{BlobName, Part},
+};
+
+/// The entries that a new segment retains. Each is a part at position 0, with the positions of its batches.
+pub(crate) type RetainedEntries = BTreeMap<Key, (Part, PartBatches)>;
+
+fn io(error: DriverError) -> SegmentError {
+    SegmentError::Io(error.0)
+}
+
+impl RemoteShard {
+    /// Chooses the entries that the segment `id` retains, given all its batches.
+    pub(crate) fn choose_retained_entries(
+        &self,
+        id: SegmentId,
+        batches: &[(PartitionId, BatchAt)],
+    ) -> RetainedEntries {
+        let mut chosen = RetainedEntries::new();
+        if self.tiers.is_some() || self.table.lock().retained_count() >= RETAINED_ENTRIES_MAX {
+            return chosen;
+        }
+        let mut by_entry = BTreeMap::<Key, PartBatches>::new();
+        for (partition, batch) in batches {
+            if let Place::Journal { key, at } = batch.place
+                && self.driver.can_retain(key)
+            {
+                let place = Place::Segment { id, position: HEADER_BYTES as u64 + u64::from(at) };
+                by_entry.entry(key).or_default().push((*partition, BatchAt { place, ..*batch }));
+            }
+        }
+        for (key, batches) in by_entry {
+            let Some(entry) = self.entries.get(key) else { continue };
+            let (blob_name, bytes) = (BlobName::of_entry(key), value_bytes(&entry) as u64);
+            let part = Part { blob_name, start: 0, bytes, boundaries: 0 };
+            if is_worth_retaining(&part, &batches) {
+                chosen.insert(key, (part, batches));
+            }
+        }
+        chosen
+    }
+
+    /// Seals a segment that consists of the retained entries, and of one blob with all other batches.
+    pub(crate) async fn seal_with_retained_entries(
+        &self,
+        slots: Range<Slot>,
+        batches: PartBatches,
+        retained: RetainedEntries,
+    ) -> Result<SegmentInfo, SegmentError> {
+        let mut output = SegmentBuilder::new(SegmentId::sealed(slots.start), slots);
+        retained.values().for_each(|(part, batches)| output.reuse(part, batches));
+        let mut entries = BTreeMap::new();
+        for (partition, batch) in batches {
+            if !matches!(batch.place, Place::Journal { key, .. } if retained.contains_key(&key)) {
+                output.copied.push(((partition, batch), self.read_from_journal(&batch, &mut entries).await?));
+            }
+        }
+        let result = self.write_multipart(&mut output, &[]).await;
+        if result.is_err() {
+            self.abandon_parts(output.new_parts).await;
+        }
+        result
+    }
+
+    /// Lists the entries that a trim to `end` may delete. The listing skips the entries that earlier trims have retained, so its cost does
+    /// not grow with the shard.
+    pub(crate) async fn list_trimmable_entries(&self, end: Slot) -> Result<Vec<Name>, DriverError> {
+        let start = self.table.lock().last_retained_below(self.head());
+        let mut names =
+            self.driver.list(start.map_or(Listing::EntriesBelow(end), Listing::EntriesFrom)).await?;
+        let table = self.table.lock();
+        let is_retained = |key| table.retains(key) && !planted(Bug::TrimRetainedEntries);
+        names.retain(|name| matches!(*name, Name::Entry(key) if key.slot < end && !is_retained(key)));
+        Ok(names)
+    }
+
+    pub(crate) async fn list_entries_if_any_is_retained(&self, end: Slot) -> Result<Vec<Key>, SegmentError> {
+        if self.table.lock().retained_count() == 0 {
+            return Ok(Vec::new());
+        }
+        let names = self.driver.list(Listing::EntriesBelow(end)).await.map_err(io)?;
+        Ok(names
+            .into_iter()
+            .filter_map(|name| if let Name::Entry(key) = name { Some(key) } else { None })
+            .collect())
+    }
+
+    /// Deletes the entries below the head that no segment retains. Earlier owners can leave them where trims no longer look.
+    pub(crate) async fn sweep_entries(&self) -> Result<(), SegmentError> {
+        let mut unused = Vec::new();
+        for key in self.list_entries_if_any_is_retained(self.head()).await? {
+            if self.table.lock().retains(key) {
+                continue;
+            }
+            let Some(entry) = self.driver.get(Name::Entry(key)).await.map_err(io)? else { continue };
+            // A Takeover stays forever, because it fences the previous owner.
+            if Header::decode(&flatten(entry)).is_ok_and(|header| header.kind != EntryKind::Takeover) {
+                unused.push(Name::Entry(key));
+            }
+        }
+        if unused.is_empty() { Ok(()) } else { self.delete(&unused).await.map_err(io) }
+    }
+}
