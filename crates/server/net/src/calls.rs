@@ -18,6 +18,11 @@ use crate::service::{Call, Response, ResponseFuture};
 /// A queue that has grown above this capacity frees its memory when it becomes empty.
 const RETAINED_CAPACITY_MAX: usize = 16;
 
+/// A connection may have this many calls even while the memory for requests is exhausted.
+const UNCHARGED_CALLS_MAX: usize = 64;
+/// The estimated memory of a call, without its frame.
+const CALL_BYTES: usize = 4 << 10;
+
 /// The in-flight calls of one connection.
 #[derive(Default)]
 pub(crate) struct InFlightCalls {
@@ -53,6 +58,16 @@ impl InFlightCalls {
     /// Returns the total size of these calls' request frames.
     pub(crate) fn frame_bytes(&self) -> usize {
         self.frame_bytes
+    }
+
+    /// Returns the memory to charge for these calls. A deep pipeline of small requests takes far more than their frames.
+    pub(crate) fn charged_bytes(&self) -> usize {
+        self.frame_bytes + self.len().saturating_sub(UNCHARGED_CALLS_MAX) * CALL_BYTES
+    }
+
+    /// Returns whether a further call needs free memory, however small its frame is.
+    pub(crate) fn is_deep(&self) -> bool {
+        self.len() >= UNCHARGED_CALLS_MAX
     }
 
     /// Returns whether the last call is exclusive, so that no further call may be added yet.

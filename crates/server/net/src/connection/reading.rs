@@ -29,6 +29,7 @@ impl<S: Session> ConnectionDriver<S> {
         let open = self.close_reason.is_none()
             && !self.calls.has_exclusive_call()
             && self.calls.len() < limits.in_flight_max
+            && !(self.calls.is_deep() && self.shared().memory.is_exhausted())
             && self.outgoing.bytes() <= OUTGOING_BYTES_MAX
             && self.outgoing.segments() <= OUTGOING_SEGMENTS_MAX;
         let bytes = match self.calls.is_empty() {
@@ -51,7 +52,7 @@ impl<S: Session> ConnectionDriver<S> {
             .reserved_since
             .map(|since| since + PARTIAL_FRAME_CHARGE_DURATION)
             .filter(|until| self.now < *until);
-        self.held.set(self.calls.frame_bytes() + until.map_or(0, |_| reserved));
+        self.held.set(self.calls.charged_bytes() + until.map_or(0, |_| reserved));
         until
     }
 
@@ -148,7 +149,13 @@ impl<S: Session> ConnectionDriver<S> {
         let before = piece.len();
         loop {
             match self.framer.next_frame(piece, self.frame_budget()) {
-                Ok(Some(frame)) => self.start_call(frame),
+                Ok(Some(frame)) => {
+                    self.start_call(frame);
+                    // One read can hold a thousand tiny frames.
+                    if self.calls.is_deep() {
+                        self.charge_memory();
+                    }
+                }
                 Ok(None) => return piece.len() < before,
                 Err(bad) => {
                     self.start_closing(CloseReason::BadLength(bad), Some(DRAIN_AFTER_PEER_CLOSE_MAX));

@@ -56,6 +56,10 @@ async fn in_flight_calls_are_limited() {
     for n in 0..10 {
         assert_eq!(client.text().await.unwrap(), n.to_string());
     }
+    assert_eq!(peak_in_flight(&setup), 3);
+}
+
+fn peak_in_flight(setup: &Setup) -> usize {
     let (mut in_flight, mut peak) = (0, 0);
     for event in setup.log.events() {
         match event.split(' ').next().unwrap() {
@@ -65,7 +69,19 @@ async fn in_flight_calls_are_limited() {
         }
         peak = peak.max(in_flight);
     }
-    assert_eq!(peak, 3);
+    peak
+}
+
+#[tokio::test]
+async fn deep_pipeline_of_tiny_frames_is_limited_by_memory() {
+    let setup =
+        Setup::new(Limits { in_flight_max: 2048, requests_bytes_max: 256 << 10, ..Limits::default() }).await;
+    let mut client = setup.client().await;
+    client.send(&frame(b'o', 60, b"x").repeat(400)).await;
+    for _ in 0..400 {
+        assert_eq!(client.text().await.unwrap(), "x");
+    }
+    assert!(peak_in_flight(&setup) <= 128);
 }
 
 #[tokio::test]

@@ -17,6 +17,10 @@ use crate::{
     stores::{Stores, clamp_format_level, shard_count},
 };
 
+/// The most requests in flight on a connection if writes wait for an object store. Every 5 ms, librdkafka sends a request for each partition
+/// with new records, and all of them should share the next put.
+const OBJECT_STORE_IN_FLIGHT_MAX: usize = 2048;
+
 /// The configuration and stores of a starting broker, from which the settings are derived.
 pub(super) struct StartContext<'a> {
     pub(super) config: &'a Config,
@@ -150,13 +154,15 @@ impl StartContext<'_> {
     }
 
     pub(super) fn limits(&self) -> Limits {
+        let (defaults, has_object_store) = (Limits::default(), !self.stores.bundling_backends().is_empty());
         Limits {
+            in_flight_max: if has_object_store { OBJECT_STORE_IN_FLIGHT_MAX } else { defaults.in_flight_max },
             frame_bytes_max: self.config.socket_request_max_bytes,
             connections_max: self.config.max_connections,
             connections_per_address_max: self.config.max_connections_per_ip,
             idle_max: Duration::from_millis(self.config.connections_max_idle_ms),
             requests_bytes_max: self.stores.memory.requests_bytes,
-            ..Limits::default()
+            ..defaults
         }
     }
 }
