@@ -1,6 +1,6 @@
 """Measures requests, traffic between zones, latency and CPU time of three brokers over an S3 server with S3's latency.
 
-  bench/object-cost budget --binary target/release/klamm --set klamm.put.interval.ms=1500
+  bench/object-cost budget --binary target/release/klamm --set klamm.put.interval.ms=500 --owners 1
   bench/object-cost zones --binary target/release/klamm --clients franz-go
   bench/object-cost bulk --binary target/release/klamm
 
@@ -59,6 +59,7 @@ def parse() -> argparse.Namespace:
         add("--seconds", type=positive, default=10, metavar="S", help="the length of the measured window")
         add("--warm-up", type=positive, default=15, metavar="S", help="the time under load before the window")
         add("--partitions", type=count, default=12, metavar="N", help="the topic's partitions")
+        add("--owners", type=count, default=len(ZONES), metavar="N", help="the leaders to wait for: 1 if the shards are consolidated")
         add("--producers", type=count, default=3, metavar="N", help="producers in all")
         add("--record-bytes", type=count, default=500, metavar="N", help="the size of a value")
         if name != "bulk":

@@ -78,7 +78,8 @@ class Cluster:
             self.stack.callback(self.brokers[-1].kill)
         self.wait_for("the brokers to start", self.read_addresses)
         self.admin("topic", "create", TOPIC, "-p", str(self.options.partitions))
-        self.wait_for("each broker to lead a partition", lambda: len(self.leaders()) >= min(len(self.zones), self.options.partitions))
+        owners = min(self.options.owners, self.options.partitions)
+        self.wait_for(f"{owners} of the brokers to lead the partitions (see --owners)", lambda: len(self.leaders()) == owners)
 
     def read_addresses(self) -> bool:
         for zone, broker in zip(self.zones, self.brokers, strict=True):

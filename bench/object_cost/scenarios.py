@@ -39,6 +39,7 @@ def measure(cluster: Cluster, until: Callable[[], bool] = lambda: False) -> tupl
     seconds, produced_bytes = window.seconds, window.latencies_ms.total() * cluster.options.record_bytes
     if not produced_bytes:
         raise BenchError("no record was acknowledged in the window")
+    small_writes = max(broker["puts"] + broker["lists"] - broker["large_puts"] for broker in window.requests)
     return window, {
         "window, s": seconds,
         "store's mean put, ms": window.total("puts_us") / 1000 / max(window.total("puts"), 1),
@@ -48,6 +49,7 @@ def measure(cluster: Cluster, until: Callable[[], bool] = lambda: False) -> tupl
         P99: quantile_ms(window, 0.99),
         "puts/s": window.total("puts") / seconds,
         "puts/s, highest broker": max(broker["puts"] for broker in window.requests) / seconds,
+        "small puts and lists/s, highest broker": small_writes / seconds,
         "puts/s of 4 MiB or more": window.total("large_puts") / seconds,
         "lists/s": window.total("lists") / seconds,
         "gets/s": window.total("gets") / seconds,
@@ -114,5 +116,12 @@ def bulk(cluster: Cluster, program: Command, variant: str) -> Figures:
     cluster.sleep(cluster.options.warm_up, lambda: store_filled(0.3))
     _, figures = measure(cluster, lambda: store_filled(0.7))
     load.call("stop")
+    before = cluster.sample()
     load.call("consume", "group")
-    return figures | {"verified records": cluster.verify()}
+    records = cluster.verify()
+    read, gigabytes = cluster.sample() - before, records * cluster.options.record_bytes / 1e9
+    return figures | {
+        "verified records": records,
+        "read back, MB/s": 1000 * gigabytes / read.seconds,
+        "read back, gets/GB": read.total("gets") / gigabytes,
+    }

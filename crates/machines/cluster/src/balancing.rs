@@ -1,24 +1,27 @@
 //! Decides when shards move to other brokers (`docs/adr/0030`). It is pure: the controller passes in the cluster, the brokers' reports and
 //! the time.
 //!
-//! A shard of durable partitions moves for only three reasons:
+//! A shard of durable partitions moves for only four reasons:
 //! - Its owner may not keep it: that broker is gone, is leaving or has no replica, or the shard is pinned to another broker.
 //! - The cluster has gained a broker or an in-sync replica, or a broker is left without a shard. Then [`assign`] spreads the shards.
 //! - Its owner has been clearly busier than another broker in each of the last measurement windows ([`Balancer::plan_load_moves`]).
+//! - It is in an object store, and a consolidation on one broker starts or ends (`consolidation`).
 //!
-//! So a move is not undone when the load stops, nor by a new controller that has no measurements yet.
+//! So a move for load is not undone when the load stops, nor by a new controller that has no measurements yet.
 //!
 //! These rules do not apply to a homed shard, which is assigned to its home broker whenever that broker can serve it (`docs/adr/0040`).
 
+mod consolidation;
 mod meter;
 mod relief;
 
 use std::{collections::BTreeSet, time::Duration};
 
+pub use consolidation::ConsolidationPolicy;
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 pub use meter::CounterReading;
 
-use self::{meter::WriteRateMeter, relief::Candidate};
+use self::{consolidation::Consolidation, meter::WriteRateMeter, relief::Candidate};
 use crate::{
     BrokerStatus, Cluster, ShardRole,
     assignment::{self, OwnerPreference, assign},
@@ -62,6 +65,7 @@ enum CapacityUnit {
 #[derive(Debug, Default)]
 pub struct Balancer {
     meter: WriteRateMeter,
+    consolidation: Consolidation,
     /// The cluster's capacity in the previous round. None before the first round.
     capacity: Option<BTreeSet<CapacityUnit>>,
     is_spreading: bool,
@@ -103,6 +107,18 @@ impl Balancer {
         }
     }
 
+    /// Decides whether the shards of the object store belong on one broker. Call it before [`Self::plan_assignments`].
+    pub fn consolidate(&mut self, cluster: &Cluster, policy: ConsolidationPolicy) {
+        self.is_spreading |=
+            self.consolidation.update(cluster, policy, &self.meter, &accepting_brokers(cluster));
+    }
+
+    fn allowed_owners(&self, cluster: &Cluster, id: ShardId) -> Vec<BrokerId> {
+        self.consolidation
+            .owner_of(cluster, id)
+            .map_or_else(|| cluster.allowed_owners(id), |owner| vec![owner])
+    }
+
     /// Returns new owners for the shards that need one, and the next move that spreads the shards over the brokers.
     pub fn plan_assignments(
         &mut self,
@@ -129,7 +145,7 @@ impl Balancer {
                     owner: shard
                         .owner
                         .filter(|owner| brokers.binary_search_by_key(owner, |broker| broker.id).is_ok()),
-                    prefers: Some(OwnerPreference::OneOf(cluster.allowed_owners(id))),
+                    prefers: Some(OwnerPreference::OneOf(self.allowed_owners(cluster, id))),
                 })
                 .collect()
         };
@@ -178,17 +194,17 @@ impl Balancer {
         if !self.meter.close_window(&used, policy.interval, now) {
             return Vec::new();
         }
+        if !policy.is_enabled {
+            return Vec::new();
+        }
         // The copying of a moving partition looks like load, and would have to restart if its shard changed owners.
-        if !policy.is_enabled
-            || cluster.format_level() < FormatLevel::SCALE_OUT
-            || cluster.moves().next().is_some()
-        {
+        if cluster.format_level() < FormatLevel::SCALE_OUT || cluster.moves().next().is_some() {
             self.meter.discard_windows();
             return Vec::new();
         }
         let accepting = accepting_brokers(cluster);
         let candidate = |id: &ShardId| {
-            let targets = match cluster.allowed_owners(*id) {
+            let targets = match self.allowed_owners(cluster, *id) {
                 _ if id.is_homed() => Vec::new(),
                 any if any.is_empty() && cluster.replicas(*id).is_empty() => accepting.clone(),
                 allowed => allowed,

@@ -347,6 +347,7 @@ impl Controller {
         self.report_loads(common, common.id, &common.shard_loads());
         let (policy, now) = (common.broker.tunables().balancing, common.env.clock.monotonic());
         let mut balancer = self.balancer.lock();
+        balancer.consolidate(image, common.broker.tunables().consolidation);
         let changes = balancer.plan_assignments(image, &policy, now);
         if !changes.is_empty() {
             return changes;

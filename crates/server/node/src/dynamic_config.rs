@@ -12,7 +12,11 @@ use klamm_broker::{
     Broker, ConfigSource, ConfigType, CopyRate, CopyRates, LocalShards, LogConfig, OverrideValidator,
     RejectedOverride, Setting, Tunables,
 };
-use klamm_cluster::{ConfigOwner, balancing::Policy, topic_config::Configs};
+use klamm_cluster::{
+    ConfigOwner,
+    balancing::{ConsolidationPolicy, Policy},
+    topic_config::Configs,
+};
 use klamm_model::{BrokerId, FormatLevel};
 use klamm_net::Server;
 use parking_lot::Mutex;
@@ -179,9 +183,17 @@ impl fmt::Debug for StaticConfigValidator {
 
 impl DynamicConfig {
     /// Returns the dynamic settings that apply when the broker starts.
-    pub(crate) fn tunables(static_config: &Config, id: BrokerId, parts: &LocalShards) -> Tunables {
+    pub(crate) fn tunables(
+        static_config: &Config,
+        id: BrokerId,
+        parts: &LocalShards,
+        stores: &Stores,
+    ) -> Tunables {
         let (config, overrides) = ClientOverrides::of(parts, id).apply_to(static_config);
-        tunables(static_config, &config, id, &overrides)
+        Tunables {
+            consolidation: stores.consolidation_policy(&config),
+            ..tunables(static_config, &config, id, &overrides)
+        }
     }
 
     /// Starts a task that applies clients' configuration changes from now on.
@@ -245,7 +257,9 @@ impl DynamicConfigState {
         let (config, overrides) = overrides.apply_to(&static_config);
         server.set_connections_max(config.max_connections, config.max_connections_per_ip);
         broker.loggers.configure(&config.klamm_log);
+        let mut tunables = tunables(&static_config, &config, self.id, &overrides);
         if let Some(stores) = self.stores.upgrade() {
+            tunables.consolidation = stores.consolidation_policy(&config);
             stores.set_copy_rate(config.follower_replication_throttled_rate);
             let image = self.parts.image.load();
             stores.set_put_interval(config.klamm_put_interval_ms, image.has_default_put_budget());
@@ -256,7 +270,7 @@ impl DynamicConfigState {
                 tracing::warn!(why = %error, "the configuration may not do what is meant");
             }
         }
-        broker.set_tunables(tunables(&static_config, &config, self.id, &overrides));
+        broker.set_tunables(tunables);
     }
 }
 
@@ -299,6 +313,7 @@ fn tunables(static_config: &Config, config: &Config, id: BrokerId, overrides: &C
             interval: Duration::from_millis(config.klamm_balance_interval_ms),
             bytes_per_s_min: config.klamm_balance_min_bytes,
         },
+        consolidation: ConsolidationPolicy::default(),
         copy_rates: overrides.replication_throttles(static_config),
         settings,
         override_validator: Some(Arc::new(StaticConfigValidator(static_config.clone()))),

@@ -22,6 +22,7 @@ pub(super) fn configure(config: &mut Config, seed: u64, broker: usize) {
     config.broker_rack = ZONES[broker % ZONES.len()].to_owned();
     config.replica_selector_class = Config::default().replica_selector_class;
     config.klamm_put_interval_ms = Some(put_interval_ms(seed));
+    config.klamm_consolidate_bytes = (seed % 4 == 2).then_some(1 << 20);
 }
 
 /// Adds a zone to the ids of three clients in four.

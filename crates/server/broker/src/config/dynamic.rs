@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, fmt::Debug, sync::Arc, time::Duration};
 
-use klamm_cluster::{balancing::Policy, topic_config::Configs};
+use klamm_cluster::{
+    balancing::{ConsolidationPolicy, Policy},
+    topic_config::Configs,
+};
 use klamm_model::BrokerId;
 
 use crate::{Broker, LogConfig, Setting};
@@ -36,6 +39,8 @@ pub struct Tunables {
     pub write_interval: Duration,
     /// The policy for moving shards to balance load. Applies while this broker is the controller.
     pub balancing: Policy,
+    /// The policy for keeping an object store's shards on one broker. Applies while this broker is the controller.
+    pub consolidation: ConsolidationPolicy,
     /// The rate limits for copying partitions. They apply while this broker is the controller.
     pub copy_rates: CopyRates,
     /// All keys of the broker's configuration, as DescribeConfigs reports them.
@@ -78,6 +83,7 @@ impl Default for Tunables {
             fetch_bytes_max: 55 << 20,
             write_interval: Duration::ZERO,
             balancing: Policy::default(),
+            consolidation: ConsolidationPolicy::default(),
             copy_rates: CopyRates::default(),
             settings: Vec::new(),
             override_validator: None,

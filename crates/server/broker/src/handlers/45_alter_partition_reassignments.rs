@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use klamm_cluster::{Cluster, Command, Pool, Reply, Topic};
-use klamm_model::{BrokerId, PartitionId, ShardId};
+use klamm_model::{BrokerId, PartitionId, ShardId, StorageClass};
 use klamm_protocol::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ErrorCode, Uuid,
     alter_partition_reassignments::{
@@ -197,8 +197,11 @@ fn target_shard(
         return Ok((index, current_shard));
     }
     let shard = shard_loads.allocate(topic.pool(), leader).ok_or_else(|| {
-        let message =
+        let mut message =
             format!("broker {leader} has no shard for topics of the storage class {}", class.name());
+        if class == StorageClass::Object && broker.tunables().consolidation.bytes_per_s_max > 0 {
+            message.push_str("; set klamm.consolidate.bytes=0 to spread the shards");
+        }
         (ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
     })?;
     Ok((index, shard))

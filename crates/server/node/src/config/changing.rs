@@ -8,6 +8,7 @@ const DYNAMIC_KEYS: &[&str] = &[
     "klamm.balance.interval.ms",
     "klamm.balance.min.bytes",
     "klamm.put.interval.ms",
+    "klamm.consolidate.bytes",
     "klamm.write.interval.ms",
     "klamm.price.million.writes",
     "klamm.price.million.reads",

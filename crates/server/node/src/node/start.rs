@@ -167,7 +167,7 @@ impl Klamm {
         folder_format::start_format_level_updates(&stores, &parts, &mut tasks).await;
         let authorizer = start.authorizer(&listeners, &parts);
         let first_listener = listener_configs.first().map(|listener_config| (*listener_config).clone());
-        let tunables = DynamicConfig::tunables(config, id, &parts);
+        let tunables = DynamicConfig::tunables(config, id, &parts, &stores);
         let (issuers, tokens) =
             logins::start_token_issuers(&env, config, &listener_configs, &parts.image.load())
                 .map_err(|error| StartError::Tokens(error.to_string()))?;

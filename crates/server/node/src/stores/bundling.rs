@@ -2,14 +2,18 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use klamm_cluster::balancing::ConsolidationPolicy;
 use klamm_env::Env;
 use klamm_model::StorageClass;
 use klamm_store::Backend;
 use klamm_store_bundles::BundlingBackend;
 
 use super::{StoreLocation, StorePlan, Stores};
+use crate::Config;
 
 const DEFAULT_PUT_INTERVAL: Duration = Duration::from_millis(250);
+/// The default of `klamm.consolidate.bytes` for a user who has chosen a lower cost by raising the put interval.
+const CONSOLIDATED_BYTES_PER_S: u64 = 8 << 20;
 
 /// Wraps the object stores that hold journals, and returns the wrappers by their URLs.
 pub(super) fn wrap_object_stores(
@@ -47,6 +51,19 @@ impl Stores {
         for backend in self.bundling.values() {
             let default = (has_default && backend.usage().is_some()).then_some(DEFAULT_PUT_INTERVAL);
             backend.set_interval(configured.or(default).unwrap_or_default());
+        }
+    }
+
+    pub(crate) fn consolidation_policy(&self, config: &Config) -> ConsolidationPolicy {
+        let prefers_low_cost = config.klamm_put_interval_ms > Some(DEFAULT_PUT_INTERVAL.as_millis() as i64);
+        let bytes_per_s_max = match config.klamm_consolidate_bytes {
+            Some(bytes) => bytes.max(0).unsigned_abs(),
+            None if prefers_low_cost && config.auto_leader_rebalance_enable => CONSOLIDATED_BYTES_PER_S,
+            None => 0,
+        };
+        ConsolidationPolicy {
+            bytes_per_s_max,
+            includes_groups: self.plan.meta.class() == StorageClass::Object,
         }
     }
 
