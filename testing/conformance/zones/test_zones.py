@@ -1,114 +1,27 @@
-"""Three brokers over MinIO, one in each zone. The subnet puts clients in zone a, and the SASL listener in zone b."""
+"""Clients that reach their partitions through a proxy in their zone."""
 
-import base64
-import os
 import re
 import signal
 import socket
 import struct
 import subprocess
-import time
-import urllib.request
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-from cluster import NEWEST_LEVEL, Backend, Cluster
 from confluent_kafka import AcknowledgeType, Consumer, KafkaError, Producer, ShareConsumer, TopicPartition
-from confluent_kafka.admin import AdminClient, OffsetSpec
-from processes import CACHE, DEADLINE_S, ENVIRONMENT, PASSWORD, PORTS, spawn, wait_for, wait_for_line
-from servers import S3, S3_CREDENTIALS
+from confluent_kafka.admin import OffsetSpec
+from processes import DEADLINE_S, ENVIRONMENT, PASSWORD, wait_for
+from zoned_cluster import BROKER_IDS, KLAMM, PARTITIONS, ZonedCluster, running, stored
 
-from clients import BEGIN_MS, create_topic, delete_records, new_producer, offsets, read, send, write_error
-
-KLAMM = Path(os.environ.get("KLAMM_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug/klamm")
-BROKER_IDS = {"a": 1, "b": 2, "c": 3}
-PARTITIONS = 6
-ZONE_SETTINGS = {"klamm.zone.subnets": "127.0.0.0/8=a", "klamm.zone.listeners": "SASL_PLAINTEXT:b"}
-
-
-class ZonedCluster(Cluster):
-    def settings(self, index: int, compacts: bool) -> dict[str, str]:
-        settings = super().settings(index, compacts) | {"peer.listen": self.peers[index], "broker.rack": "abc"[index]}
-        del settings["cluster.brokers"]
-        return settings
-
-    @contextmanager
-    def killed(self, broker_id: int) -> Iterator[None]:
-        """Kills a broker, and starts it again at the end of the block."""
-        process, log = self.processes[broker_id - 1], self.folder / f"klamm-{broker_id}-{time.monotonic_ns()}.log"
-        process.kill()
-        process.wait()
-        try:
-            yield
-        finally:
-            self.processes[broker_id - 1] = spawn(self.stack, process.args, log, **S3_CREDENTIALS)
-            wait_for_line(self.processes[broker_id - 1], log, "Klamm is ready")
-
-    def login(self, user: str) -> dict[str, str]:
-        sasl = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "SCRAM-SHA-256", "sasl_username": user, "sasl_password": PASSWORD}
-        return sasl | {"bootstrap_servers": ",".join(self.sasl)}
-
-    def leaders(self, topic: str, **settings: str) -> dict[int, int]:
-        admin = AdminClient(self.client(**settings))
-        return {index: each.leader for index, each in admin.list_topics(topic, DEADLINE_S).topics[topic].partitions.items()}
-
-    def owners(self, topic: str) -> dict[int, int]:
-        """The client id "klamm" has no zone."""
-        return self.leaders(topic, client_id="klamm")
-
-    def await_leader(self, topic: str, zone: str, **settings: str) -> None:
-        wait_for(f"zone {zone} leads all of {topic}", lambda: set(self.leaders(topic, **settings).values()) == {BROKER_IDS[zone]})
-
-    def create_proxied(self, topic: str, config: dict[str, str] | None = None) -> int:
-        """Creates a topic, and returns a partition whose owner is in zone c."""
-        create_topic(self, topic, PARTITIONS, config)
-        self.await_leader(topic, "a")
-        found = []
-
-        def find() -> list[int]:
-            found.extend(index for index, owner in self.owners(topic).items() if owner == BROKER_IDS["c"])
-            return found
-
-        wait_for("a partition has its owner in zone c", find)
-        return found[0]
-
-    def puts(self) -> list[int]:
-        """The number of puts of each broker."""
-        headers = {"Authorization": "Basic " + base64.b64encode(f"analyst:{PASSWORD}".encode()).decode()}
-        counts = []
-        for address in self.http:
-            with urllib.request.urlopen(urllib.request.Request(f"http://{address}/metrics", headers=headers)) as response:
-                rows = re.findall(r'^klamm_store_requests_total\{.*request="put".*\} (\d+)', response.read().decode(), re.MULTILINE)
-            counts.append(sum(map(int, rows)))
-        return counts
-
-
-@contextmanager
-def running(settings: dict[str, str]) -> Iterator[ZonedCluster]:
-    with ExitStack() as stack:
-        backend = Backend(S3, {"store": "{}"} | ZONE_SETTINGS | settings, replicas=len(BROKER_IDS))
-        cluster = ZonedCluster(stack, KLAMM, backend, NEWEST_LEVEL, "127.0.0.1", PORTS)
-        try:
-            cluster.start()
-            cluster.klamm("user", "set", "analyst", "--password", PASSWORD)
-            yield cluster
-        finally:
-            for name, log in cluster.logs().items():
-                print(f"--- the end of {name}\n{log[-4000:]}")
-        assert not [name for name, log in cluster.logs().items() if "panicked" in log]
+from clients import BEGIN_MS, delete_records, new_producer, offsets, send, write_error
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[ZonedCluster]:
     with running({"klamm.put.interval.ms": "20", "klamm.shards.min": str(PARTITIONS)}) as cluster:
         yield cluster
-
-
-def stored(cluster: Cluster, topic: str, partitions: int = PARTITIONS) -> list[list[bytes]]:
-    """The committed values of each partition."""
-    return [[each.value() for each in messages] for messages in read(cluster, [(topic, index) for index in range(partitions)]).values()]
 
 
 def test_metadata_names_leaders_in_the_clients_zone(cluster: ZonedCluster) -> None:
@@ -162,11 +75,8 @@ def test_first_fetch_reports_all_acknowledged_records(cluster: ZonedCluster) -> 
         assert (error, high_watermark) == (0, offset + 1)
 
 
-def test_share_consumer_gets_each_record_once(cluster: ZonedCluster) -> None:
-    index = cluster.create_proxied("jobs")
-    cluster.klamm("group", "config", "set", "workers", "share.auto.offset.reset=earliest")
-    jobs, received = [b"job %d" % number for number in range(10)], []
-    send(new_producer(cluster), "jobs", [{"value": job} for job in jobs], index)
+def take_jobs(cluster: ZonedCluster, count: int) -> list[bytes]:
+    received = []
     with closing(ShareConsumer(cluster.client(group_id="workers", share_acknowledgement_mode="explicit"))) as consumer:
 
         def has_all() -> bool:
@@ -175,11 +85,37 @@ def test_share_consumer_gets_each_record_once(cluster: ZonedCluster) -> None:
                 received.append(message.value())
                 consumer.acknowledge(message, AcknowledgeType.ACCEPT)
             assert not any(consumer.commit_sync(DEADLINE_S).values())
-            return len(received) >= len(jobs)
+            return len(received) >= count
 
         consumer.subscribe(["jobs"])
         wait_for("all jobs are delivered", has_all)
-    assert sorted(received) == jobs
+    return sorted(received)
+
+
+def test_share_consumer_gets_each_record_once(cluster: ZonedCluster) -> None:
+    index, jobs = cluster.create_proxied("jobs"), [b"job %d" % number for number in range(10)]
+    cluster.klamm("group", "config", "set", "workers", "share.auto.offset.reset=earliest")
+    send(new_producer(cluster), "jobs", [{"value": job} for job in jobs], index)
+    assert take_jobs(cluster, len(jobs)) == jobs
+
+
+def test_share_consumer_is_served_while_the_read_replica_fails() -> None:
+    with running({"klamm.put.interval.ms": "20"}) as cluster:
+        index = cluster.create_proxied("jobs")
+        wait_for("all brokers own partitions", lambda: set(cluster.owners("jobs").values()) == set(BROKER_IDS.values()))
+        cluster.klamm("group", "config", "set", "workers", "share.auto.offset.reset=earliest", "share.isolation.level=read_committed")
+        producer = new_producer(cluster, transactional_id="jobs")
+        producer.init_transactions(DEADLINE_S)
+        # No read replica can load a journal with a damaged head marker, but its owner goes on.
+        for shard in set(re.findall(r'shard=(\d+) holds="?partitions', "".join(cluster.logs().values()))):
+            cluster.server.request("PUT", f"cluster/shard/{shard}/head/00000000ffffffff", body=b"damaged")
+        for job in (b"first", b"second"):
+            for value, end in [(b"aborted", producer.abort_transaction), (job, producer.commit_transaction)]:
+                producer.begin_transaction()
+                send(producer, "jobs", [{"value": value}] * 5, index)
+                end(DEADLINE_S)
+            assert take_jobs(cluster, 5) == [job] * 5
+        assert "a read replica failed" in "".join(cluster.logs().values())
 
 
 def test_proxy_enforces_acls(cluster: ZonedCluster) -> None:
@@ -281,28 +217,3 @@ def test_invalid_subnets_stop_the_start(tmp_path: Path, value: str) -> None:
     done = subprocess.run(command, cwd=tmp_path, env=ENVIRONMENT, capture_output=True, text=True, timeout=DEADLINE_S)
     assert done.returncode > 0 and "panicked" not in done.stderr
     assert "klamm.zone.subnets" in done.stderr and value.removesuffix("=a") in done.stderr
-
-
-def test_default_budget_bounds_the_puts_of_many_shards() -> None:
-    """Without a budget, each broker would make a put for each of its 12 shards in each round."""
-    shards, rounds, burst, puts_per_second, margin = 36, 16, 60, 4, 20
-    with running({"klamm.shards.per.broker": str(shards // len(BROKER_IDS))}) as cluster:
-        create_topic(cluster, "wide", shards)
-        wait_for("all brokers own partitions", lambda: set(cluster.owners("wide").values()) == set(BROKER_IDS.values()))
-        # With idempotence, librdkafka would have only five partitions in flight.
-        producer = Producer(cluster.client())
-
-        def produce(numbers: range) -> None:
-            for number in numbers:
-                for index in range(shards):
-                    producer.produce("wide", str(number), partition=index)
-                assert not producer.flush(DEADLINE_S)
-
-        # A shard's takeover and its link to the bundle log are direct puts, which do not wait for the budget.
-        produce(range(2))
-        started, before = time.monotonic(), cluster.puts()
-        produce(range(2, rounds))
-        puts = [after - earlier for after, earlier in zip(cluster.puts(), before, strict=True)]
-        assert 0 < max(puts) <= burst + puts_per_second * (time.monotonic() - started) + margin
-        assert list(map(set, stored(cluster, "wide", shards))) == [{b"%d" % number for number in range(rounds)}] * shards
-        assert any("/blob/bundles/" in key for key in cluster.server.keys())

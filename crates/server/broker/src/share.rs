@@ -8,5 +8,7 @@ mod dead_letters;
 pub(crate) mod exchange;
 mod leading;
 mod offer;
+mod remote;
 pub(crate) mod requests;
 pub(crate) mod sessions;
+mod source;

@@ -117,6 +117,20 @@ impl Staging for BundlingBackend {
         Box::new(Gate::new(Arc::clone(&self.shared), None))
     }
 
+    fn time_until_next_bundle(&self) -> Duration {
+        self.shared.state.lock().next_bundle.saturating_sub(self.shared.clock.monotonic())
+    }
+
+    fn align_next_bundle(&self, time: Duration) {
+        let (now, mut state) = (self.shared.clock.monotonic(), self.shared.state.lock());
+        // The entries of this broker's own shards must not wait for another broker.
+        if state.log.last_keys.is_empty() {
+            let interval = state.interval;
+            state.alignment.request(now, time, interval);
+            self.shared.wake_writer.notify_one();
+        }
+    }
+
     fn read<'a>(&'a self, location: &'a StagedLocation) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
         self.shared.blobs.get_range(&location.name, location.range.clone())
     }

@@ -6,6 +6,8 @@ use std::time::Duration;
 const BURST_PUTS: f64 = 60.0;
 /// The debt at which bundles are furthest apart. Further debt is forgiven, so that retries during an outage do not slow writes for long.
 const DEBT_MAX: f64 = 240.0;
+/// The debt up to which a proxy follows its owner's schedule instead of its own.
+const BORROWED_PUTS_MAX: f64 = 4.0;
 /// Debt adds at most one interval between bundles, and at most this. Calls between brokers time out after 3 s.
 const EXTRA_SPACING_MAX: Duration = Duration::from_millis(500);
 
@@ -38,6 +40,11 @@ impl PutBudget {
         let missing = (1.0 - self.tokens).max(0.0);
         let spacing = interval + interval.mul_f64((missing / DEBT_MAX).min(1.0)).min(EXTRA_SPACING_MAX);
         interval.mul_f64(missing).min((self.last_bundle + spacing).saturating_sub(now))
+    }
+
+    /// Returns true if a bundle may go early. The later ones repay it.
+    pub(crate) fn can_borrow(&self) -> bool {
+        self.tokens > -BORROWED_PUTS_MAX
     }
 
     pub(crate) fn on_bundle(&mut self, now: Duration) {

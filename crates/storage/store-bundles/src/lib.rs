@@ -9,8 +9,9 @@
 //! - [`BundlingBackend`] wraps an object store, and runs the tasks `writer` and `cleanup`.
 //! - `driver` finds an entry in either of its two places, and `reader` reads and seals logs.
 //! - `gate` tells a shard when to write. `state` is the state that gates, drivers and tasks share.
-//! - `budget` is the token bucket, and `format` has the names and encodings.
+//! - `budget` is the token bucket, `alignment` times the bundles of a proxy, and `format` has the names and encodings.
 
+mod alignment;
 mod backend;
 mod budget;
 mod cleanup;

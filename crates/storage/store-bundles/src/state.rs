@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::{
+    alignment::Alignment,
     format::{ENTRIES_MAX, LogId, WriterId},
     reader::LogReader,
 };
@@ -36,6 +37,9 @@ pub(crate) struct State {
     pub(crate) is_started: bool,
     /// The mean time between small puts; zero if there is no budget.
     pub(crate) interval: Duration,
+    /// The monotonic time from which the budget allows the next bundle.
+    pub(crate) next_bundle: Duration,
+    pub(crate) alignment: Alignment,
     pub(crate) log: OpenLog,
     last_serial: u64,
     /// The logs that wait for their deletion.

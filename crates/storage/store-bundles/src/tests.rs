@@ -274,3 +274,37 @@ async fn staged_bytes_stay_until_their_reference_is_dropped() {
         assert!(owner.read(&staged.location).await == Ok(None));
     }
 }
+
+async fn stage(proxy: &BundlingBackend) {
+    let writer = proxy.writer();
+    pass(&*writer, 1).await;
+    let staged = writer.stage(vec!["x".into()]);
+    writer.end();
+    staged.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn proxy_stages_just_before_the_owners_bundle() {
+    let store = Store::new();
+    let (proxy, broker) = (store.broker(1), store.broker(2));
+    let mut owner = Owner::new(&broker, 1).await;
+    for round in 0..200 {
+        stage(&proxy).await;
+        let staged_at = store.monotonic();
+        owner.write_all(&[1]).await;
+        assert!(round < 70 || store.monotonic() - staged_at < INTERVAL / 5, "round {round}");
+        proxy.align_next_bundle(broker.time_until_next_bundle());
+    }
+    assert!(store.monotonic() < 142 * INTERVAL, "no round misses a bundle");
+}
+
+#[tokio::test(start_paused = true)]
+async fn alignment_does_not_lift_the_budget() {
+    let store = Store::new();
+    let proxy = store.broker(1);
+    for _ in 0..200 {
+        proxy.align_next_bundle(INTERVAL / 5);
+        stage(&proxy).await;
+    }
+    assert!(store.monotonic() >= 134 * INTERVAL, "{:?}", store.monotonic());
+}

@@ -63,6 +63,7 @@ impl BundleWriter {
 
     /// Closes the log if it is due. Returns zero if a bundle is due, and None if there is nothing to wait for.
     fn time_until_next_step(&mut self) -> Option<Duration> {
+        let requests = self.small_writes();
         let (now, mut state) = (self.shared.clock.monotonic(), self.shared.state.lock());
         let mut close_in = self.remaining_log_lifetime(&state, now);
         let is_complete = close_in == Some(Duration::ZERO);
@@ -71,10 +72,14 @@ impl BundleWriter {
             close_in = None;
             self.shared.wake_cleanup.notify_one();
         }
-        let requests = self.usage.as_ref().map_or(self.small_bundles, |usage| usage.small_writes());
-        let delay = self.budget.delay(now, state.interval, requests);
+        let delay = update_budget(&mut self.budget, &mut state, now, requests);
+        let delay = state.alignment.delay(now).filter(|_| self.budget.can_borrow()).unwrap_or(delay);
         let delay = if state.pending_bytes() >= LARGE_PUT_BYTES { Duration::ZERO } else { delay };
         close_in.into_iter().chain(state.has_gate_in(Phase::Waiting).then_some(delay)).min()
+    }
+
+    fn small_writes(&self) -> u64 {
+        self.usage.as_ref().map_or(self.small_bundles, |usage| usage.small_writes())
     }
 
     fn remaining_log_lifetime(&self, state: &State, now: Duration) -> Option<Duration> {
@@ -92,6 +97,7 @@ impl BundleWriter {
             let mut state = self.shared.state.lock();
             if mem::take(&mut state.has_direct_put) || !items.is_empty() {
                 self.budget.on_bundle(now);
+                state.alignment.on_bundle_started();
             }
             if items.is_empty() {
                 return;
@@ -123,12 +129,21 @@ impl BundleWriter {
             }
             return;
         }
+        self.on_bundle_stored(now);
         for item in items {
             let range = position..position + value_bytes(&item.value) as u64;
             position = range.end;
             let location = StagedLocation { name: name.clone(), range };
             let _ = item.stored.send(Staged { location, pin: Arc::clone(&pin) });
         }
+    }
+
+    /// Updates the schedule before the bundle's writers are notified, because their responses report it to proxies.
+    fn on_bundle_stored(&mut self, started: Duration) {
+        let (now, requests, mut state) =
+            (self.shared.clock.monotonic(), self.small_writes(), self.shared.state.lock());
+        state.alignment.on_bundle_stored(now.saturating_sub(started));
+        update_budget(&mut self.budget, &mut state, now, requests);
     }
 
     /// Grants the waiting gates, and returns the items that they write.
@@ -171,4 +186,11 @@ impl BundleWriter {
             sleep(Backoff::STORE.delay(failures)).await;
         }
     }
+}
+
+/// Charges the requests so far, and publishes and returns the time until the budget allows the next bundle.
+fn update_budget(budget: &mut PutBudget, state: &mut State, now: Duration, requests: u64) -> Duration {
+    let delay = budget.delay(now, state.interval, requests);
+    state.next_bundle = now + delay;
+    delay
 }

@@ -1,6 +1,6 @@
 //! The interfaces through which shards and proxies share the puts of their broker (`docs/adr/0073`).
 
-use std::{ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -76,6 +76,10 @@ pub trait StagingWriter: WriteGate {
 pub trait Staging: Send + Sync + 'static {
     /// Creates a writer.
     fn writer(&self) -> Box<dyn StagingWriter>;
+    /// Returns the time until the put budget allows this broker's next bundle.
+    fn time_until_next_bundle(&self) -> Duration;
+    /// Requests that the next bundle of staged bytes is stored just within `time`, when their reader needs them.
+    fn align_next_bundle(&self, time: Duration);
     /// Reads staged bytes. Returns None if they have been deleted.
     fn read<'a>(&'a self, location: &'a StagedLocation) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>>;
 }

@@ -78,10 +78,16 @@ klamm_peer::calls! {
         ReadCounters = 55: () => Bytes,
         /// To any broker: return the history's points that are younger than so many milliseconds, each in Protobuf. Since format level 3.
         CopyHistory = 56: u64 => Repeated<Bytes>,
-        /// To a shard's owner, from a proxy: append staged batches. The response has the outcome of each. Since format level 3.
-        AppendStaged = 57: StagedReference => Bytes,
+        /// To a shard's owner, from a proxy: append staged batches. The response has the outcome of each, and the milliseconds within which
+        /// the next call reaches the owner's next bundle. Since format level 3.
+        AppendStaged = 57: StagedReference => (Bytes, u32),
         /// To a shard's owner, from a proxy: copy a share group's dead letters of a partition. Since format level 3.
         CopyDeadLetters = 58: (String, PartitionId) => (),
+        /// To a shard's owner, from a proxy without a read replica: return a share group's readable offsets in these partitions, and its
+        /// reset offset in those that are flagged. Since format level 3.
+        DescribeShareLogs = 59: (String, Repeated<(PartitionId, bool)>) => Raw,
+        /// Likewise: read the records of a partition that the proxy can offer to a share group. Since format level 3.
+        ReadShareOffer = 60: (PartitionId, Raw) => Raw,
     }
 }
 

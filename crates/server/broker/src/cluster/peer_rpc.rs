@@ -272,6 +272,16 @@ impl Broker {
                 })
                 .await
             }
+            Kind::DescribeShareLogs => {
+                serve(calls::DescribeShareLogs, input, |request| {
+                    Box::pin(self.handle_describe_share_logs(request))
+                })
+                .await
+            }
+            Kind::ReadShareOffer => {
+                serve(calls::ReadShareOffer, input, |request| Box::pin(self.handle_read_share_offer(request)))
+                    .await
+            }
             Kind::CopyHistory => {
                 serve(calls::CopyHistory, input, |age_ms| ready(Ok(self.handle_copy_history(age_ms)))).await
             }

@@ -216,9 +216,12 @@ impl Lane {
             let reference = StagedReference { lane: self.id, number, completed, location, checksum };
             let (peers, image) = (broker.local_shards.peers(), broker.local_shards.image.load());
             let peers = peers.ok_or(RelayError::OwnerGone)?;
-            let response =
+            let (response, next_call_ms) =
                 peers.call_or_relay(AppendStaged, &image, self.key.0, &reference, APPEND_TIMEOUT).await?;
             drop(staged);
+            if let Some(staging) = broker.staging.get() {
+                staging.align_next_bundle(Duration::from_millis(next_call_ms.into()));
+            }
             broker.zone_counters.add_cross_zone(response.len());
             Ok(decode_outcomes(response, count)?)
         })

@@ -107,29 +107,35 @@ impl Broker {
     pub(crate) async fn handle_append_staged(
         self: &Arc<Self>,
         reference: StagedReference,
-    ) -> Result<Bytes, Refusal> {
+    ) -> Result<(Bytes, u32), Refusal> {
         let turn = self.staged_appends.turn_of(&reference, self.env.clock.monotonic());
         let result = timeout(APPEND_TIMEOUT, self.append_staged(&reference, &turn)).await;
         let result = result.unwrap_or(Err(StagedError::TimedOut));
         if result.is_err() {
             turn.send_replace(FAILED_LANE);
         }
-        Ok(encode_outcomes(&result?))
+        let (outcomes, read_time) = result?;
+        let next_bundle =
+            self.staging.get().map(|staging| staging.time_until_next_bundle()).unwrap_or_default();
+        Ok((encode_outcomes(&outcomes), next_bundle.saturating_sub(read_time).as_millis() as u32))
     }
 
+    /// Returns the outcomes, and the time that it took to read the batches.
     async fn append_staged(
         self: &Arc<Self>,
         reference: &StagedReference,
         turn: &watch::Sender<Turn>,
-    ) -> Result<Vec<Outcome>, StagedError> {
+    ) -> Result<(Vec<Outcome>, Duration), StagedError> {
         let (state, range) = (&self.staged_appends, &reference.location.range);
         let (bytes, mut memory) = (range.end.saturating_sub(range.start) as usize, state.memory.lease());
         memory.set(bytes);
         if state.memory.used() > state.memory.limit().max(bytes) {
             return Err(StagedError::Busy);
         }
+        let started = self.env.clock.monotonic();
         let staged = self.staging.get().ok_or(StagedError::NoStore)?.read(&reference.location).await?;
         let requests = decode_requests(staged.ok_or(StagedError::Missing)?, reference.checksum)?;
+        let read_time = self.env.clock.monotonic().saturating_sub(started);
         let checks: Vec<_> = requests.into_iter().map(|request| self.check_staged(request)).collect();
         let batches = join_all(checks).await.into_iter().flatten().collect();
 
@@ -168,7 +174,7 @@ impl Broker {
                 }
             }
         }
-        Ok(outcomes)
+        Ok((outcomes, read_time))
     }
 
     /// Makes the checks that need the partitions' state: their location, and the transactions of their batches.

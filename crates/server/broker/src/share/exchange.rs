@@ -10,10 +10,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::select_all;
+use futures_util::future::{join_all, select_all};
 use klamm_env::Backoff;
 use klamm_group::{AcknowledgeError, Delivered, DeliveryRequest, PartitionAvailability, PartitionDelivery};
-use klamm_model::{Offset, PartitionId, ShardId};
+use klamm_model::{BrokerId, Offset, PartitionId, ShardId};
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_shard::Waiter;
 use tokio::time::sleep;
@@ -21,21 +21,21 @@ use tokio::time::sleep;
 use super::{
     acknowledgements::{Acknowledgements, PartitionError},
     cursor::{OfferReservation, ShareCursor},
-    leading::LeaderPartition,
     offer::{Offer, ResponseBudget},
+    remote::{self, RemotePartition},
     sessions::ShareSession,
+    source::RecordSource,
 };
 use crate::{
-    auth::authorizer::Operation,
-    config::share_settings::ShareSettings,
-    fetch::read::STORAGE_READ_BYTES_MAX,
-    offsets_topic,
-    request::{context::Incoming, errors},
+    auth::authorizer::Operation, config::share_settings::ShareSettings, fetch::read::STORAGE_READ_BYTES_MAX,
+    offsets_topic, request::context::Incoming,
 };
 
 /// How long acknowledgements are retried while the group's coordinator does not respond.
 const ACKNOWLEDGE_RETRY_TIME_MAX: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
+/// How often a proxy without a read replica asks the owner for new records.
+const OWNER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const OFFSETS_TOPIC_MESSAGE: &str = "A share group can't read __consumer_offsets. Use a consumer group.";
 
 /// The wait time and size limits of a ShareFetch request.
@@ -78,7 +78,7 @@ pub(crate) struct ShareRequestState<'a> {
 /// A partition that takes part in one round of the request.
 struct RoundPartition {
     id: PartitionId,
-    leading: LeaderPartition,
+    source: RecordSource,
     cursor: Arc<ShareCursor>,
     is_fetched: bool,
 }
@@ -92,10 +92,19 @@ impl ShareRequestState<'_> {
         let started = clock.monotonic();
         let (deadline, mut is_first) = (started + self.bounds.wait, true);
         loop {
-            let (parts, has_failed) = self.find_led_partitions();
+            let requested = self.requested_partitions();
+            let remote = match incoming.may_proxy() {
+                true => Box::pin(self.describe_at_owners(&requested)).await,
+                false => BTreeMap::new(),
+            };
+            let next_poll = (!remote.is_empty()).then(|| clock.monotonic() + OWNER_POLL_INTERVAL);
+            let (parts, has_failed) = self.find_led_partitions(requested, remote);
             // Register for changes before reading, so that no change in between is missed.
             let mut waiter = Waiter::default();
-            parts.iter().for_each(|part| waiter.watch(Arc::clone(&part.leading.view)));
+            parts
+                .iter()
+                .filter_map(|part| part.source.view())
+                .for_each(|view| waiter.watch(Arc::clone(view)));
             let changes: Vec<_> = parts.iter().map(|part| Box::pin(part.cursor.changed.notified())).collect();
             let is_due = has_failed || clock.monotonic() >= deadline;
             let was_known = parts.iter().all(|part| part.cursor.has_start_offset());
@@ -121,7 +130,7 @@ impl ShareRequestState<'_> {
                 break;
             }
             let lock_expiries = parts.iter().filter_map(|part| part.cursor.next_lock_expiry());
-            let wake = lock_expiries.chain(pause_end).fold(deadline, Ord::min);
+            let wake = lock_expiries.chain(pause_end).chain(next_poll).fold(deadline, Ord::min);
             let next = async {
                 tokio::select! { biased;
                     _ = select_all(changes) => {}
@@ -138,18 +147,40 @@ impl ShareRequestState<'_> {
         self.outcomes
     }
 
-    fn proxied_shards(&self) -> BTreeSet<ShardId> {
-        let shard = |id: &PartitionId| {
-            let topic = self.incoming.find_authorized_topic(Operation::Read, "", Uuid(id.topic.0)).ok()?;
-            Some(self.incoming.proxied_owner(&topic, id.index)?.0)
-        };
-        self.fetched.iter().chain(self.acknowledgements.keys()).filter_map(shard).collect()
+    fn proxied_owner(&self, id: PartitionId) -> Option<(ShardId, BrokerId)> {
+        let topic = self.incoming.find_authorized_topic(Operation::Read, "", Uuid(id.topic.0)).ok()?;
+        self.incoming.proxied_owner(&topic, id.index)
     }
 
-    /// Returns the request's partitions that this broker leads, and whether any fetched partition failed. Stores the errors in `outcomes`.
-    fn find_led_partitions(&mut self) -> (Vec<RoundPartition>, bool) {
-        let (incoming, mut others) =
-            (self.incoming, self.acknowledgements.keys().copied().collect::<Vec<_>>());
+    fn proxied_shards(&self) -> BTreeSet<ShardId> {
+        let ids = self.fetched.iter().chain(self.acknowledgements.keys());
+        ids.filter_map(|id| Some(self.proxied_owner(*id)?.0)).collect()
+    }
+
+    /// Asks the owners for the proxied partitions that no read replica serves.
+    async fn describe_at_owners(
+        &self,
+        requested: &[(PartitionId, bool)],
+    ) -> BTreeMap<PartitionId, RemotePartition> {
+        let (broker, mut by_owner) = (&self.incoming.broker, BTreeMap::<BrokerId, Vec<_>>::new());
+        for &(id, is_fetched) in requested {
+            if broker.leader_partition(id, true).is_err()
+                && let Some((_, owner)) = self.proxied_owner(id)
+            {
+                let needs_reset = is_fetched && !self.session.cursor(broker, id).has_start_offset();
+                by_owner.entry(owner).or_default().push((id, needs_reset));
+            }
+        }
+        let mut calls = Vec::new();
+        for (owner, partitions) in by_owner {
+            calls.push(remote::describe(broker, (self.session.group().as_str(), owner), partitions));
+        }
+        join_all(calls).await.into_iter().flatten().flatten().collect()
+    }
+
+    /// Returns the partitions of the next round, each with true if it is fetched.
+    fn requested_partitions(&self) -> Vec<(PartitionId, bool)> {
+        let mut others: Vec<_> = self.acknowledgements.keys().copied().collect();
         others.extend(
             self.is_final.then(|| self.session.partitions_with_possible_locks()).into_iter().flatten(),
         );
@@ -160,19 +191,33 @@ impl ShareRequestState<'_> {
             fetched.sort_unstable();
             others.retain(|id| fetched.binary_search(id).is_err());
         }
-        let (mut parts, mut has_failed) = (Vec::new(), false);
-        for (id, is_fetched) in
-            self.fetched.iter().map(|id| (*id, true)).chain(others.into_iter().map(|id| (id, false)))
-        {
+        self.fetched.iter().map(|id| (*id, true)).chain(others.into_iter().map(|id| (id, false))).collect()
+    }
+
+    /// Returns the partitions that this broker leads, and whether any fetched partition failed. Stores the errors in `outcomes`.
+    fn find_led_partitions(
+        &mut self,
+        requested: Vec<(PartitionId, bool)>,
+        mut remote: BTreeMap<PartitionId, RemotePartition>,
+    ) -> (Vec<RoundPartition>, bool) {
+        let (incoming, mut parts, mut has_failed) = (self.incoming, Vec::new(), false);
+        for (id, is_fetched) in requested {
             let authorized = match id.topic.is_zero() {
                 true => Err(ErrorCode::UNKNOWN_TOPIC_ID),
                 false => incoming.find_authorized_topic(Operation::Read, "", Uuid(id.topic.0)),
             };
-            let is_proxy = authorized.map(|topic| incoming.proxied_owner(&topic, id.index).is_some());
-            match is_proxy.and_then(|is_proxy| incoming.broker.leader_partition(id, is_proxy)) {
-                Ok(leading) => parts.push(RoundPartition {
+            let source = authorized.and_then(|topic| {
+                if let Some(remote) = remote.remove(&id) {
+                    return Ok(RecordSource::Remote(remote));
+                }
+                let replica_of = incoming.proxied_owner(&topic, id.index).map(|(shard, _)| shard);
+                let partition = incoming.broker.leader_partition(id, replica_of.is_some())?;
+                Ok(RecordSource::Local { partition, replica_of })
+            });
+            match source {
+                Ok(source) => parts.push(RoundPartition {
                     id,
-                    leading,
+                    source,
                     cursor: self.session.cursor(&incoming.broker, id),
                     is_fetched,
                 }),
@@ -197,9 +242,11 @@ impl ShareRequestState<'_> {
     fn has_min_bytes(&self, parts: &[RoundPartition]) -> bool {
         let bytes_min = self.bounds.bytes_min;
         let bytes = |part: &RoundPartition| {
-            let log = part.leading.readable_offsets(self.settings);
+            let log = part.source.readable_offsets(self.settings);
             let first = part.cursor.candidates(&log).ranges.first().map_or(log.end, |first| first.start);
-            part.leading.view.available_bytes(first, log.end, bytes_min)
+            // An owner reports no sizes, so any record counts as enough.
+            let remote_bytes = if first < log.end { bytes_min } else { 0 };
+            part.source.view().map_or(remote_bytes, |view| view.available_bytes(first, log.end, bytes_min))
         };
         bytes_min <= 1 || parts.iter().filter(|part| part.is_fetched).map(bytes).sum::<u64>() >= bytes_min
     }
@@ -225,7 +272,7 @@ impl ShareRequestState<'_> {
         };
         let (mut deliveries, mut offers, mut has_response) = (Vec::new(), Vec::new(), false);
         for part in parts {
-            let mut delivery = part.leading.delivery();
+            let mut delivery = part.source.delivery();
             delivery.acknowledged = self.acknowledgements.get(&part.id).cloned().unwrap_or_default();
             let offer = match self.add_reset_and_offer(part, &mut delivery, &mut budget).await {
                 Ok(offer) => offer,
@@ -290,21 +337,20 @@ impl ShareRequestState<'_> {
         delivery: &mut PartitionDelivery,
         budget: &mut ResponseBudget,
     ) -> Result<Option<(Offer, OfferReservation)>, ErrorCode> {
-        let RoundPartition { leading, cursor, .. } = part;
+        let (RoundPartition { source, cursor, .. }, broker) = (part, &self.incoming.broker);
         if part.is_fetched && !cursor.has_start_offset() {
-            let wall_ms = self.incoming.broker.env.clock.steady_ms();
-            delivery.reset_offset = Some(leading.reset_offset(self.settings, wall_ms).await?);
+            delivery.reset_offset = source.reset_offset(broker, self.settings).await?;
         }
         if !part.is_fetched || budget.records <= 0 {
             return Ok(None);
         }
         let _reading = cursor.reading.lock().await;
-        let log = leading.readable_offsets(self.settings);
+        let log = source.readable_offsets(self.settings);
         let mut candidates = cursor.candidates(&log);
         let freed = delivery.acknowledged.iter().map(|(offsets, _)| offsets.end - offsets.start);
         candidates.locks_free = freed.fold(candidates.locks_free, i64::saturating_add);
-        let offer = Offer::read(leading, &candidates, (log.end, self.settings.reads_committed), budget).await;
-        let offer = offer.map_err(|error| errors::read_error_code(&error))?;
+        let offer =
+            source.read_offer(broker, &candidates, (log.end, self.settings.reads_committed), budget).await?;
         if offer.offered.is_empty() && offer.skipped.is_empty() {
             return Ok(None);
         }

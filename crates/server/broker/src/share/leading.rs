@@ -17,7 +17,7 @@ use crate::{
 pub(super) struct LeaderPartition {
     pub(super) partitions: Arc<Partitions>,
     pub(super) view: Arc<PartitionView>,
-    epoch: i32,
+    pub(super) epoch: i32,
 }
 
 impl Broker {

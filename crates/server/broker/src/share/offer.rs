@@ -32,7 +32,7 @@ pub(super) struct Offer {
     pub(super) offered: Vec<Range<Offset>>,
     pub(super) skipped: Vec<Range<Offset>>,
     /// The batches that contain the offered records, each with its offsets.
-    batches: Vec<(Range<Offset>, Vec<Bytes>)>,
+    pub(super) batches: Vec<(Range<Offset>, Vec<Bytes>)>,
 }
 
 fn intersect(ranges: &[Range<Offset>], with: Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
