@@ -277,6 +277,11 @@ impl Broker {
         self.put_interval.get().map_or(Duration::ZERO, |source| source())
     }
 
+    /// Returns true if some journals are in an object store, with or without a put budget.
+    pub(crate) fn has_object_store(&self) -> bool {
+        self.put_interval.get().is_some()
+    }
+
     /// Returns the listener with this name.
     pub fn listener(&self, name: &str) -> Arc<Listener> {
         self.config.listeners.named(name)

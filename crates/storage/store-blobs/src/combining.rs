@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use futures_util::{StreamExt as _, stream};
 use klamm_model::{Offset, PartitionId, Slot};
 use klamm_store::{
-    BatchAt, Merge, Place, SegmentError, SegmentId, SegmentInfo, Value,
+    BatchAt, Merge, Pace, Place, SegmentError, SegmentId, SegmentInfo, Value,
     index::{block_bytes, check_block, decode_block, encode_blocks},
 };
 
@@ -169,7 +169,9 @@ impl RemoteShard {
         merge: &Merge,
         inputs: &[Arc<StoredSegment>],
     ) -> Result<(), SegmentError> {
-        let sizes = inputs.iter().flat_map(|stored| &stored.parts).map(|part| part.bytes);
+        // Rewritten entries are joined, so that they do not become many small blobs.
+        let size = |part: &Part| if part.is_entry() { Pace::ENTRY_BYTES_MAX as u64 } else { part.bytes };
+        let sizes = inputs.iter().flat_map(|stored| &stored.parts).map(size);
         let part_bytes_max = sizes.max().unwrap_or(0);
         let reads: Vec<_> = inputs.iter().map(|stored| self.kept_batches(stored, merge)).collect();
         // Finish all reads before the first put. A read that is not polled during a put would run into its deadline.
@@ -200,6 +202,8 @@ impl RemoteShard {
                         }
                         output.copied.extend(batches.into_iter().zip(values));
                     }
+                    None if part.is_entry() => output.reuse(part, &batches),
+                    // Below format level 3, parts must be in the order of their offsets.
                     None => {
                         self.put_copied_batches(output).await?;
                         output.reuse(part, &batches);
@@ -236,6 +240,9 @@ impl RemoteShard {
     ) -> Result<Option<MergeBuffer>, SegmentError> {
         let (mut sink, mut is_changed) = (MergeBuffer::default(), !part.is_filled_by(kept));
         let runs: Vec<_> = kept.chunk_by(|one, other| one.0 == other.0).collect();
+        if part.is_entry() && runs.iter().any(|run| is_changed || merge.rewrite.contains_key(&run[0].0)) {
+            self.load_into_cache(part).await;
+        }
         for is_rewritten in [true, false] {
             for run in &runs {
                 let partition = run[0].0;

@@ -10,7 +10,7 @@
 //!
 //! - [`RemoteShard`] implements the journal's driver and the segments.
 //! - `entries` caches journal entries in memory until they are trimmed.
-//! - `table` tracks the segments, and encodes them for a checkpoint's manifest.
+//! - `table` tracks the segments, and encodes them for a checkpoint's manifest. `check` compares it with the stores.
 //! - `parts` describes the blobs of a segment, `part_stores` locates them, and `combining` creates multipart segments.
 //! - `retained` keeps large journal entries as parts, so that their batches are not uploaded again.
 //! - `blocks` is the read cache, which `prefetch` fills. `local` bypasses it for replicas on this broker's disk.
@@ -24,6 +24,7 @@
 //! the journal, never taken from segments.
 
 mod blocks;
+mod check;
 mod combining;
 mod entries;
 mod local;

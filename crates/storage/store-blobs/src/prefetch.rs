@@ -13,7 +13,7 @@ use crate::{
     BlockCache, RemoteShard,
     blocks::ReadRequest,
     part_stores::PartStores,
-    parts::{BATCH_GAP_BYTES_MAX, byte_range},
+    parts::{BATCH_GAP_BYTES_MAX, Part, byte_range},
     table::StoredSegment,
 };
 
@@ -49,6 +49,13 @@ fn prefetch_runs(
 }
 
 impl RemoteShard {
+    /// Loads a whole part with one get. Errors are ignored, because the caller gets them again when it reads the batches.
+    pub(crate) async fn load_into_cache(&self, Part { blob_name, bytes, .. }: &Part) {
+        let request = ReadRequest { range: 0..*bytes, within: 0..*bytes, total: *bytes };
+        let _ =
+            self.cache.read(self.part_stores.store(blob_name), &self.segment_name(blob_name), request).await;
+    }
+
     /// Starts to load the first of these batches of an extent. Returns false unless their segment has retained entries.
     pub(crate) fn prefetch_retained(&self, batches: &[BatchAt]) -> bool {
         let stored = batches.first().and_then(|first| self.table.lock().get(first.segment()?).ok());

@@ -7,10 +7,11 @@ mod policy;
 
 use std::{collections::BTreeMap, ops::Range};
 
+use futures_util::future::try_join_all;
 use klamm_model::{Bug, PartitionId, Slot, planted};
 use klamm_store::{
     BatchAt, Driver as _, DriverError, EntryKind, Header, Key, Listing, Name, Place, SegmentError, SegmentId,
-    SegmentInfo, entry::HEADER_BYTES, flatten, value_bytes,
+    SegmentInfo, Small, entry::HEADER_BYTES, flatten, value_bytes,
 };
 
 use self::policy::{RETAINED_ENTRIES_MAX, is_worth_retaining};
@@ -19,6 +20,8 @@ use crate::{
     combining::{PartBatches, SegmentBuilder},
     parts::{BlobName, Part},
 };
+
+const CONCURRENT_GETS_MAX: usize = 32;
 
 /// The entries that a new segment retains. Each is a part at position 0, with the positions of its batches.
 pub(crate) type RetainedEntries = BTreeMap<Key, (Part, PartBatches)>;
@@ -92,30 +95,44 @@ impl RemoteShard {
         Ok(names)
     }
 
-    pub(crate) async fn list_entries_if_any_is_retained(&self, end: Slot) -> Result<Vec<Key>, SegmentError> {
+    pub(crate) async fn list_entries_if_any_is_retained(&self) -> Result<Vec<Key>, SegmentError> {
         if self.table.lock().retained_count() == 0 {
             return Ok(Vec::new());
         }
-        let names = self.driver.list(Listing::EntriesBelow(end)).await.map_err(io)?;
+        let names = self.driver.list(Listing::EntriesBelow(Slot(u64::MAX))).await.map_err(io)?;
         Ok(names
             .into_iter()
             .filter_map(|name| if let Name::Entry(key) = name { Some(key) } else { None })
             .collect())
     }
 
-    /// Deletes the entries below the head that no segment retains. Earlier owners can leave them where trims no longer look.
+    /// Deletes the unused entries that earlier owners have left where trims no longer look.
     pub(crate) async fn sweep_entries(&self) -> Result<(), SegmentError> {
-        let mut unused = Vec::new();
-        for key in self.list_entries_if_any_is_retained(self.head()).await? {
-            if self.table.lock().retains(key) {
-                continue;
-            }
-            let Some(entry) = self.driver.get(Name::Entry(key)).await.map_err(io)? else { continue };
-            // A Takeover stays forever, because it fences the previous owner.
-            if Header::decode(&flatten(entry)).is_ok_and(|header| header.kind != EntryKind::Takeover) {
-                unused.push(Name::Entry(key));
+        let mut keys = self.list_entries_if_any_is_retained().await?;
+        {
+            let table = self.table.lock();
+            let listed_from = table.last_retained_below(self.head());
+            keys.retain(|key| Some(*key) < listed_from && !table.retains(*key));
+        }
+        for keys in keys.chunks(CONCURRENT_GETS_MAX) {
+            let gets: Vec<_> =
+                keys.iter().map(|key| self.driver.get_small(Name::Entry(*key), HEADER_BYTES)).collect();
+            let entries = keys.iter().zip(try_join_all(gets).await.map_err(io)?);
+            let unused: Vec<_> = entries
+                .filter(|(_, entry)| !may_be_takeover(entry))
+                .map(|(key, _)| Name::Entry(*key))
+                .collect();
+            if !unused.is_empty() {
+                self.delete(&unused).await.map_err(io)?;
             }
         }
-        if unused.is_empty() { Ok(()) } else { self.delete(&unused).await.map_err(io) }
+        Ok(())
     }
+}
+
+/// A Takeover has no payload. It stays forever, because it fences the previous owner.
+fn may_be_takeover(entry: &Small) -> bool {
+    let Small::Value(value) = entry else { return false };
+    let header = value.clone().and_then(|value| Header::decode(&flatten(value)).ok());
+    header.is_none_or(|header| header.kind == EntryKind::Takeover)
 }

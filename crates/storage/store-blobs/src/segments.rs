@@ -1,7 +1,7 @@
 //! Segments on remote stores. Each blob is written with one put, and read by byte ranges.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    collections::{BTreeMap, btree_map::Entry},
     ops::{Range, RangeInclusive},
     sync::{Arc, atomic::Ordering},
 };
@@ -533,43 +533,12 @@ impl Segments for RemoteShard {
     }
 
     async fn check_except(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentError> {
-        let mut live: Vec<_> = self.table.lock().current().cloned().collect();
-        live.retain(|stored| dead.binary_search(&stored.info.id).is_err());
-        let bytes = live.iter().map(|stored| stored.info.bytes).sum();
-        let mut check = StorageCheck { segments: live.len(), bytes, ..StorageCheck::default() };
-        for (blobs, folder, is_index) in [(&self.log, "segments", false), (&self.index, "indexes", true)] {
-            let all = blobs.list(&format!("{}/{folder}", self.folder)).await.map_err(io)?;
-            let mut present: BTreeSet<_> = all.into_iter().map(|info| info.name).collect();
-            if !is_index {
-                let entries = self.list_entries_if_any_is_retained(Slot(u64::MAX)).await?.into_iter();
-                present.extend(entries.map(|key| self.segment_name(&BlobName::of_entry(key)).to_string()));
-            }
-            let expected =
-                live.iter().filter(|stored| stored.data_bytes > 0).flat_map(|stored| match is_index {
-                    true => vec![self.index_name(&stored.blob_name)],
-                    false => stored.parts.iter().map(|part| self.segment_name(&part.blob_name)).collect(),
-                });
-            check
-                .missing
-                .extend(expected.filter(|name| !present.contains(&**name)).map(|name| name.to_string()));
-            let epoch = self.epoch();
-            let used = if is_index { self.table.lock().indexes() } else { self.table.lock().parts() };
-            // Skip blobs of the current epoch, which may still be in the middle of a write. If they stay unfinished, the next owner deletes
-            // them.
-            let is_left_over = |name: &String| {
-                let blob_name = name.rsplit('/').next().and_then(BlobName::parse);
-                blob_name.is_some_and(|blob_name| {
-                    blob_name.epoch < epoch && (planted(Bug::SweepWhatIsNamed) || !used.contains(&blob_name))
-                })
-            };
-            check.left_over.extend(present.into_iter().filter(is_left_over));
-        }
-        Ok(check)
+        self.compare_with_stores(dead, &self.list_entries_if_any_is_retained().await?).await
     }
 
     async fn sweep(&self) -> Result<(), SegmentError> {
         self.sweep_entries().await?;
-        let left_over = self.check().await?.left_over;
+        let left_over = self.compare_with_stores(&[], &[]).await?.left_over;
         if left_over.is_empty() {
             return Ok(());
         }

@@ -130,7 +130,8 @@ impl StoredSegment {
     /// Returns the range of `part` that a reader of `range` is likely to need: the batches of the same partition.
     pub(crate) fn partition_range_around(&self, part: &Part, range: &Range<u64>) -> Range<u64> {
         if part.is_entry() {
-            return range.clone();
+            // The following bytes may belong to any partition, so the cache must not read ahead.
+            return 0..range.end;
         }
         if self.is_multipart() {
             return part.extend_to_partition_end(range);

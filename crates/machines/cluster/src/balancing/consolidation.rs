@@ -1,12 +1,18 @@
 //! Keeps the shards of an object store on one broker while their load is light (`docs/adr/0081`). Each broker that writes pays for its own
 //! puts, so one writer costs a third of three, at the same latency.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use klamm_model::{BrokerId, ShardId, StorageClass};
 
 use super::{MEASUREMENT_WINDOWS, meter::WriteRateMeter};
 use crate::{Cluster, ShardRole};
+
+/// After a window above the limit, the shards stay spread for this many windows, so that periodic jobs do not move them back and forth.
+const COOLDOWN_WINDOWS: u64 = 120;
 
 /// The settings of consolidation. The default disables it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -33,6 +39,8 @@ pub(super) struct Consolidation {
     policy: ConsolidationPolicy,
     /// The broker that gets the shards; None while they are spread.
     owner: Option<BrokerId>,
+    /// The number of the window at which the cooldown ends.
+    cooldown_end: u64,
 }
 
 impl Consolidation {
@@ -44,6 +52,9 @@ impl Consolidation {
         meter: &WriteRateMeter,
         accepting: &[BrokerId],
     ) -> bool {
+        if policy != self.policy {
+            self.cooldown_end = 0;
+        }
         let was_enabled = std::mem::replace(&mut self.policy, policy).bytes_per_s_max > 0;
         let was_active = self.owner.take().is_some();
         if policy.bytes_per_s_max == 0 {
@@ -54,20 +65,22 @@ impl Consolidation {
             if let Some(owner) = shard.owner.filter(|owner| accepting.contains(owner)) {
                 *counts.entry(owner).or_insert(0usize) += 1;
             }
-            rate += meter.latest_rate(id);
+            rate += meter.measured_rate(id);
             windows = windows
                 .zip(meter.loads(id))
                 .map(|(sums, loads)| std::array::from_fn(|at| sums[at] + loads[at]));
         }
         let is_consolidated = was_active || !was_enabled && counts.len() <= 1;
-        let is_light = match is_consolidated {
-            true => rate <= policy.bytes_per_s_max,
-            false => {
-                windows.is_some_and(|rates| rates.iter().all(|rate| *rate <= policy.bytes_per_s_max / 2))
-            }
-        };
+        if rate > policy.bytes_per_s_max {
+            self.cooldown_end = meter.windows_closed() + COOLDOWN_WINDOWS;
+        }
+        let has_been_light =
+            windows.is_some_and(|rates| rates.iter().all(|rate| *rate <= policy.bytes_per_s_max / 2));
+        let is_light = (is_consolidated || has_been_light) && meter.windows_closed() >= self.cooldown_end;
         if is_light {
-            self.owner = accepting.iter().copied().max_by_key(|id| (counts.get(id), Reverse(*id)));
+            let pinned: BTreeSet<_> = cluster.pins.values().collect();
+            let rank = |id: &BrokerId| (counts.get(id), !pinned.contains(id), Reverse(*id));
+            self.owner = accepting.iter().copied().max_by_key(rank);
         }
         was_active && !is_light
     }

@@ -43,6 +43,9 @@ pub(super) struct WriteRateMeter {
     windows: VecDeque<BTreeMap<ShardId, u64>>,
     /// The rates in the last complete window, however old it is.
     latest_rates: BTreeMap<ShardId, u64>,
+    /// The rates of the shards that were measured in the last window, even if others were not.
+    partial_rates: BTreeMap<ShardId, u64>,
+    windows_closed: u64,
 }
 
 impl WriteRateMeter {
@@ -58,6 +61,8 @@ impl WriteRateMeter {
         let rate =
             |id: &ShardId| Some((*id, self.readings.get(id)?.rate_since(self.start_readings.get(id)?)?));
         let rates: Option<BTreeMap<ShardId, u64>> = shards.iter().map(rate).collect();
+        self.partial_rates = shards.iter().filter_map(rate).collect();
+        self.windows_closed += 1;
         match rates {
             Some(rates) => {
                 self.latest_rates.clone_from(&rates);
@@ -87,6 +92,15 @@ impl WriteRateMeter {
     /// Returns a shard's last known rate.
     pub(super) fn latest_rate(&self, shard: ShardId) -> u64 {
         self.latest_rates.get(&shard).copied().unwrap_or_default()
+    }
+
+    /// Returns a shard's rate in the last window, or 0 if it was not measured there.
+    pub(super) fn measured_rate(&self, shard: ShardId) -> u64 {
+        self.partial_rates.get(&shard).copied().unwrap_or_default()
+    }
+
+    pub(super) fn windows_closed(&self) -> u64 {
+        self.windows_closed
     }
 
     /// Returns the sum of the last known rates of all shards.

@@ -140,7 +140,8 @@ fn consolidation_follows_the_load_with_hysteresis() {
     assert_eq!(durable.map(|(_, shard)| shard.owner).collect::<BTreeSet<_>>().len(), 1, "groups move too");
     assert_eq!(controller.count_owners(600, BUSY * 3 / 4), 1);
     assert_eq!(controller.count_owners(65, 2 * BUSY), 3);
-    assert_eq!(controller.count_owners(600, 0), 1);
+    assert_eq!(controller.count_owners(3000, 0), 3, "the load may return");
+    assert_eq!(controller.count_owners(700, 0), 1);
     controller.consolidation.bytes_per_s_max = 0;
     assert_eq!(controller.count_owners(5, 0), 3);
 }
@@ -166,6 +167,9 @@ fn consolidation_leaves_pinned_shards_and_other_classes_alone() {
     controller.harness.submit(Command::PinShards(vec![(ShardId(4), 3)]));
     let [first, pinned, last] = controller.run(600, [0; 3]);
     assert!(first == last && first != 3 && pinned == 3);
+    controller.silent_broker = Some(3);
+    let [first, _, last] = controller.run(65, [BUSY; 3]);
+    assert_ne!(first, last, "a shard without reports does not hide the load of the others");
     let mut on_disks =
         Controller { consolidation: controller.consolidation, ..Controller::with_two_brokers() };
     assert_eq!(on_disks.run(600, [0; 3]), [2, 1, 1]);

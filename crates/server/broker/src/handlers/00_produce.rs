@@ -40,12 +40,20 @@ pub(crate) async fn handle<'a>(
     }
     plan.record_failed_batches(incoming, arrived);
 
+    // Thousands of requests can wait for one put to an object store, so the quota must throttle them before they complete.
+    let charges_first = incoming.broker.has_object_store();
+    if charges_first {
+        incoming.charge(Quota::Produce, incoming.frame.len() as f64);
+    }
+
     // Queue the batches, let the next request proceed, and wait for the shards.
     let responses = append(incoming, plan, enqueue_guard, request.acks, request.timeout_ms).await;
 
     // Log the errors, charge the quota, and respond.
     incoming.broker.request_log.log_refused_batches(incoming, &responses);
-    incoming.charge(Quota::Produce, incoming.frame.len() as f64);
+    if !charges_first {
+        incoming.charge(Quota::Produce, incoming.frame.len() as f64);
+    }
     incoming.count_zone_traffic("", || incoming.frame.len());
     if request.acks == 0 {
         return Err(finish_without_response(&responses));

@@ -7,6 +7,7 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{BrokerId, Offset, PartitionId};
 use klamm_peer::{Raw, Refusal, Repeated};
 use klamm_protocol::ErrorCode;
+use tokio::time::timeout;
 
 use super::{
     cursor::OfferCandidates,
@@ -18,6 +19,8 @@ use crate::{
 };
 
 const OWNER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time for all reset offsets of one call. The proxy asks again for the rest.
+const RESET_LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
 const OFFER_BYTES_MAX: usize = 4 << 20;
 const RANGE_BYTES: usize = 16;
 
@@ -27,7 +30,7 @@ pub(super) struct RemotePartition {
     pub(super) id: PartitionId,
     pub(super) epoch: i32,
     pub(super) readable: Range<Offset>,
-    /// None unless it was requested.
+    /// None unless it was requested, and found in time.
     pub(super) reset_offset: Option<Offset>,
 }
 
@@ -102,11 +105,13 @@ impl Broker {
         (group, Repeated(partitions)): (String, Repeated<(PartitionId, bool)>),
     ) -> Result<Raw, Refusal> {
         let (settings, mut out) = (self.share_settings(&group), PayloadWriter::default());
+        let deadline = self.env.clock.monotonic() + RESET_LOOKUP_TIME_MAX;
         for (id, needs_reset) in partitions {
             let Ok(leading) = self.leader_partition(id, false) else { continue };
-            let reset = match needs_reset {
-                true => leading.reset_offset(&settings, self.env.clock.steady_ms()).await,
-                false => Ok(-1),
+            let lookup = leading.reset_offset(&settings, self.env.clock.steady_ms());
+            let reset = match deadline.checked_sub(self.env.clock.monotonic()).filter(|_| needs_reset) {
+                Some(time_left) => timeout(time_left, lookup).await.unwrap_or(Ok(-1)),
+                None => Ok(-1),
             };
             let Ok(reset) = reset else { continue };
             out.raw(&id.to_bytes());

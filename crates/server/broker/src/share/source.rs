@@ -72,6 +72,10 @@ impl RecordSource {
             }
             Self::Remote(remote) => {
                 let offer = Box::pin(remote.read_offer(broker, candidates, reads_committed, budget)).await;
+                if offer.is_none() {
+                    // The timeouts of further partitions would add up, and delay the request's acknowledgements.
+                    budget.records = 0;
+                }
                 offer.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
             }
         }
