@@ -62,7 +62,9 @@ class Cluster:
         self.options, self.stack = options, stack
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="klamm-object-cost-", dir="/dev/shm")))
         self.zones = network.create_namespaces(stack) if namespaces else [Zone(name) for name in network.ZONES]
-        self.store = Store(network.STORE_HOST if namespaces else network.LOOPBACK, options.store_gigabytes * 1e9, options.jitter)
+        # Without TLS, a broker signs each byte that it sends to another host. That would take most of its CPU time.
+        host, self.certificate = (network.STORE_HOST, self.folder / "store.pem") if namespaces else (network.LOOPBACK, None)
+        self.store = Store(host, options.store_gigabytes * 1e9, options.jitter, self.certificate)
         stack.callback(self.store.stop)
         self.brokers: list[Server] = []
         self.addresses: dict[Zone, str] = {}
@@ -74,6 +76,7 @@ class Cluster:
             words = ["serve", "--listen", f"{zone.host}:0", "--insecure", "--http", "", "--data", str(self.folder / zone.name)]
             words += ["--store", f"s3://{BUCKET}/cluster?endpoint={self.store.endpoint}", *(f"--set={each}" for each in settings)]
             environment = s3_environment(self.store.endpoint) | {"AWS_ACCESS_KEY_ID": zone.name}
+            environment |= {"AWS_CA_BUNDLE": str(self.certificate)} if self.certificate else {}
             self.brokers.append(Server(zone.command(self.options.binary, *words), self.folder / f"broker-{zone.name}.log", environment))
             self.stack.callback(self.brokers[-1].kill)
         self.wait_for("the brokers to start", self.read_addresses)

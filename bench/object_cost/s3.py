@@ -5,6 +5,7 @@ As in bench/src/distance.rs, a request takes effect at once and only its respons
 import math
 import random
 import re
+import ssl
 import threading
 import time
 import uuid
@@ -13,9 +14,12 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from email.utils import formatdate
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from urllib.parse import parse_qsl, unquote, urlsplit
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
+
+from comparison.processes import run
 
 LATENCY_S = {"puts": 0.060, "deletes": 0.060, "gets": 0.025, "lists": 0.025}
 # The log-normal distribution of distance.rs: a median of 60 ms has a p99 of 200 ms.
@@ -125,12 +129,23 @@ class Bucket:
         return document("CompleteMultipartUploadResult", **stored.headers) if stored.status == 200 else stored
 
 
+def self_signed_context(host: str, certificate: Path) -> ssl.SSLContext:
+    """Writes a new certificate for `host`, and its key beside it."""
+    key, context = certificate.with_suffix(".key"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    extensions = ["-addext", f"subjectAltName=IP:{host}", "-addext", "basicConstraints=critical,CA:FALSE"]
+    run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=store", *extensions, "-keyout", key, "-out", certificate])
+    context.load_cert_chain(certificate, key)
+    return context
+
+
 class Store(ThreadingHTTPServer):
     request_queue_size = 1024
 
-    def __init__(self, host: str, bytes_max: float, jitter: bool) -> None:
+    def __init__(self, host: str, bytes_max: float, jitter: bool, certificate: Path | None) -> None:
         super().__init__((host, 0), Handler)
-        self.endpoint = f"http://{host}:{self.server_port}"
+        if certificate:
+            self.socket = self_signed_context(host, certificate).wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
+        self.endpoint = f"{'https' if certificate else 'http'}://{host}:{self.server_port}"
         self.sigma = JITTER_SIGMA if jitter else 0
         self.lock = threading.Lock()
         self.bucket = Bucket(bytes_max)
@@ -160,7 +175,7 @@ class Handler(BaseHTTPRequestHandler):
     server: Store
 
     def handle(self) -> None:
-        with suppress(ConnectionError):  # brokers cancel hedged requests
+        with suppress(ConnectionError, ssl.SSLEOFError):  # brokers cancel hedged requests
             super().handle()
 
     def dispatch(self, body: bytes) -> tuple[str, Response]:

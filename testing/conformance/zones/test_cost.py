@@ -100,5 +100,5 @@ def test_large_entries_are_uploaded_once_and_deleted_with_their_topic() -> None:
             send(producer, "large", [{"value": b"after"}], index)
         assert list(map(crc32, stored(cluster, "large")[index])) == list(map(crc32, [*values, b"after"]))
         retained = min(key for key in large_objects() if "/entry/" in key)
-        cluster.klamm("topic", "delete", "large", "--yes")
+        cluster.klamm("topic", "delete", "large")
         wait_for("the retained entries are deleted", lambda: retained not in large_objects())

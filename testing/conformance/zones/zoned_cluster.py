@@ -14,7 +14,7 @@ from confluent_kafka.admin import AdminClient
 from processes import CACHE, DEADLINE_S, PASSWORD, PORTS, spawn, wait_for, wait_for_line
 from servers import S3, S3_CREDENTIALS
 
-from clients import create_topic, read
+from clients import create_topic, read  # type: ignore[attr-defined]  # mypy finds the folder clients/ at the root
 
 KLAMM = Path(os.environ.get("KLAMM_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug/klamm")
 BROKER_IDS = {"a": 1, "b": 2, "c": 3}
@@ -24,7 +24,7 @@ ZONE_SETTINGS = {"klamm.zone.subnets": "127.0.0.0/8=a", "klamm.zone.listeners": 
 
 class ZonedCluster(Cluster):
     def settings(self, index: int, compacts: bool) -> dict[str, str]:
-        settings = super().settings(index, compacts) | {"peer.listen": self.peers[index], "broker.rack": "abc"[index]}
+        settings: dict[str, str] = super().settings(index, compacts) | {"peer.listen": self.peers[index], "broker.rack": "abc"[index]}
         del settings["cluster.brokers"]
         return settings
 
@@ -59,7 +59,7 @@ class ZonedCluster(Cluster):
         """Creates a topic, and returns a partition whose owner is in zone c."""
         create_topic(self, topic, PARTITIONS, config)
         self.await_leader(topic, "a")
-        found = []
+        found: list[int] = []
 
         def find() -> list[int]:
             found.extend(index for index, owner in self.owners(topic).items() if owner == BROKER_IDS["c"])
@@ -77,7 +77,7 @@ class ZonedCluster(Cluster):
         counts = []
         for address in self.http:
             with urllib.request.urlopen(urllib.request.Request(f"http://{address}/metrics", headers=headers)) as response:
-                rows = re.findall(rf"^{pattern} (\d+)", response.read().decode(), re.MULTILINE)
+                rows = re.findall(rf"^{pattern}\S* (\d+)", response.read().decode(), re.MULTILINE)
             counts.append(sum(map(int, rows)))
         return counts
 
