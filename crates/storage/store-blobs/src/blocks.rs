@@ -143,7 +143,33 @@ impl BlockCache {
         total: u64,
     ) {
         let (first, end) = (range.start / BLOCK_BYTES, range.end.div_ceil(BLOCK_BYTES));
-        let mut blocks = first..end.min(first + BLOCKS_PER_REQUEST);
+        self.prefetch_blocks(blobs, name, first..end.min(first + BLOCKS_PER_REQUEST), total);
+    }
+
+    /// Starts to load at least the first `bytes` of a range that gets no read-ahead. The requests end at fixed positions, so calls for a
+    /// range whose start advances make few of them.
+    pub(crate) fn prefetch_at_least(
+        self: &Arc<Self>,
+        blobs: &Arc<dyn Blobs>,
+        name: &Arc<str>,
+        (range, bytes): (Range<u64>, u64),
+        total: u64,
+    ) {
+        let (mut first, end) = (range.start / BLOCK_BYTES, range.end.div_ceil(BLOCK_BYTES));
+        while first < end && first * BLOCK_BYTES < range.start + bytes {
+            let next = (first + 1).next_multiple_of(READ_AHEAD_BLOCKS).min(end);
+            self.prefetch_blocks(blobs, name, first..next, total);
+            first = next;
+        }
+    }
+
+    fn prefetch_blocks(
+        self: &Arc<Self>,
+        blobs: &Arc<dyn Blobs>,
+        name: &Arc<str>,
+        mut blocks: Range<u64>,
+        total: u64,
+    ) {
         if let Some(missing) = blocks.find(|block| !self.is_cached(name, *block))
             && !self.is_in_flight(name, missing)
         {

@@ -40,7 +40,12 @@ fn prefetch_runs(
         let (start, end) = (byte_range(&run[0]).start, byte_range(&run[run.len() - 1]).end);
         let Ok(part) = stored.part_at(start).map(|number| &stored.parts[number]) else { return };
         let range = start - part.start..part.bytes.min(end - part.start);
-        cache.prefetch(stores.store(&part.blob_name), &stores.name(&part.blob_name), range, part.bytes);
+        let (store, name) = (stores.store(&part.blob_name), stores.name(&part.blob_name));
+        if part.is_entry() {
+            cache.prefetch_at_least(store, &name, (range, RETAINED_PREFETCH_BYTES - bytes), part.bytes);
+        } else {
+            cache.prefetch(store, &name, range, part.bytes);
+        }
         bytes += end - start;
         if bytes >= RETAINED_PREFETCH_BYTES {
             return;

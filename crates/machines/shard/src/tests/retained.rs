@@ -22,6 +22,7 @@ struct Bucket {
     journal: MemoryStore,
     blobs: Arc<MemoryBlobs>,
     listed_names: AtomicUsize,
+    gets: AtomicUsize,
 }
 
 #[async_trait::async_trait]
@@ -31,6 +32,7 @@ impl Driver for Bucket {
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+        self.gets.fetch_add(1, Relaxed);
         self.journal.get(name).await
     }
 
@@ -64,7 +66,7 @@ impl Bucket {
             Arc::clone(self) as _,
             log,
             index,
-            BlockCache::new(32 << 20),
+            BlockCache::new(128 << 20),
             Pace::OBJECT,
         )
     }
@@ -200,4 +202,19 @@ async fn next_owner_deletes_leftovers_among_retained_entries_but_no_takeover() {
     settle(&bucket.serve().await).await;
     assert_eq!(bucket.retained_and_copied().await, (1, 2));
     assert!(bucket.get(Name::Entry(Key { epoch: Epoch(0), slot: Slot(0) })).await.unwrap().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn sequential_reader_makes_about_one_get_for_each_entry() {
+    let (bucket, owner) = Bucket::with_owner().await;
+    for _ in 0..8 {
+        write_entry(&owner, "A", MIB, &[0; 5]).await;
+    }
+    settle(&owner).await;
+    bucket.gets.store(0, Relaxed);
+    for offset in 0..40 {
+        assert_eq!(owner.partitions.read(&owner.view(0), offset, 0, true).await.unwrap().end, offset + 1);
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    assert!((8..=10).contains(&bucket.gets.load(Relaxed)), "{:?}", bucket.gets);
 }
