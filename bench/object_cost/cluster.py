@@ -63,7 +63,8 @@ class Cluster:
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="klamm-object-cost-", dir="/dev/shm")))
         self.zones = network.create_namespaces(stack) if namespaces else [Zone(name) for name in network.ZONES]
         # Without TLS, a broker signs each byte that it sends to another host. That would take most of its CPU time.
-        host, self.certificate = (network.STORE_HOST, self.folder / "store.pem") if namespaces else (network.LOOPBACK, None)
+        self.certificate = self.folder / "store.pem" if namespaces else None
+        host = network.STORE_HOST if namespaces else network.LOOPBACK
         self.store = Store(host, options.store_gigabytes * 1e9, options.jitter, self.certificate)
         stack.callback(self.store.stop)
         self.brokers: list[Server] = []
