@@ -284,7 +284,7 @@ keys! {
     klamm_zone_subnets: String, "klamm.zone.subnets" = "", Kind::Text;
     /// The mean time between a broker's small puts to an object store; 0: no limit. Empty: 250 in new clusters.
     klamm_put_interval_ms: Option<i64>, "klamm.put.interval.ms" = "", Kind::Optional(&Kind::Millis { min: 0, max: 1500 });
-    /// The bytes per second up to which one broker owns all shards in an object store. Empty: 8MiB if the put interval exceeds 250, else 0.
+    /// Bytes a second up to which one broker owns all object shards. Empty: 8MiB at put intervals over 250 ms.
     klamm_consolidate_bytes: Option<i64>, "klamm.consolidate.bytes" = "", Kind::Optional(&Kind::Bytes { min: 0, max: 1 << 40 });
     /// A shard writes small produce requests at most once in this time, which saves CPU time and syncs; 0: at once.
     klamm_write_interval_ms: u64, "klamm.write.interval.ms" = "0", Kind::Millis { min: 0, max: 100 };
