@@ -40,6 +40,29 @@ def test_default_budget_bounds_the_puts_of_many_shards() -> None:
         assert any("/blob/bundles/" in key for key in cluster.server.keys())
 
 
+def test_frequent_checkpoints_share_their_listings() -> None:
+    checkpoints, listings_per_minute, margin = 20, 3, 15
+    with running(NO_ZONES | {"klamm.journal.file.bytes": "1MiB"}) as cluster:
+        create_topic(cluster, "busy", 1)
+        producer, lists = new_producer(cluster), 'klamm_store_requests_total{.*request="list".*}'
+
+        def write_until_segments(count: int) -> None:
+            def write_and_count() -> bool:
+                send(producer, "busy", [{"value": bytes(600_000)}] * 2)
+                segments.update(key for key in cluster.server.keys() if "/segments/" in key)
+                return len(segments) >= count
+
+            wait_for(f"{count} files are sealed", write_and_count)
+
+        segments: set[str] = set()
+        write_until_segments(3)
+        started, before = time.monotonic(), cluster.counter(lists)
+        write_until_segments(3 + checkpoints)
+        listed = max(after - earlier for after, earlier in zip(cluster.counter(lists), before, strict=True))
+        assert listed <= listings_per_minute * (time.monotonic() - started) / 60 + margin
+        wait_for("superseded markers are deleted", lambda: sum("/head/" in key for key in cluster.server.keys()) < checkpoints / 2)
+
+
 def test_a_thousand_requests_of_one_connection_wait_for_the_same_put() -> None:
     """librdkafka sends a request for each partition, every 5 ms."""
     with running(NO_ZONES) as cluster:

@@ -8,6 +8,7 @@
 //! Invariant: an owner deletes only chunks of its own epoch and earlier ones, and its checkpoints refer only to chunks of its own epoch. So
 //! an owner that was replaced, and does not know it yet, deletes nothing that its successor's checkpoints need.
 
+mod listing_cache;
 mod manifest;
 mod offline;
 
@@ -20,7 +21,10 @@ use klamm_model::{Epoch, Slot};
 use klamm_store::{EntryHash, SnapshotError, Snapshots};
 
 use self::manifest::SaveTarget;
-pub(crate) use self::manifest::{ChunkHashCache, LoadedChunkRanges, Manifest};
+pub(crate) use self::{
+    listing_cache::ListingCache,
+    manifest::{ChunkHashCache, LoadedChunkRanges, Manifest},
+};
 
 /// The maximum size of a chunk, unless it consists of a single larger pair.
 const CHUNK_BYTES_MAX: usize = 1 << 20;

@@ -38,7 +38,7 @@ use self::{
 };
 use crate::{
     PartitionsView, Shard, ShardState, TakeoverPermit, View,
-    checkpoint::{Checkpoint, ChunkHashCache, RollPoint},
+    checkpoint::{Checkpoint, ChunkHashCache, ListingCache, RollPoint},
     cleaning::SegmentCleaner,
     halt::Halt,
     handle::{QUEUED_REQUESTS_MAX, Request, ShardProgress},
@@ -264,6 +264,8 @@ struct Owner<'a, M: Machine, V> {
     /// The newest checkpoint of this owner.
     checkpoint: Option<Checkpoint>,
     chunk_hashes: ChunkHashCache,
+    /// The shard's store, with a [`ListingCache`] if listings count against a put budget.
+    checkpoint_store: ShardStore,
     /// Callers of [`Shard::checkpoint`], each with the slot that the journal's head has to reach.
     checkpoint_waiters: Vec<(Slot, oneshot::Sender<()>)>,
     background_job: Option<BoxFuture<'static, Result<JobOutput, SegmentError>>>,
@@ -302,6 +304,12 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
         } = loaded;
         let sweep =
             sweep_snapshots(context.config.shard, ownership.epoch, referenced_chunks, context.store.clone());
+        let (budget, mut checkpoint_store) =
+            (BudgetGate::new(context.store.journal.gate()), context.store.clone());
+        if budget.exists() {
+            let clock = Arc::clone(&context.env.clock);
+            checkpoint_store.snapshots = Arc::new(ListingCache::new(checkpoint_store.snapshots, clock));
+        }
         Self {
             context,
             view,
@@ -320,12 +328,13 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             gathering: BatchLinger::new(context.store.pace, context.config.recent_writes.clone()),
             group_commit: GroupCommit::default(),
             write_interval: WriteInterval::default(),
-            budget: BudgetGate::new(context.store.journal.gate()),
+            budget,
             backlog: BacklogThrottle::default(),
             inherited_time_ms: last_time_ms,
             trimmed,
             checkpoint: None,
             chunk_hashes: ChunkHashCache::default(),
+            checkpoint_store,
             checkpoint_waiters: Vec::new(),
             background_job: Some(sweep.map(Ok).boxed()),
             cleaner: SegmentCleaner::new(context.config.shard, &context.store, &context.progress),

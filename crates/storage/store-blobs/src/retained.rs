@@ -88,7 +88,7 @@ impl RemoteShard {
     pub(crate) async fn list_trimmable_entries(&self, end: Slot) -> Result<Vec<Name>, DriverError> {
         let start = self.table.lock().last_retained_below(self.head());
         let mut names =
-            self.driver.list(start.map_or(Listing::EntriesBelow(end), Listing::EntriesFrom)).await?;
+            self.driver.list_for_trim(start.map_or(Listing::EntriesBelow(end), Listing::EntriesFrom)).await?;
         let table = self.table.lock();
         let is_retained = |key| table.retains(key) && !planted(Bug::TrimRetainedEntries);
         names.retain(|name| matches!(*name, Name::Entry(key) if key.slot < end && !is_retained(key)));

@@ -135,6 +135,13 @@ impl Driver for RemoteShard {
         }
     }
 
+    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+        match listing {
+            Listing::EntriesBelow(end) => self.list_trimmable_entries(end).await,
+            Listing::Heads | Listing::EntriesFrom(_) => self.driver.list_for_trim(listing).await,
+        }
+    }
+
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
         self.entries.evict(names);
         self.driver.delete(names).await

@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::{
+    direct_names::DirectNames,
     format::{LogId, add_link, split_link},
     gate::Gate,
     reader::CONCURRENT_GETS_MAX,
@@ -34,6 +35,7 @@ pub(crate) struct BundlingDriver {
     direct: Arc<dyn Driver>,
     gate: Arc<Gate>,
     index: Mutex<JournalIndex>,
+    direct_names: Mutex<DirectNames>,
 }
 
 /// The links and bundled entries that this driver has seen.
@@ -111,7 +113,8 @@ fn is_takeover(entry: &Value) -> bool {
 impl BundlingDriver {
     pub(crate) fn new(shared: Arc<Shared>, shard: ShardId) -> Self {
         let gate = Arc::new(Gate::new(Arc::clone(&shared), Some(shard)));
-        Self { direct: shared.backend.driver(shard), shared, shard, gate, index: Mutex::default() }
+        let (index, direct_names) = Default::default();
+        Self { direct: shared.backend.driver(shard), shared, shard, gate, index, direct_names }
     }
 
     /// Chooses the place of an entry. Entries get here in the order of their slots, because a put calls this in its first poll.
@@ -240,7 +243,10 @@ impl Driver for BundlingDriver {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         let link = match name {
             Name::Head(_) => head_key(&value).and_then(|head| self.index.lock().log_of(head)),
-            Name::Entry(key) if is_takeover(&value) => self.fence(key).await.map(|()| None)?,
+            Name::Entry(key) if is_takeover(&value) => {
+                *self.direct_names.lock() = DirectNames::default();
+                self.fence(key).await.map(|()| None)?
+            }
             Name::Entry(key) => match self.route(key, &value) {
                 Route::Direct { link } => link,
                 Route::Bundle(stored) => match stored.await {
@@ -250,6 +256,7 @@ impl Driver for BundlingDriver {
                 },
             },
         };
+        self.direct_names.lock().insert(name);
         self.direct.put(name, add_link(link, value), written).await?;
         if let (Name::Entry(key), None) = (name, link) {
             self.index.lock().unlinked.insert(key);
@@ -309,8 +316,20 @@ impl Driver for BundlingDriver {
         Ok(names)
     }
 
+    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+        let now = self.shared.clock.monotonic();
+        let missing = self.direct_names.lock().missing_listing(listing, now);
+        if let Some(missing) = missing {
+            let names = self.direct.list(missing).await?;
+            self.direct_names.lock().on_listed(missing, names, now);
+        }
+        Ok(self.direct_names.lock().select(listing))
+    }
+
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
-        self.direct.delete(names).await
+        self.direct.delete(names).await?;
+        self.direct_names.lock().remove(names);
+        Ok(())
     }
 
     fn gate(&self) -> Option<Arc<dyn WriteGate>> {

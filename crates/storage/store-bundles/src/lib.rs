@@ -7,7 +7,7 @@
 //! Code map:
 //!
 //! - [`BundlingBackend`] wraps an object store, and runs the tasks `writer` and `cleanup`.
-//! - `driver` finds an entry in either of its two places, and `reader` reads and seals logs.
+//! - `driver` finds an entry in either of its two places, `direct_names` saves its trims their listings, and `reader` reads and seals logs.
 //! - `gate` tells a shard when to write. `state` is the state that gates, drivers and tasks share.
 //! - `budget` is the token bucket, `alignment` times the bundles of a proxy, and `format` has the names and encodings.
 
@@ -15,6 +15,7 @@ mod alignment;
 mod backend;
 mod budget;
 mod cleanup;
+mod direct_names;
 mod driver;
 mod format;
 mod gate;

@@ -9,8 +9,8 @@ use klamm_env::Clock;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
     Admission, AppendError, Backend, Blobs, Bundled, Carrier, Claim, ConnectError, Driver, Entry, EntryKind,
-    Head, Header, Journal as _, LARGE_PUT_BYTES, Nonce, Ownership, ReadError, Staging as _, WriteGate,
-    Written, acquire,
+    Head, Header, Journal as _, Key, LARGE_PUT_BYTES, LISTING_AGE_MAX, Listing, Name, Nonce, Ownership,
+    ReadError, Staging as _, WriteGate, Written, acquire,
     entry::crc32c,
     memory::{MemoryBlobs, MemoryStore},
 };
@@ -307,4 +307,25 @@ async fn alignment_does_not_lift_the_budget() {
         stage(&proxy).await;
     }
     assert!(store.monotonic() >= 134 * INTERVAL, "{:?}", store.monotonic());
+}
+
+#[tokio::test(start_paused = true)]
+async fn trims_delete_own_entries_at_once_and_late_puts_after_the_next_listing() {
+    let store = Store::new();
+    let (broker, direct) = (store.broker(1), store.driver(ShardId(1)));
+    let mut owner = Owner::new(&broker, 1).await;
+    owner.write(1).await.unwrap();
+    let late = Name::Entry(Key { epoch: owner.at.epoch, slot: Slot(1) });
+    let value = direct.get(late).await.unwrap().unwrap();
+    let mut trim_and_count_entries = async || {
+        owner.write_all(&[LARGE_PUT_BYTES; 2]).await;
+        owner.trim_to_last_entry().await;
+        assert_eq!(direct.list(Listing::Heads).await.unwrap().len(), 1);
+        direct.list(Listing::EntriesBelow(Slot(u64::MAX))).await.unwrap().len()
+    };
+    assert_eq!(trim_and_count_entries().await, 2, "the Takeover and the head's entry stay");
+    direct.put(late, value, Written::ignore()).await.unwrap();
+    assert_eq!(trim_and_count_entries().await, 3);
+    sleep(LISTING_AGE_MAX).await;
+    assert_eq!(trim_and_count_entries().await, 2);
 }

@@ -277,16 +277,30 @@ impl<D: Driver> Carrier<D> {
         Err(AppendError::Unknown(key.slot, last_error.clone()))
     }
 
+    async fn get_head(&self, slot: Slot) -> Result<Option<Head>, ReadError> {
+        let Some(value) = self.driver.get(Name::Head(slot)).await.map_err(io_error)? else { return Ok(None) };
+        let value = flatten(value);
+        Head::decode(&value).map(Some).ok_or_else(|| {
+            let what = if Head::is_newer(&value) {
+                self.newer.insert(slot);
+                format!("{NEWER_RELEASE_PHRASE}: the head marker has an unknown version; use a newer release")
+            } else {
+                "the head marker is damaged".to_owned()
+            };
+            ReadError::Damaged { slot, what }
+        })
+    }
+
     /// Makes sure that a head marker that was read is durable. Returns false if the store no longer has it.
     async fn confirm_head(&self, head: &Head) -> Result<bool, DriverError> {
         self.driver.confirm(Name::Head(head.slot), &head.encode()).await
     }
 
     async fn delete_below(&self, slot: Slot) -> Result<(), DriverError> {
-        let mut names = self.driver.list(Listing::Heads).await?;
+        let mut names = self.driver.list_for_trim(Listing::Heads).await?;
         names.retain(|name| matches!(name, Name::Head(head) if *head < slot));
         let mut unknown = Vec::new();
-        for name in self.driver.list(Listing::EntriesBelow(slot)).await? {
+        for name in self.driver.list_for_trim(Listing::EntriesBelow(slot)).await? {
             let Name::Entry(key) = name else { continue };
             match self.chain.lock().is_key_trimmable(key) {
                 Some(true) => names.push(name),
@@ -404,20 +418,10 @@ impl<D: Driver> Journal for Carrier<D> {
     async fn head(&self) -> Result<Option<Head>, ReadError> {
         for _ in 0..SCAN_TRIES_MAX {
             let heads = self.driver.list(Listing::Heads).await.map_err(io_error)?;
-            let Some(name @ Name::Head(slot)) = heads.last().copied() else { return Ok(None) };
+            let Some(Name::Head(slot)) = heads.last().copied() else { return Ok(None) };
             // A marker that was superseded may have been deleted since the listing. In that case, list again.
-            if let Some(value) = self.driver.get(name).await.map_err(io_error)? {
-                let value = flatten(value);
-                return Head::decode(&value).map(Some).ok_or_else(|| {
-                    let what = match Head::is_newer(&value) {
-                        true => {
-                            self.newer.insert(slot);
-                            format!("{NEWER_RELEASE_PHRASE}: the head marker has an unknown version; use a newer release")
-                        }
-                        false => "the head marker is damaged".to_owned(),
-                    };
-                    ReadError::Damaged { slot, what }
-                });
+            if let Some(head) = self.get_head(slot).await? {
+                return Ok(Some(head));
             }
         }
         Err(ReadError::Io("concurrent trims invalidated every read of the head marker; try again".to_owned()))
@@ -441,8 +445,10 @@ impl<D: Driver> Journal for Carrier<D> {
             if failures > 0 {
                 self.driver.rest(failures).await;
             }
+            let mut marker = None;
             match self.driver.put(name, vec![head.encode()], Written::ignore()).await {
-                Ok(()) | Err(PutError::Exists) => {}
+                Ok(()) => marker = self.get_head(head.slot).await.map_err(|e| trim_error(&e))?,
+                Err(PutError::Exists) => {}
                 Err(error @ PutError::Refused(_)) => return Err(trim_error(&error)),
                 Err(PutError::Unknown(_)) => {
                     if self.driver.get(name).await.map_err(|e| trim_error(&e))?.is_none() {
@@ -450,9 +456,10 @@ impl<D: Driver> Journal for Carrier<D> {
                     }
                 }
             }
-            let highest = self.head().await.map_err(|e| trim_error(&e))?;
-            if let Some(other) =
-                highest.as_ref().filter(|highest| highest.slot == head.slot && **highest != head)
+            if marker.is_none() {
+                marker = self.head().await.map_err(|e| trim_error(&e))?;
+            }
+            if let Some(other) = marker.as_ref().filter(|marker| marker.slot == head.slot && **marker != head)
             {
                 return Err(TrimError(format!(
                     "slot {} is the head of another checkpoint already",
@@ -461,8 +468,8 @@ impl<D: Driver> Journal for Carrier<D> {
             }
             // A store may report a name as taken although nothing was written. So delete entries only after reading a marker and confirming
             // that it is durable.
-            if let Some(highest) = highest.filter(|highest| highest.slot >= head.slot)
-                && self.confirm_head(&highest).await.map_err(|e| trim_error(&e))?
+            if let Some(marker) = marker.filter(|marker| marker.slot >= head.slot)
+                && self.confirm_head(&marker).await.map_err(|e| trim_error(&e))?
             {
                 return self.delete_below(head.slot).await.map_err(|e| trim_error(&e));
             }

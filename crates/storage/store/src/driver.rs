@@ -54,6 +54,9 @@ pub enum Name {
     Head(Slot),
 }
 
+/// How long an owner on an object store may reuse a listing to find unused values. Such a store bills a listing like a put.
+pub const LISTING_AGE_MAX: Duration = Duration::from_secs(60);
+
 /// Selects the names that `Driver::list` returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Listing {
@@ -152,6 +155,12 @@ pub trait Driver: Send + Sync + 'static {
         Ok(true)
     }
 
+    /// Like `list`, but only for finding the names to delete. It may return absent names, and omit the late puts of the last
+    /// [`LISTING_AGE_MAX`].
+    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+        self.list(listing).await
+    }
+
     /// Returns the gate at which the journal's owner waits for its broker's put budget, if the store can have one.
     fn gate(&self) -> Option<Arc<dyn WriteGate>> {
         None
@@ -232,6 +241,9 @@ impl<D: Driver + ?Sized> Driver for Arc<D> {
     }
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         (**self).list(listing).await
+    }
+    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+        (**self).list_for_trim(listing).await
     }
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
         (**self).delete(names).await

@@ -44,7 +44,8 @@ pub use batch_time::BatchTime;
 pub use blobs::{BlobError, BlobInfo, Blobs};
 pub use carrier::Carrier;
 pub use driver::{
-    Driver, DriverError, Listing, Name, PutError, Small, Value, Written, flatten, slice, value_bytes,
+    Driver, DriverError, LISTING_AGE_MAX, Listing, Name, PutError, Small, Value, Written, flatten, slice,
+    value_bytes,
 };
 pub use entry::{Entry, EntryHash, EntryKind, Header, Key, Nonce};
 pub use extent_list::{ExtentIter, ExtentList};

@@ -202,7 +202,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     fn start_seal(&mut self, delay: Duration) {
         let boundary = self.boundaries.front().expect("called for a boundary");
         let (slots, machine, epoch, store) =
-            (boundary.slots.clone(), boundary.machine.clone(), self.epoch, self.context.store.clone());
+            (boundary.slots.clone(), boundary.machine.clone(), self.epoch, self.checkpoint_store.clone());
         let (shard, clock, log_limit) =
             (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::once_per_minute());
         let (previous, hashes) = (self.checkpoint.clone(), self.chunk_hashes.clone());
@@ -242,7 +242,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         assert_eq!(boundary.slots.end, checkpoint.slot, "checkpoints are made in order");
         let (key_epoch, hash) = boundary.entry.expect("a boundary is sealed only after an entry follows it");
         self.checkpoint = Some(checkpoint.clone());
-        let store = self.context.store.clone();
+        let store = self.checkpoint_store.clone();
         let (shard, clock, log_limit) =
             (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::once_per_minute());
         let head = Head { slot: checkpoint.slot, key_epoch, hash, checkpoint: checkpoint.encode() };
