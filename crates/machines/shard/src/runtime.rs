@@ -264,8 +264,8 @@ struct Owner<'a, M: Machine, V> {
     /// The newest checkpoint of this owner.
     checkpoint: Option<Checkpoint>,
     chunk_hashes: ChunkHashCache,
-    /// The shard's store, with a [`ListingCache`] if listings count against a put budget.
-    checkpoint_store: ShardStore,
+    /// None unless the journal is on an object store, which bills listings.
+    listing_cache: Option<Arc<ListingCache>>,
     /// Callers of [`Shard::checkpoint`], each with the slot that the journal's head has to reach.
     checkpoint_waiters: Vec<(Slot, oneshot::Sender<()>)>,
     background_job: Option<BoxFuture<'static, Result<JobOutput, SegmentError>>>,
@@ -304,12 +304,10 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
         } = loaded;
         let sweep =
             sweep_snapshots(context.config.shard, ownership.epoch, referenced_chunks, context.store.clone());
-        let (budget, mut checkpoint_store) =
-            (BudgetGate::new(context.store.journal.gate()), context.store.clone());
-        if budget.exists() {
-            let clock = Arc::clone(&context.env.clock);
-            checkpoint_store.snapshots = Arc::new(ListingCache::new(checkpoint_store.snapshots, clock));
-        }
+        let budget = BudgetGate::new(context.store.journal.gate());
+        let listing_cache = budget.exists().then(|| {
+            Arc::new(ListingCache::new(Arc::clone(&context.store.snapshots), Arc::clone(&context.env.clock)))
+        });
         Self {
             context,
             view,
@@ -334,7 +332,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             trimmed,
             checkpoint: None,
             chunk_hashes: ChunkHashCache::default(),
-            checkpoint_store,
+            listing_cache,
             checkpoint_waiters: Vec::new(),
             background_job: Some(sweep.map(Ok).boxed()),
             cleaner: SegmentCleaner::new(context.config.shard, &context.store, &context.progress),

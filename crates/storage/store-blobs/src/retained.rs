@@ -87,12 +87,15 @@ impl RemoteShard {
     /// not grow with the shard.
     pub(crate) async fn list_trimmable_entries(&self, end: Slot) -> Result<Vec<Name>, DriverError> {
         let start = self.table.lock().last_retained_below(self.head());
-        let mut names =
-            self.driver.list_for_trim(start.map_or(Listing::EntriesBelow(end), Listing::EntriesFrom)).await?;
+        let listing = start.map_or(Listing::EntriesBelow(end), Listing::EntriesFrom);
+        Ok(self.select_trimmable(self.driver.list_for_trim(listing).await?, end))
+    }
+
+    pub(crate) fn select_trimmable(&self, mut names: Vec<Name>, end: Slot) -> Vec<Name> {
         let table = self.table.lock();
         let is_retained = |key| table.retains(key) && !planted(Bug::TrimRetainedEntries);
         names.retain(|name| matches!(*name, Name::Entry(key) if key.slot < end && !is_retained(key)));
-        Ok(names)
+        names
     }
 
     pub(crate) async fn list_entries_if_any_is_retained(&self) -> Result<Vec<Key>, SegmentError> {

@@ -130,7 +130,8 @@ impl Driver for RemoteShard {
 
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         match listing {
-            Listing::EntriesBelow(end) => self.list_trimmable_entries(end).await,
+            // A wrapper may not forward `list_for_trim`, and its trims must not see retained entries either.
+            Listing::EntriesBelow(end) => Ok(self.select_trimmable(self.driver.list(listing).await?, end)),
             Listing::Heads | Listing::EntriesFrom(_) => self.driver.list(listing).await,
         }
     }

@@ -1,4 +1,7 @@
-//! Tracks the names that a journal has in the store, so that most trims need no listing. The caller passes the monotonic time.
+//! Tracks the names that a journal has in the store, so that most trims of a busy shard need no listing. The caller passes the monotonic
+//! time.
+//!
+//! Invariant: a trim skips its listing only if records follow its marker. Their trim comes later, so late puts are still found.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -9,18 +12,27 @@ use klamm_store::{Key, LISTING_AGE_MAX, Listing, Name};
 #[derive(Default)]
 pub(crate) struct DirectNames {
     names: BTreeSet<Name>,
+    head: Option<Slot>,
+    /// The slot of the last entry with records, direct or bundled.
+    last_records: Option<Slot>,
     heads_listed: Option<Duration>,
-    entries_listed: Option<Duration>,
-    /// The entries below this key are retained by segments, and are not tracked.
-    first_entry: Option<Key>,
+    /// The time of the last listing of entries, and the first key that its trim wanted.
+    entries_listed: Option<(Duration, Option<Key>)>,
 }
 
-fn first_entry(listing: Listing) -> Option<Key> {
+fn first_key(listing: Listing) -> Option<Key> {
     if let Listing::EntriesFrom(first) = listing { Some(first) } else { None }
 }
 
 impl DirectNames {
+    pub(crate) fn on_records(&mut self, slot: Slot) {
+        self.last_records = self.last_records.max(Some(slot));
+    }
+
     pub(crate) fn insert(&mut self, name: Name) {
+        if let Name::Head(slot) = name {
+            self.head = Some(slot);
+        }
         self.names.insert(name);
     }
 
@@ -32,32 +44,34 @@ impl DirectNames {
 
     /// Returns the listing that the store has to serve before [`Self::select`] can answer `wanted`.
     pub(crate) fn missing_listing(&self, wanted: Listing, now: Duration) -> Option<Listing> {
-        let entries_listed = self.entries_listed.filter(|_| first_entry(wanted) >= self.first_entry);
-        let (listed, listing) = match wanted {
-            Listing::Heads => (self.heads_listed, wanted),
-            // Later trims need the entries that earlier owners have put above this one's slot.
-            Listing::EntriesBelow(_) => (entries_listed, Listing::EntriesBelow(Slot(u64::MAX))),
-            Listing::EntriesFrom(_) => (entries_listed, wanted),
+        // Later trims need the entries that earlier owners have put above this one's slot.
+        let entries_from =
+            |key: Option<Key>| key.map_or(Listing::EntriesBelow(Slot(u64::MAX)), Listing::EntriesFrom);
+        let (listed, listing) = match (wanted, self.entries_listed) {
+            (Listing::Heads, _) => (self.heads_listed, wanted),
+            (_, None) => (None, entries_from(first_key(wanted))),
+            // The listing also covers the trims that had none.
+            (_, Some((listed, first))) => (Some(listed), entries_from(first.min(first_key(wanted)))),
         };
-        listed.is_none_or(|listed| now >= listed + LISTING_AGE_MAX).then_some(listing)
+        let is_recent = listed.is_some_and(|listed| now < listed + LISTING_AGE_MAX);
+        (!is_recent || self.last_records < self.head).then_some(listing)
     }
 
-    pub(crate) fn on_listed(&mut self, listing: Listing, names: Vec<Name>, now: Duration) {
-        self.names.extend(names);
-        if listing == Listing::Heads {
+    /// Takes the result of [`Self::missing_listing`] for `wanted`.
+    pub(crate) fn on_listed(&mut self, wanted: Listing, names: Vec<Name>, now: Duration) {
+        if wanted == Listing::Heads {
             self.heads_listed = Some(now);
         } else {
-            self.entries_listed = Some(now);
+            self.entries_listed = Some((now, first_key(wanted)));
+            // The puts from the head on may still be in flight.
+            self.names.retain(|name| !matches!(name, Name::Entry(key) if Some(key.slot) < self.head));
         }
+        self.names.extend(names);
     }
 
-    /// Returns the names of a listing, and stops tracking the entries before its start.
-    pub(crate) fn select(&mut self, listing: Listing) -> Vec<Name> {
-        if listing != Listing::Heads {
-            self.first_entry = first_entry(listing);
-            self.names.retain(|name| !matches!(name, Name::Entry(key) if Some(*key) < self.first_entry));
-        }
-        let is_selected = |name: &Name| match (listing, name) {
+    /// Returns the names for a trim. For `EntriesFrom`, they include the earlier entries of the last listing.
+    pub(crate) fn select(&self, wanted: Listing) -> Vec<Name> {
+        let is_selected = |name: &Name| match (wanted, name) {
             (Listing::Heads, Name::Head(_)) | (Listing::EntriesFrom(_), Name::Entry(_)) => true,
             (Listing::EntriesBelow(end), Name::Entry(key)) => key.slot < end,
             _ => false,
@@ -68,13 +82,17 @@ impl DirectNames {
 
 #[cfg(test)]
 #[test]
-fn entries_that_are_no_longer_tracked_are_listed_again() {
+fn a_listing_covers_the_trims_without_one_and_drops_absent_names() {
     let key = |slot| Key { epoch: klamm_model::Epoch(1), slot: Slot(slot) };
-    let (from, now, mut names) =
-        (|slot| Listing::EntriesFrom(key(slot)), Duration::ZERO, DirectNames::default());
-    names.on_listed(from(1), vec![Name::Entry(key(1)), Name::Entry(key(5))], now);
-    assert_eq!(names.select(from(3)), [Name::Entry(key(5))]);
-    assert_eq!(names.missing_listing(from(4), now), None);
-    assert_eq!(names.missing_listing(from(2), now), Some(from(2)));
-    assert!(names.missing_listing(Listing::EntriesBelow(Slot(9)), now).is_some());
+    let (from, entry) = (|slot| Listing::EntriesFrom(key(slot)), |slot| Name::Entry(key(slot)));
+    let mut names = DirectNames::default();
+    names.on_listed(from(1), vec![entry(2)], Duration::ZERO);
+    names.on_records(Slot(9));
+    names.insert(entry(9));
+    names.insert(Name::Head(Slot(8)));
+    assert_eq!(names.missing_listing(from(5), Duration::ZERO), None);
+    assert_eq!(names.missing_listing(from(5), LISTING_AGE_MAX), Some(from(1)));
+    names.on_listed(from(5), vec![entry(3)], LISTING_AGE_MAX);
+    assert_eq!(names.select(from(5)), [entry(3), entry(9)]);
+    assert_eq!(names.missing_listing(from(7), 2 * LISTING_AGE_MAX), Some(from(5)));
 }

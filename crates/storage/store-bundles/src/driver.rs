@@ -105,9 +105,8 @@ fn head_key(marker: &Value) -> Option<Key> {
     Head::decode(&flatten(marker.clone())).map(|head| Key { epoch: head.key_epoch, slot: head.slot })
 }
 
-fn is_takeover(entry: &Value) -> bool {
-    let header = entry.first().and_then(|first| Header::decode(first).ok());
-    header.is_some_and(|header| header.kind == EntryKind::Takeover)
+fn header(entry: &Value) -> Option<Header> {
+    Header::decode(entry.first()?).ok()
 }
 
 impl BundlingDriver {
@@ -241,9 +240,13 @@ impl BundlingDriver {
 #[async_trait]
 impl Driver for BundlingDriver {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
+        let header = header(&value);
+        if let Some(Header { kind: EntryKind::Records, key, payload_bytes: 1.., .. }) = header {
+            self.direct_names.lock().on_records(key.slot);
+        }
         let link = match name {
             Name::Head(_) => head_key(&value).and_then(|head| self.index.lock().log_of(head)),
-            Name::Entry(key) if is_takeover(&value) => {
+            Name::Entry(key) if header.is_some_and(|header| header.kind == EntryKind::Takeover) => {
                 *self.direct_names.lock() = DirectNames::default();
                 self.fence(key).await.map(|()| None)?
             }
@@ -321,7 +324,7 @@ impl Driver for BundlingDriver {
         let missing = self.direct_names.lock().missing_listing(listing, now);
         if let Some(missing) = missing {
             let names = self.direct.list(missing).await?;
-            self.direct_names.lock().on_listed(missing, names, now);
+            self.direct_names.lock().on_listed(listing, names, now);
         }
         Ok(self.direct_names.lock().select(listing))
     }

@@ -310,22 +310,24 @@ async fn alignment_does_not_lift_the_budget() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trims_delete_own_entries_at_once_and_late_puts_after_the_next_listing() {
+async fn late_puts_are_deleted_after_a_minute_or_by_the_last_trim() {
     let store = Store::new();
     let (broker, direct) = (store.broker(1), store.driver(ShardId(1)));
     let mut owner = Owner::new(&broker, 1).await;
     owner.write(1).await.unwrap();
     let late = Name::Entry(Key { epoch: owner.at.epoch, slot: Slot(1) });
     let value = direct.get(late).await.unwrap().unwrap();
-    let mut trim_and_count_entries = async || {
-        owner.write_all(&[LARGE_PUT_BYTES; 2]).await;
+    let mut trim_and_count_entries = async |last_bytes| {
+        owner.write_all(&[LARGE_PUT_BYTES, last_bytes]).await;
         owner.trim_to_last_entry().await;
         assert_eq!(direct.list(Listing::Heads).await.unwrap().len(), 1);
         direct.list(Listing::EntriesBelow(Slot(u64::MAX))).await.unwrap().len()
     };
-    assert_eq!(trim_and_count_entries().await, 2, "the Takeover and the head's entry stay");
-    direct.put(late, value, Written::ignore()).await.unwrap();
-    assert_eq!(trim_and_count_entries().await, 3);
-    sleep(LISTING_AGE_MAX).await;
-    assert_eq!(trim_and_count_entries().await, 2);
+    assert_eq!(trim_and_count_entries(1).await, 1, "only the Takeover stays");
+    for (pause, last_bytes) in [(LISTING_AGE_MAX, 1), (Duration::ZERO, 0)] {
+        direct.put(late, value.clone(), Written::ignore()).await.unwrap();
+        assert_eq!(trim_and_count_entries(1).await, 2);
+        sleep(pause).await;
+        assert_eq!(trim_and_count_entries(last_bytes).await, 1);
+    }
 }

@@ -19,7 +19,7 @@ const GRANT_TIMEOUT: Duration = Duration::from_millis(50);
 /// The time for a bundle's put with its retries, plus a second for each MiB. After it, the items are put on their own.
 const PUT_TIMEOUT: Duration = Duration::from_secs(10);
 const PUT_TRIES_MAX: u32 = 8;
-/// A checkpoint takes up to 9 requests. With this many bundles for each shard, checkpoints use 6 % of the budget.
+/// A checkpoint takes about 9 requests. With this many bundles for each shard, checkpoints use 6 % of the budget.
 const LOG_BUNDLES_PER_SHARD: u32 = 160;
 const LOG_BUNDLES_MIN: u32 = 480;
 const LOG_BUNDLES_MAX: u32 = 2400;

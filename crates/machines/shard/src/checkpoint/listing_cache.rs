@@ -25,8 +25,8 @@ impl ListingCache {
         Self { store, clock, listing: Mutex::default() }
     }
 
-    /// Discards the listing after a failed call, whose outcome is unknown.
-    fn invalidate(&self) {
+    /// Discards the listing. Each failed call does so, because its outcome is unknown.
+    pub(crate) fn invalidate(&self) {
         *self.listing.lock() = None;
     }
 }

@@ -198,11 +198,23 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         }
     }
 
+    /// Returns the store for the next job. It reuses a listing only if the active file has records, so that another checkpoint will follow.
+    fn checkpoint_store(&self) -> ShardStore {
+        let mut store = self.context.store.clone();
+        if let Some(cache) = &self.listing_cache {
+            if self.file_first_write.is_none() {
+                cache.invalidate();
+            }
+            store.snapshots = Arc::clone(cache) as _;
+        }
+        store
+    }
+
     /// Starts the job that, after `delay`, seals the oldest rolled file and saves its snapshot.
     fn start_seal(&mut self, delay: Duration) {
         let boundary = self.boundaries.front().expect("called for a boundary");
         let (slots, machine, epoch, store) =
-            (boundary.slots.clone(), boundary.machine.clone(), self.epoch, self.checkpoint_store.clone());
+            (boundary.slots.clone(), boundary.machine.clone(), self.epoch, self.checkpoint_store());
         let (shard, clock, log_limit) =
             (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::once_per_minute());
         let (previous, hashes) = (self.checkpoint.clone(), self.chunk_hashes.clone());
@@ -242,7 +254,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         assert_eq!(boundary.slots.end, checkpoint.slot, "checkpoints are made in order");
         let (key_epoch, hash) = boundary.entry.expect("a boundary is sealed only after an entry follows it");
         self.checkpoint = Some(checkpoint.clone());
-        let store = self.checkpoint_store.clone();
+        let store = self.checkpoint_store();
         let (shard, clock, log_limit) =
             (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::once_per_minute());
         let head = Head { slot: checkpoint.slot, key_epoch, hash, checkpoint: checkpoint.encode() };
