@@ -165,6 +165,19 @@ def test_fork_does_not_inherit_the_mode(lake, topic):
     assert (len(topic.check()), len(fork.check())) == (1, 2)
 
 
+def test_restored_topic_builds_a_table_of_its_own(tmp_path):
+    backend = Backend(settings={"iceberg.store": str(tmp_path / "tables")})
+    with running(backend) as source, running(backend) as target:
+        original, restored = Topic(source, "saved").create("upsert"), Topic(target, "saved")
+        encode = original.avro(record(number="long"))
+        location = original.commit([{"key": b"%d" % (number % 3), "value": encode({"number": number})} for number in range(5)])["location"]
+        source.klamm("backup", "create", str(tmp_path / "backup"))
+        target.klamm("restore", str(tmp_path / "backup"))
+        restored.mode, restored.decoders = original.mode, original.decoders
+        assert restored.commit([{"key": b"0", "value": None}])["location"] != location
+        assert (len(original.check()), len(restored.check())) == (3, 2)
+
+
 def test_broker_in_memory_removes_its_tables_at_shutdown():
     with running(Backend(settings={"store": "memory:"})) as lake:
         folder = local(Topic(lake, "temporary").create().commit([b"value"])["location"]).parent

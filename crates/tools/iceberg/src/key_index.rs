@@ -138,8 +138,16 @@ impl KeyIndex {
         let (mut rows, mut tombstones) =
             (self.transaction.open_table(ROWS)?, self.transaction.open_table(TOMBSTONES)?);
         for changes in changes.chunk_by(|a, b| a.hash == b.hash) {
-            let hash = changes[0].hash;
-            let (mut row, mut stamp) = match rows.get(hash)?.map(|entry| entry.value()) {
+            // The last change nearly always wins. Storing it returns the previous entry, which saves a second search of the tree.
+            let last @ &KeyChange { hash, .. } = &changes[changes.len() - 1];
+            let mut store = |row: Option<RowId>, stamp| {
+                let previous = match row {
+                    Some(row) => rows.insert(hash, (row.file, row.position, stamp)),
+                    None => rows.remove(hash),
+                };
+                previous.map(|entry| entry.map(|entry| entry.value()))
+            };
+            let (mut row, mut stamp) = match store(last.row, last.stamp)? {
                 Some((file, position, stamp)) => (Some(RowId { file, position }), stamp),
                 None => (None, tombstones.get(hash)?.map_or(changes[0].stamp, |entry| entry.value())),
             };
@@ -151,10 +159,10 @@ impl KeyIndex {
                     stamp = change.stamp;
                 }
             }
-            if let Some(row) = row {
-                rows.insert(hash, (row.file, row.position, stamp))?;
-            } else {
-                rows.remove(hash)?;
+            if (row, stamp) != (last.row, last.stamp) {
+                store(row, stamp)?;
+            }
+            if row.is_none() {
                 tombstones.insert(hash, stamp)?;
             }
         }
