@@ -68,6 +68,25 @@ fn keys_of_streams_groups_apply_unless_klamm_lacks_the_behavior() {
 }
 
 #[test]
+fn invalid_settings_of_streams_groups_start_a_broker_as_in_release_0_1_2() {
+    for text in [
+        "group.streams.session.timeout.ms=10000\ngroup.streams.max.size=5",
+        "group.streams.max.size=many",
+        "group.coordinator.rebalance.protocols=consumer",
+        "group.coordinator.rebalance.protocols=classic,consumer,unknown",
+    ] {
+        assert!(translate(text).iter().all(|one| matches!(one.fate, Fate::Ignored(_))), "{text}");
+    }
+    let timeout_ms = |more| {
+        let config = load(&format!("KAFKA_GROUP_STREAMS_SESSION_TIMEOUT_MS=10000 {more}=6000"));
+        config.unwrap().group_streams_session_timeout_ms
+    };
+    assert_eq!(timeout_ms("KAFKA_GROUP_STREAMS_MAX_SIZE"), 45_000);
+    assert_eq!(timeout_ms("KAFKA_GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS"), 10_000);
+    assert_eq!(timeout_ms("KLAMM_GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS"), 10_000);
+}
+
+#[test]
 fn startup_error_names_all_blocking_settings() {
     let error = load("KAFKA_LOG_CLEANER_ENABLE=false KAFKA_NUM_PARTITIONS=0").unwrap_err();
     assert!(error.contains("KAFKA_LOG_CLEANER_ENABLE") && error.contains("KAFKA_NUM_PARTITIONS"), "{error}");
