@@ -95,6 +95,8 @@ mod tests {
         store.put("late", Bytes::new()).await.unwrap();
         assert_eq!(cache.list().await.unwrap(), ["new"]);
         *clock.0.lock() = LISTING_AGE_MAX;
-        assert_eq!(cache.list().await.unwrap(), ["late", "new"]);
+        let mut names = cache.list().await.unwrap();
+        names.sort();
+        assert_eq!(names, ["late", "new"]);
     }
 }
