@@ -2,6 +2,7 @@
 
 import os
 import random
+import shutil
 import signal
 import subprocess
 import threading
@@ -96,14 +97,21 @@ def test_kills(cluster, request):
         print(f"{topic.name}: {len(messages)} records, {len(topic.check(messages, errors=None))} rows")
 
 
-def test_full_folder_fails_the_export_until_there_is_space(tmp_path):
-    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256k", "tmpfs", tmp_path], capture_output=True).returncode:
+@contextmanager
+def small_disk(folder, size):
+    if subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", folder], capture_output=True).returncode:
         with open(os.environ.get("KLAMM_NOT_RUN", os.devnull), "a") as not_run:
-            print("the Iceberg export to a full folder: this user can't mount a tmpfs", file=not_run)
+            print("the Iceberg export on a full disk: this user can't mount a tmpfs", file=not_run)
         pytest.skip("this user can't mount a tmpfs")
-    with ExitStack() as stack:
-        stack.callback(run, "umount", "--lazy", tmp_path)
-        topic = Topic(stack.enter_context(running(Backend(settings={"iceberg.store": f"{tmp_path}/old/../my täbles"}))), "full").create()
+    try:
+        yield
+    finally:
+        run("umount", "--lazy", folder)
+
+
+def test_full_folder_fails_the_export_until_there_is_space(tmp_path):
+    with small_disk(tmp_path, "256k"), running(Backend(settings={"iceberg.store": f"{tmp_path}/old/../my täbles"})) as lake:
+        topic = Topic(lake, "full").create()
         topic.commit([b"before"])
         topic.send([os.urandom(400_000)])
         assert "space" in topic.wait(state="failing")["message"]
@@ -112,3 +120,18 @@ def test_full_folder_fails_the_export_until_there_is_space(tmp_path):
         run("mount", "-o", "remount,size=32m", tmp_path)
         topic.check_files()
         topic.check()
+
+
+def test_key_index_leaves_space_for_producers(tmp_path):
+    disk = tmp_path / "disk"
+    disk.mkdir()
+    with small_disk(disk, "1g"), running(Backend(settings={"data": f"{disk}/data", "iceberg.store": f"{tmp_path}/tables"})) as lake:
+        topic = Topic(lake, "keys").create("upsert")
+        topic.commit({"key": str(key), "value": b"before"} for key in range(100))
+        run("fallocate", "--length", str(shutil.disk_usage(disk).free - (330 << 20)), disk / "filler")
+        topic.send([{"key": "1", "value": b"during"}])
+        assert "no space for the key index" in topic.wait(state="failing")["message"]
+        topic.send([{"key": "2"}])
+        (disk / "filler").unlink()
+        topic.check_files()
+        assert len(topic.check()) == 99

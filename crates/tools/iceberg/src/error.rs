@@ -23,6 +23,8 @@ pub(crate) enum Error {
     Folder(String, io::Error),
     #[error("the disk of {0} is nearly full, and has no space for the table's files")]
     NoSpace(PathBuf),
+    #[error("the disk of {0} is nearly full, and has no space for the key index")]
+    NoIndexSpace(PathBuf),
     #[error("the table's store failed: {0}")]
     Store(#[from] BlobError),
     #[error("the commit to the table's store failed: {0}")]
@@ -41,8 +43,8 @@ pub(crate) enum Error {
         "the table's files name its earlier location, {0}; set iceberg.store to reach it there, or {REBUILD}"
     )]
     Moved(String),
-    #[error("the temporary file of the key index failed: {0}")]
-    KeyIndex(#[from] Box<redb::Error>),
+    #[error("the key index can't use its temporary files in {0}: {1}")]
+    KeyIndex(PathBuf, io::Error),
     #[error("the topic can't be read: {0}")]
     Fetch(#[from] klamm_client::Error),
     #[error("a batch of the topic is damaged: {0}")]

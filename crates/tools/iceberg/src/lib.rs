@@ -7,6 +7,7 @@
 mod batch;
 mod compaction;
 mod deletes;
+mod disk_space;
 mod error;
 mod export;
 mod exports;

@@ -54,8 +54,11 @@ impl Export {
         memory: &Memory,
         topic: &ExportedTopic,
     ) -> Result<RoundEnd> {
-        if topic.mode == Mode::Upsert && self.index.is_none() {
-            self.index = Some(KeyIndex::build(&self.table, &host.scratch_folder, memory).await?);
+        if topic.mode == Mode::Upsert {
+            KeyIndex::check_space(&self.table, &host.scratch_folder, self.index.as_ref()).await?;
+            if self.index.is_none() {
+                self.index = Some(KeyIndex::build(&self.table, &host.scratch_folder, memory).await?);
+            }
         }
         let (limits, started_ms) = (memory.limits, self.table.now_ms());
         let has_rows = self.table.rows() > 0;
@@ -95,7 +98,7 @@ impl Export {
         if let Some(index) = index {
             busy(|| index.flush(&mut replaced))?;
             if matches!(end, RoundEnd::CaughtUp) {
-                busy(|| index.forget_tombstones())?;
+                index.expire_tombstones();
             }
             added.extend(self.table.put_deletes(replaced, &added, self.table.now_ms()).await?);
         }

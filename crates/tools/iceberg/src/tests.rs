@@ -10,8 +10,6 @@ use crate::{
     batch::Batch,
     error::Error,
     export::{Export, Progress, new_metadata},
-    file_name::RowId,
-    key_index::KeyIndex,
     memory::Memory,
     table::{LiveFile, Table},
     warehouse::{DATA, MANIFESTS},
@@ -102,30 +100,5 @@ async fn takeover_completes_the_commit_to_the_error_table_once() {
         let mut errors = open(&directory).await.errors;
         errors.sweep().await.unwrap();
         assert_eq!((errors.rows(), errors.metadata.sequence(), stored_files(&errors, DATA).await), (1, 1, 1));
-    }
-}
-
-#[test]
-fn key_follows_offsets_within_a_partition_and_timestamps_between_them() {
-    for buffer_bytes in [0, 1 << 20] {
-        let directory = TempDir::new();
-        let (mut index, mut replaced) =
-            (KeyIndex::new(directory.path(), 0, buffer_bytes).unwrap(), Vec::new());
-        let records = [
-            (0, 50, Some(0)),
-            (0, 40, Some(1)),
-            (1, 30, Some(2)),
-            (1, 60, None),
-            (0, 55, Some(3)),
-            (0, 70, Some(4)),
-        ];
-        for (partition, timestamp_ms, position) in records {
-            let record = KafkaRecord { partition, timestamp_ms, key: Some(b"k"), ..KafkaRecord::default() };
-            index
-                .upsert(&record, position.map(|position| RowId { file: 1, position }), &mut replaced)
-                .unwrap();
-        }
-        index.flush(&mut replaced).unwrap();
-        assert_eq!(replaced.iter().map(|row| row.position).collect::<Vec<_>>(), [0, 2, 1, 3]);
     }
 }

@@ -22,13 +22,14 @@ use klamm_store_object::{DirectStoreAccess, ObjectBlobs};
 use tokio::sync::OnceCell;
 use url::Url;
 
-use crate::error::{Error, Result};
+use crate::{
+    disk_space::has_space,
+    error::{Error, Result},
+};
 
 pub(crate) const METADATA: &str = "metadata";
 pub(crate) const MANIFESTS: &str = "manifests";
 pub(crate) const DATA: &str = "data";
-/// Tables leave a third of a local disk free, up to this size. By default, a broker refuses records only with less.
-const RESERVED_BYTES_MAX: u64 = 1 << 30;
 
 /// The folder or bucket that holds the tables.
 pub struct Warehouse {
@@ -211,11 +212,8 @@ impl TableFolder {
 
     /// Fails unless a local folder can take `bytes`, and still has space for commits and for the broker's own data.
     pub(crate) async fn check_space(&self, bytes: u64) -> Result<()> {
-        let Some(folder) = &self.local_folder else { return Ok(()) };
-        match self.env.disk.space(folder).await {
-            Ok(space) if space.usable < bytes + (space.total / 3).min(RESERVED_BYTES_MAX) => {
-                Err(Error::NoSpace(folder.clone()))
-            }
+        match &self.local_folder {
+            Some(folder) if !has_space(&self.env, folder, bytes).await => Err(Error::NoSpace(folder.clone())),
             _ => Ok(()),
         }
     }

@@ -1,0 +1,120 @@
+use std::collections::BTreeMap;
+
+use klamm_iceberg_format::system_columns::KafkaRecord;
+use klamm_testing::TempDir;
+use twox_hash::XxHash3_128;
+
+use super::{KeyIndex, RowId};
+
+fn row(position: u32) -> RowId {
+    RowId { file: u64::MAX - u64::from(position), position }
+}
+
+/// Writes a row or a tombstone for each key, in one flush. Returns the number of replaced rows.
+fn write(index: &mut KeyIndex, keys: impl IntoIterator<Item = u32>, has_rows: bool) -> usize {
+    for key in keys {
+        index.push(&key.to_le_bytes(), 0, 0, has_rows.then_some(row(key)));
+    }
+    let mut replaced = Vec::new();
+    index.flush(&mut replaced).unwrap();
+    replaced.len()
+}
+
+#[test]
+fn key_follows_offsets_within_a_partition_and_timestamps_between_them() {
+    for buffer_bytes in [0, 1 << 20] {
+        let directory = TempDir::new();
+        let (mut index, mut replaced) = (KeyIndex::new(directory.path(), 0, buffer_bytes), Vec::new());
+        let records = [
+            (0, 50, Some(0)),
+            (0, 40, Some(1)),
+            (1, 30, Some(2)),
+            (1, 60, None),
+            (0, 55, Some(3)),
+            (0, 70, Some(4)),
+        ];
+        for (partition, timestamp_ms, position) in records {
+            let record = KafkaRecord { partition, timestamp_ms, key: Some(b"k"), ..KafkaRecord::default() };
+            index.upsert(&record, position.map(row), &mut replaced).unwrap();
+        }
+        index.flush(&mut replaced).unwrap();
+        assert_eq!(replaced, [0, 2, 1, 3].map(row));
+    }
+}
+
+#[test]
+fn index_agrees_with_a_map_through_upserts_deletes_and_compactions() {
+    for (seed, keys) in [(0, 3), (1, 300), (2, 10_000)] {
+        let mut draws = 0_u64;
+        let mut random = |bound: u32| {
+            draws += 1;
+            XxHash3_128::oneshot_with_seed(seed, &draws.to_le_bytes()) as u32 % bound
+        };
+        let directory = TempDir::new();
+        let mut index = KeyIndex::new(directory.path(), seed, 32 << 10);
+        let mut model = BTreeMap::<[u8; 4], (i32, i64, Option<RowId>)>::new();
+        let mut rows = (0..).map(row);
+        for round in 0..300 {
+            let (mut replaced, mut expected) = (Vec::new(), Vec::new());
+            for _ in 0..1 << random(11) {
+                let key = random(keys).to_le_bytes();
+                let (partition, timestamp_ms) = (random(2) as i32, i64::from(random(20)) - 1);
+                let row = rows.next().filter(|_| random(4) > 0);
+                let record =
+                    KafkaRecord { partition, timestamp_ms, key: Some(&key), ..KafkaRecord::default() };
+                index.upsert(&record, row, &mut replaced).unwrap();
+                expected.extend(match model.get(&key) {
+                    Some(known) if known.0 != partition && known.1 > timestamp_ms => row,
+                    _ => model.insert(key, (partition, timestamp_ms, row)).and_then(|known| known.2),
+                });
+            }
+            index.flush(&mut replaced).unwrap();
+            replaced.sort();
+            expected.sort();
+            assert_eq!(replaced, expected, "seed {seed}, round {round}");
+            match random(6) {
+                0 => {
+                    index.expire_tombstones();
+                    model.retain(|_, known| known.2.is_some());
+                }
+                1 => {
+                    for (key, (partition, timestamp_ms, row)) in &mut model {
+                        if row.is_some() && random(20) == 0 {
+                            *row = rows.next();
+                            index.push(key, *partition, *timestamp_ms, *row);
+                        }
+                    }
+                    index.flush_rows().unwrap();
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+#[test]
+fn small_flushes_rewrite_little_of_a_large_index() {
+    const KEYS: u32 = 50_000;
+    let directory = TempDir::new();
+    let (mut index, mut written_slots) = (KeyIndex::new(directory.path(), 0, 1 << 20), 0);
+    for first in (0..KEYS).step_by(100) {
+        assert_eq!(write(&mut index, first..first + 100, true), 0);
+        written_slots += index.runs.last().unwrap().slots;
+        assert!(index.runs.len() <= 6);
+    }
+    assert!(written_slots < 16 * u64::from(KEYS), "{written_slots} slots were written");
+    assert_eq!(write(&mut index, 0..KEYS, true), KEYS as usize);
+}
+
+#[test]
+fn deleted_keys_free_their_space() {
+    let directory = TempDir::new();
+    let mut index = KeyIndex::new(directory.path(), 0, 1 << 20);
+    write(&mut index, 0..1000, true);
+    for first in (0..20_000).step_by(100) {
+        write(&mut index, first + 1000..first + 1100, true);
+        assert_eq!(write(&mut index, first..first + 100, false), 100);
+        index.expire_tombstones();
+        assert!(index.runs.iter().map(|run| run.slots).sum::<u64>() < 3000);
+    }
+}
