@@ -152,8 +152,8 @@ impl KeyIndex {
     }
 
     /// Reduces sorted changes to the current entry of each key.
-    fn resolve(&self, changes: &mut Vec<Entry>, replaced: &mut Vec<RowId>) -> io::Result<()> {
-        let mut readers: Vec<_> = self.runs.iter().rev().map(|run| run.reader(changes.len())).collect();
+    fn resolve(&mut self, changes: &mut Vec<Entry>, replaced: &mut Vec<RowId>) -> io::Result<()> {
+        let mut readers: Vec<_> = self.runs.iter_mut().rev().map(|run| run.reader(changes.len())).collect();
         for key_changes in changes.chunk_by_mut(|a, b| a.hash == b.hash) {
             let hash = key_changes[0].hash;
             let stored = readers.iter_mut().find_map(|reader| reader.get(hash).transpose()).transpose()?;
@@ -184,7 +184,7 @@ impl KeyIndex {
         }
         // An expired tombstone must still hide its key's row in an older run.
         let keep = |entry: &Entry| kept_runs > 0 || !entry.is_expired(self.generation);
-        let run = Run::merge(scratch_file(&self.folder)?, &self.runs[kept_runs..], entries, keep)?;
+        let run = Run::merge(scratch_file(&self.folder)?, &mut self.runs[kept_runs..], entries, keep)?;
         self.runs.truncate(kept_runs);
         self.runs.push(run);
         Ok(())

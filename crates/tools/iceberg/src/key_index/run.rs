@@ -3,11 +3,7 @@
 //! The file is also a hash table with linear probing, because an entry's home slot is proportional to its hash. A lookup therefore
 //! takes about one read, and needs no index in memory.
 
-use std::{
-    fs::File,
-    io::{self, BufWriter, Write as _},
-    os::unix::fs::FileExt as _,
-};
+use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 
 use super::entry::{EMPTY_SLOT, Entry, Slot};
 
@@ -18,8 +14,13 @@ const PROBE_SLOTS: u64 = 16;
 /// Copying this many slots costs about as much as a system call.
 const SLOTS_PER_SYSTEM_CALL: u64 = 64;
 
+/// The operations that a run needs from the file that `klamm_env` provides.
+pub(super) trait RunFile: Read + Write + Seek + Send + Sync + 'static {}
+
+impl<T: Read + Write + Seek + Send + Sync + 'static> RunFile for T {}
+
 pub(super) struct Run {
-    file: File,
+    file: Box<dyn RunFile>,
     /// The number of slots over which the hashes are spread.
     home_slots: u64,
     /// The length of the file, which ends with its last entry.
@@ -36,14 +37,14 @@ impl Run {
     ///
     /// The result has the newest entry of each hash, if `keep` accepts it.
     pub(super) fn merge(
-        file: File,
-        runs: &[Self],
+        file: impl RunFile,
+        runs: &mut [Self],
         mut newest: &[Entry],
         keep: impl Fn(&Entry) -> bool,
     ) -> io::Result<Self> {
         let entries_max = newest.len() as u64 + runs.iter().map(|run| run.entries).sum::<u64>();
         let home_slots = entries_max + entries_max / 4;
-        let mut readers: Vec<_> = runs.iter().rev().map(|run| Reader::new(run, SCAN_SLOTS)).collect();
+        let mut readers: Vec<_> = runs.iter_mut().rev().map(|run| Reader::new(run, SCAN_SLOTS)).collect();
         let mut heads = readers.iter_mut().map(Reader::next_entry).collect::<io::Result<Vec<_>>>()?;
         let mut writer = BufWriter::with_capacity(SCAN_SLOTS as usize * size_of::<Slot>(), file);
         let (mut slots, mut entries) = (0, 0);
@@ -67,18 +68,18 @@ impl Run {
                 entries += 1;
             }
         }
-        Ok(Self { file: writer.into_inner()?, home_slots, slots, entries })
+        Ok(Self { file: Box::new(writer.into_inner()?), home_slots, slots, entries })
     }
 
     /// Returns a reader for this many lookups in ascending order. It reads sequentially if they are dense enough.
-    pub(super) fn reader(&self, lookups: usize) -> Reader<'_> {
+    pub(super) fn reader(&mut self, lookups: usize) -> Reader<'_> {
         let is_dense = self.slots <= lookups as u64 * SLOTS_PER_SYSTEM_CALL;
         Reader::new(self, if is_dense { SCAN_SLOTS } else { PROBE_SLOTS })
     }
 }
 
 pub(super) struct Reader<'a> {
-    run: &'a Run,
+    run: &'a mut Run,
     slots_per_read: u64,
     buffer: Vec<Slot>,
     /// The first slot in `buffer`.
@@ -88,7 +89,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn new(run: &'a Run, slots_per_read: u64) -> Self {
+    fn new(run: &'a mut Run, slots_per_read: u64) -> Self {
         Self { run, slots_per_read, buffer: Vec::new(), buffer_start: 0, position: 0 }
     }
 
@@ -125,6 +126,7 @@ impl<'a> Reader<'a> {
     fn fill_buffer(&mut self) -> io::Result<()> {
         self.buffer_start = self.position;
         self.buffer.resize(self.slots_per_read.min(self.run.slots - self.position) as usize, EMPTY_SLOT);
-        self.run.file.read_exact_at(self.buffer.as_flattened_mut(), self.position * size_of::<Slot>() as u64)
+        self.run.file.seek(SeekFrom::Start(self.position * size_of::<Slot>() as u64))?;
+        self.run.file.read_exact(self.buffer.as_flattened_mut())
     }
 }

@@ -1,3 +1,5 @@
+//! The key index reports each replaced row once, with bounded writes and disk space.
+
 use std::collections::BTreeMap;
 
 use klamm_iceberg_format::system_columns::KafkaRecord;
