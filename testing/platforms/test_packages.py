@@ -2,6 +2,7 @@
 
 import filecmp
 import json
+import os
 
 import klamm
 import pytest
@@ -42,7 +43,10 @@ def test_npm_and_debian_packages_name_arm64(out):
 
 
 @pytest.mark.parametrize("page_kib", [16, 64])
-def test_fixture_starts_with_large_pages(tmp_path, page_kib):
+def test_fixture_starts_with_large_pages(tmp_path, monkeypatch, page_kib):
     """jemalloc aborts if the kernel's pages are larger than those that it was built for."""
+    # The broker would inherit the test runner's variables, and reject them as unknown settings.
+    for name in [name for name in os.environ if name.startswith("KLAMM_")]:
+        monkeypatch.delenv(name)
     with klamm.Cluster(binary=str(emulated(tmp_path, page_bytes=page_kib << 10)), topics=["orders"], timeout_s=300) as cluster:
         assert "orders" in run(NATIVE, "topic", "list", "-b", cluster.bootstrap)
