@@ -31,7 +31,7 @@ def test_a_cluster_of_an_earlier_operator_keeps_its_pods_and_its_pull_policy(ns)
     cluster = Cluster(ns, replicas=1, image="klamm:latest", **DISKS)
     cluster.ready()
     operator.stop()
-    # Operator 0.1.3 wrote neither field, and Kubernetes chose Always.
+    # Operator 0.1.2 wrote neither field, and Kubernetes chose Always.
     paths = ["/metadata/annotations/klamm.io~1default-pull-policy", "/spec/template/spec/containers/0/imagePullPolicy"]
     ns.kubectl("patch", "statefulset", "demo-1", "--type=json", "-p", str([{"op": "remove", "path": path} for path in paths]))
     pods = cluster.pods()

@@ -52,7 +52,7 @@ pub fn short_sha256(bytes: &[u8]) -> String {
 
 /// Returns a cluster's default image pull policy, given any of its StatefulSets.
 ///
-/// Operators up to 0.1.3 left the choice to Kubernetes. Their clusters keep it, since they may rely on each restart pulling `latest`.
+/// Operators up to 0.1.2 left the choice to Kubernetes. Their clusters keep it, since they may rely on each restart pulling `latest`.
 pub fn default_pull_policy(set: Option<&StatefulSet>) -> String {
     let recorded = set.and_then(|set| set.annotations().get(DEFAULT_PULL_POLICY_ANNOTATION));
     let current =
