@@ -1,6 +1,6 @@
 //! A client of an object store. Every call has a deadline, idempotent calls are retried with exponential backoff, and a call that takes
 //! much longer than usual is hedged (sent a second time).
-//! Invariant: a call reports success, or that a name already exists, only if the store itself responded so.
+//! Invariant: a call reports success, or that a name exists or is absent, only if the store itself responded so.
 
 use std::{future::Future, ops::Range, sync::Arc, time::Duration};
 
@@ -9,13 +9,13 @@ use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream,
 use klamm_env::{Backoff, Clock};
 use klamm_store::{Small, Value, value_bytes};
 use object_store::{
-    Error, GetOptions, GetRange, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutOptions,
-    PutPayload, Result as StoreResult, multipart::MultipartStore, path::Path,
+    Error, GetOptions, GetRange, GetResult, ObjectMeta, ObjectStore, PutMode, PutOptions, PutPayload,
+    Result as StoreResult, multipart::MultipartStore, path::Path,
 };
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    failure::{Failure, is_object_missing, reclassify_conflict, refused},
+    failure::{Failure, is_object_missing, reclassify_conflict, reclassify_not_found, refused},
     hedge::RequestHedger,
     parts::{PART_BYTES, SINGLE_PUT_BYTES_MAX, parts},
 };
@@ -228,8 +228,9 @@ impl Client {
 
     /// Returns the size of an object in bytes, or None if it does not exist.
     pub(crate) async fn size(&self, path: &Path) -> Result<Option<u64>, Failure> {
-        match self.call_with_deadline("get", 0, self.store.head(path)).await? {
-            Ok(object) => Ok(Some(object.size)),
+        let head = GetOptions { head: true, ..GetOptions::default() };
+        match self.call_with_deadline("get", 0, get_proving_absence(&*self.store, path, head)).await? {
+            Ok(object) => Ok(Some(object.meta.size)),
             Err(error) if is_object_missing(&error) => Ok(None),
             Err(error) => Err(to_failure("get")(error)),
         }
@@ -339,6 +340,22 @@ impl Client {
         }
         result
     }
+}
+
+/// Gets an object, and fails with `NotFound` only if the store itself reports that. A HEAD request that gets a 404 is repeated as a GET,
+/// whose response names the cause.
+pub(crate) async fn get_proving_absence(
+    store: &dyn ObjectStore,
+    path: &Path,
+    options: GetOptions,
+) -> StoreResult<GetResult> {
+    let result = match store.get_opts(path, options.clone()).await {
+        Err(error @ Error::NotFound { .. }) if options.head && !is_object_missing(&error) => {
+            store.get_opts(path, GetOptions { head: false, ..options }).await
+        }
+        result => result,
+    };
+    result.map_err(reclassify_not_found)
 }
 
 pub(crate) fn to_failure(operation: &'static str) -> impl Fn(Error) -> Failure {

@@ -74,7 +74,10 @@ impl From<Failure> for DriverError {
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         let source = failure.to_string().into();
-        failure.error.map_or(Self::Generic { store: "object store", source }, reclassify_conflict)
+        failure
+            .error
+            .map(reclassify_not_found)
+            .map_or(Self::Generic { store: "object store", source }, reclassify_conflict)
     }
 }
 
@@ -193,10 +196,21 @@ pub(crate) fn error_summary(error: &Error) -> String {
     [status_line, code, message].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
 }
 
-/// Returns whether the error means that the object does not exist. A missing bucket does not count, because its objects must not be
-/// mistaken for deleted ones.
+/// Returns whether the store itself reports that the object does not exist. A 404 without the store's code for that proves nothing: the
+/// bucket may be missing, or a gateway may have no route. The response to a HEAD request has no code.
 pub(crate) fn is_object_missing(error: &Error) -> bool {
-    matches!(error, Error::NotFound { .. }) && !is_bucket_missing(error)
+    let names_object =
+        |response: ErrorResponse| matches!(response.code.as_str(), "NoSuchKey" | "BlobNotFound");
+    matches!(error, Error::NotFound { .. }) && error_response(error).is_none_or(names_object)
+}
+
+/// Turns a 404 response into a retryable error, unless it proves that the object does not exist.
+pub(crate) fn reclassify_not_found(error: Error) -> Error {
+    let is_missing = is_object_missing(&error);
+    match error {
+        Error::NotFound { source, .. } if !is_missing => Error::Generic { store: "object store", source },
+        error => error,
+    }
 }
 
 fn is_bucket_missing(error: &Error) -> bool {
@@ -311,6 +325,22 @@ mod tests {
             ("502 Bad Gateway: <html>S3CRET", "put: 502 Bad Gateway"),
         ] {
             assert_eq!(failure(text).to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn only_the_stores_own_code_proves_absence() {
+        for (body, is_missing) in [
+            ("<Code>NoSuchKey</Code>", true),
+            ("<Code>BlobNotFound</Code>", true),
+            ("<Code>NoSuchBucket</Code>", false),
+            ("{\"error\":\"no route\"}", false),
+            ("<html>404</html>", false),
+            ("", false),
+        ] {
+            let source = Box::new(Inner(format!("404 Not Found: {body}")));
+            let error = reclassify_not_found(Error::NotFound { path: String::new(), source });
+            assert_eq!(matches!(error, Error::NotFound { .. }), is_missing, "{body}");
         }
     }
 

@@ -1,8 +1,8 @@
 //! The `ObjectStore` wrapper that is handed to libraries: SlateDB, and Delta Lake through SQL. They retry their own puts, gets and
 //! listings.
 //!
-//! Contract: `AlreadyExists` means that the object exists. Deletes are retried here, and so are the parts of an upload: a caller can't
-//! retry those, because each call of `put_part` takes the next part number.
+//! Contract: `AlreadyExists` means that the object exists, and `NotFound` that it does not. Deletes are retried here, and so are the parts
+//! of an upload: a caller can't retry those, because each call of `put_part` takes the next part number.
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
@@ -19,7 +19,10 @@ use object_store::{
 };
 use parking_lot::Mutex;
 
-use crate::{client::Client, failure::reclassify_conflict};
+use crate::{
+    client::{Client, get_proving_absence},
+    failure::{reclassify_conflict, reclassify_not_found},
+};
 
 /// The base timeout of calls from libraries. It is longer than the broker's own, because libraries send many parts at once.
 const LIBRARY_CALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -76,7 +79,7 @@ impl ObjectStore for LibraryStore {
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-        self.store.get_opts(location, options).await
+        get_proving_absence(&*self.store, location, options).await
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
@@ -93,7 +96,7 @@ impl ObjectStore for LibraryStore {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.store.list(prefix)
+        self.store.list(prefix).map_err(reclassify_not_found).boxed()
     }
 
     fn list_with_offset(
@@ -101,11 +104,11 @@ impl ObjectStore for LibraryStore {
         prefix: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.store.list_with_offset(prefix, offset)
+        self.store.list_with_offset(prefix, offset).map_err(reclassify_not_found).boxed()
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        self.store.list_with_delimiter(prefix).await
+        self.store.list_with_delimiter(prefix).await.map_err(reclassify_not_found)
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
