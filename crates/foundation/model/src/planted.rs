@@ -113,6 +113,16 @@ pub enum Bug {
     RelayAssumesSuccess,
     /// A trim deletes the journal entries that are parts of segments.
     TrimRetainedEntries,
+    /// A bundle that was listed, and that the store then reports as missing, is skipped.
+    SkipMissingBundle,
+    /// A listing of a bundle log is taken to be complete.
+    TrustShortListing,
+    /// A shard whose journal is missing starts empty.
+    StartLostShardEmpty,
+    /// A replica whose log became shorter is still taken to have the entries that it acknowledged.
+    TrustRolledBackDisk,
+    /// A broker uses a store without comparing the store's label with its own configuration.
+    IgnoreStoreLabels,
 }
 
 impl Bug {
@@ -195,6 +205,17 @@ impl Bug {
     pub const ZONES: [Self; 4] =
         [Self::SkipBundleSeal, Self::DeleteBundlesEarly, Self::RelayOutOfOrder, Self::RelayAssumesSuccess];
 
+    /// The bugs that appear only with false 404s, short listings, lost prefixes and stray brokers, respectively.
+    pub const ACCIDENTS: [Self; 4] = [
+        Self::SkipMissingBundle,
+        Self::TrustShortListing,
+        Self::StartLostShardEmpty,
+        Self::IgnoreStoreLabels,
+    ];
+
+    /// The bugs that appear only when a broker's disk loses its latest writes.
+    pub const ROLLBACKS: [Self; 1] = [Self::TrustRolledBackDisk];
+
     /// Looks a bug up by the name of its variant.
     pub fn named(name: &str) -> Result<Self, UnknownBug> {
         let all = [
@@ -208,6 +229,8 @@ impl Bug {
             &Self::SHARE_GROUPS,
             &Self::MACHINES,
             &Self::ZONES,
+            &Self::ACCIDENTS,
+            &Self::ROLLBACKS,
         ]
         .concat();
         let found = all.iter().find(|bug| format!("{bug:?}") == name).copied();

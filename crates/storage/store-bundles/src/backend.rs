@@ -8,7 +8,8 @@ use futures_util::future::BoxFuture;
 use klamm_env::Clock;
 use klamm_model::ShardId;
 use klamm_store::{
-    Backend, BlobError, Blobs, ConnectError, Driver, Pace, StagedLocation, Staging, StagingWriter, Usage,
+    Backend, BlobError, Blobs, ConnectError, Driver, DriverError, Pace, StagedLocation, Staging,
+    StagingWriter, Usage,
 };
 use parking_lot::Mutex;
 use tokio::{sync::watch, task::JoinSet};
@@ -20,6 +21,7 @@ use crate::{
     gate::Gate,
     reader::LogReader,
     state::Shared,
+    unchained::UnchainedDriver,
     writer::BundleWriter,
 };
 
@@ -56,6 +58,14 @@ impl BundlingBackend {
         tasks.spawn(BundleWriter::new(Arc::clone(shared), log_lifetime_max).run());
         tasks.spawn(cleanup::delete_closed_logs(Arc::clone(shared)));
         tasks.spawn(cleanup::sweep(Arc::clone(shared), self.live_writers.subscribe()));
+    }
+
+    /// Returns a driver that lists and reads all remaining entries of a shard, whether or not its chain reaches them.
+    ///
+    /// # Errors
+    /// If the store fails, or a later release wrote a bundle.
+    pub async fn unchained_driver(&self, shard: ShardId) -> Result<Arc<dyn Driver>, DriverError> {
+        Ok(Arc::new(UnchainedDriver::open(Arc::clone(&self.shared), shard).await?))
     }
 
     /// Sets the mean time between small puts. With zero, shards put their entries directly.

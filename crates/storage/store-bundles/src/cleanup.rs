@@ -9,11 +9,11 @@ use std::{
 use futures_util::TryStreamExt as _;
 use klamm_env::{Backoff, LogLimit};
 use klamm_model::{Bug, ShardId, planted};
-use klamm_store::{Carrier, DriverError, Journal as _};
+use klamm_store::DriverError;
 use tokio::{sync::watch, time::sleep};
 
 use crate::{
-    driver::BundlingDriver,
+    driver::read_head,
     format::{FOLDER, LogId, SEAL, WriterId},
     reader::driver_error,
     state::{ClosedLog, Shared, State, raise},
@@ -38,8 +38,7 @@ pub(crate) async fn delete_closed_logs(shared: Arc<Shared>) {
         let shards = shards_with_due_head_reads(&mut shared.state.lock(), shared.clock.monotonic());
         for shard in shards {
             // The driver records the marker. After a failure, the next due read tries again.
-            let driver = Arc::new(BundlingDriver::new(Arc::clone(&shared), shard));
-            let _ = Carrier::new(driver, shard).head().await;
+            let _ = read_head(&shared, shard).await;
         }
         retry(&shared, || delete_unneeded_logs(&shared)).await;
     }
@@ -133,10 +132,13 @@ async fn adopt_abandoned_logs(
 async fn seal_and_read(shared: &Shared, id: LogId) -> Result<ClosedLog, DriverError> {
     let end = shared.reader.seal(id).await.map_err(|error| DriverError::new(&id.folder(), error))?;
     let (mut last_keys, mut directories) = (BTreeMap::new(), shared.reader.directories(id, 0..end));
+    let mut missing = Vec::new();
     while let Some((number, rows)) = directories.try_next().await? {
+        missing.extend(rows.is_none().then_some(number));
         let rows = rows.transpose().map_err(|error| DriverError::new(&id.bundle_name(number), error))?;
         rows.into_iter().flatten().for_each(|row| raise(&mut last_keys, row.shard, row.key));
     }
+    shared.reader.confirm_missing(id, &missing).await?;
     Ok(ClosedLog { last_keys, may_have_seal: true, ..ClosedLog::default() })
 }
 

@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt::Display,
     ops::Range,
     sync::Arc,
     time::Duration,
@@ -15,15 +16,15 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use klamm_model::{Bug, FormatLevel, ShardId, Slot, planted};
 use klamm_store::{
-    Driver, DriverError, EntryKind, Head, Header, Key, LARGE_PUT_BYTES, Listing, Name, PutError, Small,
-    SpacePressure, Staged, Value, WriteGate, Written, flatten, value_bytes,
+    Carrier, Driver, DriverError, EntryKind, Head, Header, Journal as _, Key, LARGE_PUT_BYTES, Listing, Name,
+    PutError, Small, SpacePressure, Staged, Value, WriteGate, Written, flatten, value_bytes,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::{
     direct_names::DirectNames,
-    format::{LogId, add_link, split_link},
+    format::{DecodeError, LogId, Row, add_link, split_link},
     gate::Gate,
     reader::CONCURRENT_GETS_MAX,
     state::{Shared, raise},
@@ -48,7 +49,7 @@ struct JournalIndex {
     entries: BTreeMap<Key, EntryLocation>,
     /// The entries that this driver has put directly and without a link, so that their objects hold nothing else.
     unlinked: BTreeSet<Key>,
-    /// The bundles whose directories can't be read.
+    /// The bundles that are lost, or whose directories can't be read.
     damaged: BTreeSet<(LogId, u32)>,
     /// Bundled entries below this key count as trimmed.
     head: Option<Key>,
@@ -109,6 +110,13 @@ fn header(entry: &Value) -> Option<Header> {
     Header::decode(entry.first()?).ok()
 }
 
+/// Reads the key of a shard's head from the store.
+pub(crate) async fn read_head(shared: &Arc<Shared>, shard: ShardId) -> Result<Option<Key>, DriverError> {
+    let journal = Carrier::new(Arc::new(BundlingDriver::new(Arc::clone(shared), shard)), shard);
+    let head = journal.head().await.map_err(|error| DriverError::new("read a head marker", error))?;
+    Ok(head.map(|head| Key { epoch: head.key_epoch, slot: head.slot }))
+}
+
 impl BundlingDriver {
     pub(crate) fn new(shared: Arc<Shared>, shard: ShardId) -> Self {
         let gate = Arc::new(Gate::new(Arc::clone(&shared), Some(shard)));
@@ -151,41 +159,66 @@ impl BundlingDriver {
         }
     }
 
-    /// Indexes a log's bundles below a number that a listing or a seal has proven. A missing bundle is skipped: it was either deleted, or
-    /// lost, which the journal's chain reveals.
+    /// Indexes a log's bundles below a number that a listing or a seal has proven. A missing bundle counts as damaged, unless the log is
+    /// being deleted (rule 7).
     async fn index_below(&self, log: LogId, end: u32) -> Result<(), DriverError> {
         let start = *self.index.lock().cursors.entry(log).or_default();
-        self.index_bundles(log, start..end, true).await.map(drop)
-    }
-
-    /// Returns false if it stopped at a missing bundle.
-    async fn index_bundles(
-        &self,
-        log: LogId,
-        numbers: Range<u32>,
-        skips_missing: bool,
-    ) -> Result<bool, DriverError> {
-        let mut directories = self.shared.reader.directories(log, numbers);
+        let (mut missing, mut later) = (Vec::new(), Vec::new());
+        let mut directories = self.shared.reader.directories(log, start..end);
         while let Some((bundle, rows)) = directories.try_next().await? {
-            if rows.is_none() && !skips_missing {
-                return Ok(false);
-            }
-            let mut index = self.index.lock();
-            if let Some(Err(error)) = &rows
-                && index.damaged.insert((log, bundle))
-            {
-                tracing::error!(shard = self.shard.0, bundle = log.bundle_name(bundle), %error, "a bundle can't be read");
-            }
-            for row in rows.into_iter().flatten().flatten().filter(|row| row.shard == self.shard) {
-                if Some(row.key) >= index.head {
-                    index.entries.insert(row.key, EntryLocation { log, bundle, range: row.range });
-                }
-            }
-            if let Some(cursor) = index.cursors.get_mut(&log).filter(|cursor| **cursor == bundle) {
-                *cursor += 1;
+            match rows {
+                None => missing.push(bundle),
+                Some(rows) if missing.is_empty() => self.index_bundle(log, bundle, rows),
+                // An indexed entry implies that all earlier bundles were read, so these wait until the gap is explained.
+                Some(rows) => later.push((bundle, rows)),
             }
         }
-        Ok(true)
+        if !missing.is_empty() && !planted(Bug::SkipMissingBundle) {
+            self.shared.reader.confirm_missing(log, &missing).await?;
+            if self.is_needed_by_any_shard(log, end).await? {
+                missing.iter().for_each(|bundle| {
+                    self.mark_damaged(log, *bundle, &"the bundle is missing; restore the object")
+                });
+            }
+        }
+        later.into_iter().for_each(|(bundle, rows)| self.index_bundle(log, bundle, rows));
+        if let Some(cursor) = self.index.lock().cursors.get_mut(&log).filter(|cursor| **cursor >= start) {
+            *cursor = end.max(*cursor);
+        }
+        Ok(())
+    }
+
+    /// Returns true if a remaining bundle has an entry that its shard has not trimmed. No broker deletes any part of such a log (rule 6).
+    async fn is_needed_by_any_shard(&self, log: LogId, end: u32) -> Result<bool, DriverError> {
+        let (mut last_keys, mut directories) = (BTreeMap::new(), self.shared.reader.directories(log, 0..end));
+        while let Some((_, rows)) = directories.try_next().await? {
+            rows.into_iter().flatten().flatten().for_each(|row| raise(&mut last_keys, row.shard, row.key));
+        }
+        for (shard, key) in last_keys {
+            if read_head(&self.shared, shard).await? <= Some(key) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn mark_damaged(&self, log: LogId, bundle: u32, error: &dyn Display) {
+        if self.index.lock().damaged.insert((log, bundle)) {
+            tracing::error!(shard = self.shard.0, bundle = log.bundle_name(bundle), %error, "a bundle can't be read");
+        }
+    }
+
+    fn index_bundle(&self, log: LogId, bundle: u32, rows: Result<Vec<Row>, DecodeError>) {
+        let rows = rows.inspect_err(|error| self.mark_damaged(log, bundle, error));
+        let mut index = self.index.lock();
+        for row in rows.into_iter().flatten().filter(|row| row.shard == self.shard) {
+            if Some(row.key) >= index.head {
+                index.entries.insert(row.key, EntryLocation { log, bundle, range: row.range });
+            }
+        }
+        if let Some(cursor) = index.cursors.get_mut(&log).filter(|cursor| **cursor == bundle) {
+            *cursor += 1;
+        }
     }
 
     async fn index_whole_log(&self, log: LogId) -> Result<(), DriverError> {
@@ -207,8 +240,10 @@ impl BundlingDriver {
                 (log, index.cursors.get(&log).copied())
             };
             let Some(cursor) = cursor else { return self.index_whole_log(log).await };
-            if !self.index_bundles(log, cursor..cursor.saturating_add(window), false).await? {
-                return Ok(());
+            let mut directories = self.shared.reader.directories(log, cursor..cursor.saturating_add(window));
+            while let Some((bundle, rows)) = directories.try_next().await? {
+                let Some(rows) = rows else { return Ok(()) };
+                self.index_bundle(log, bundle, rows);
             }
             window = (2 * window).min(CONCURRENT_GETS_MAX as u32);
         }

@@ -12,7 +12,8 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use klamm_model::{Epoch, FormatLevel, NEWER_RELEASE_PHRASE, ShardId, Slot, record_format_level_use};
 use klamm_store::{Key, Value, entry::crc32c, slice, value_bytes};
 
-pub(crate) const FOLDER: &str = "bundles";
+/// The folder of all bundle logs among a store's blobs.
+pub const FOLDER: &str = "bundles";
 pub(crate) const SEAL: &[u8] = b"KLBS\x01";
 /// The size of a bundle's start, which a scan reads. It contains the directory.
 pub(crate) const PREFIX_BYTES: usize = 64 << 10;

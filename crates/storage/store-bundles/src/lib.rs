@@ -23,7 +23,8 @@ mod reader;
 mod state;
 #[cfg(test)]
 mod tests;
+mod unchained;
 mod writer;
 
 pub use backend::BundlingBackend;
-pub use format::WriterId;
+pub use format::{FOLDER, WriterId};

@@ -8,6 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
+use klamm_model::{Bug, planted};
 use klamm_store::{BlobError, Blobs, DriverError, PutError};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -125,10 +126,27 @@ impl LogReader {
         Ok(entry.filter(|entry| !entry.is_empty()))
     }
 
-    pub(crate) async fn find_end(&self, log: LogId) -> Result<LogEnd, DriverError> {
+    /// Lists the sizes of a log's bundles and seals, by their numbers.
+    async fn list(&self, log: LogId) -> Result<BTreeMap<u32, u64>, DriverError> {
         let blobs = self.blobs.list(&log.folder()).await.map_err(driver_error)?;
-        let numbered = blobs.iter().filter_map(|blob| Some((LogId::parse(&blob.name)?.1?, blob.bytes)));
-        Ok(match numbered.max() {
+        Ok(blobs.iter().filter_map(|blob| Some((LogId::parse(&blob.name)?.1?, blob.bytes))).collect())
+    }
+
+    /// Fails if the store still lists a bundle that it has reported as missing.
+    pub(crate) async fn confirm_missing(&self, log: LogId, numbers: &[u32]) -> Result<(), DriverError> {
+        if numbers.is_empty() {
+            return Ok(());
+        }
+        let listed = self.list(log).await?;
+        // A late seal can take the number of a deleted bundle.
+        let is_listed = |number: &&u32| listed.get(number).is_some_and(|bytes| *bytes != SEAL.len() as u64);
+        numbers.iter().find(is_listed).map_or(Ok(()), |number| {
+            Err(DriverError::new(&log.bundle_name(*number), "the store lists it, but does not return it"))
+        })
+    }
+
+    pub(crate) async fn find_end(&self, log: LogId) -> Result<LogEnd, DriverError> {
+        Ok(match self.list(log).await?.pop_last() {
             None => LogEnd { number: 0, is_sealed: false },
             Some((number, bytes)) if bytes == SEAL.len() as u64 => LogEnd { number, is_sealed: true },
             Some((number, _)) => LogEnd { number: number.saturating_add(1), is_sealed: false },
@@ -145,6 +163,7 @@ impl LogReader {
         for number in end.number..end.number.saturating_add(SEAL_RACES_MAX) {
             match self.blobs.create(&log.bundle_name(number), vec![Bytes::from_static(SEAL)]).await {
                 Ok(()) => return Ok(number),
+                Err(PutError::Exists) if planted(Bug::TrustShortListing) => return Ok(number),
                 Err(PutError::Exists) => match self.prefix(log, number).await.map_err(unknown)? {
                     Some(found) if found == SEAL => return Ok(number),
                     Some(_) => {}

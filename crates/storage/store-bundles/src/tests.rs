@@ -218,6 +218,24 @@ async fn lost_bundle_is_reported_for_its_shards_only() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn missing_bundle_is_a_loss_unless_its_log_is_being_deleted() {
+    for is_trimmed in [false, true] {
+        let store = Store::new();
+        let broker = store.broker(1);
+        for shard in [1, 2] {
+            let mut owner = Owner::new(&broker, shard).await;
+            owner.write_all(&[1, 2, 3]).await;
+            if is_trimmed {
+                owner.write_all(&[LARGE_PUT_BYTES]).await;
+                owner.trim_to_last_entry().await;
+            }
+        }
+        store.blobs.delete(&store.bundles().await[1..2]).await.unwrap();
+        assert_eq!(store.scan(1).await.is_ok(), is_trimmed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn damaged_bundle_is_not_taken_for_the_end_of_a_journal() {
     let store = Store::new();
     let broker = store.broker(1);

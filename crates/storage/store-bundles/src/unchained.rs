@@ -1,0 +1,85 @@
+//! A driver that finds a shard's entries in all bundle logs, without following links. Checks and salvages use it, because a damaged
+//! journal may have lost its links.
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+use async_trait::async_trait;
+use futures_util::TryStreamExt as _;
+use klamm_model::ShardId;
+use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Value, Written};
+
+use crate::{
+    format::{DecodeError, FOLDER, LogId, SEAL, split_link},
+    reader::driver_error,
+    state::Shared,
+};
+
+pub(crate) struct UnchainedDriver {
+    shared: Arc<Shared>,
+    direct: Arc<dyn Driver>,
+    bundled: BTreeMap<Key, (LogId, u32, Range<u64>)>,
+}
+
+impl UnchainedDriver {
+    /// Reads the directories of all bundles. It skips damaged ones, whose entries then count as missing.
+    pub(crate) async fn open(shared: Arc<Shared>, shard: ShardId) -> Result<Self, DriverError> {
+        let blobs = shared.blobs.list(FOLDER).await.map_err(driver_error)?;
+        let bundles = blobs.iter().filter(|blob| blob.bytes != SEAL.len() as u64);
+        let last_bundles: BTreeMap<_, _> = bundles
+            .filter_map(|blob| LogId::parse(&blob.name))
+            .filter_map(|(log, number)| Some((log, number?)))
+            .collect();
+        let mut bundled = BTreeMap::new();
+        for (log, last) in last_bundles {
+            let (mut missing, mut directories) =
+                (Vec::new(), shared.reader.directories(log, 0..last.saturating_add(1)));
+            while let Some((number, rows)) = directories.try_next().await? {
+                match rows {
+                    None => missing.push(number),
+                    Some(Err(DecodeError::Damaged)) => {}
+                    Some(Err(newer)) => return Err(DriverError::new(&log.bundle_name(number), newer)),
+                    Some(Ok(rows)) => {
+                        let own = rows.into_iter().filter(|row| row.shard == shard);
+                        bundled.extend(own.map(|row| (row.key, (log, number, row.range))));
+                    }
+                }
+            }
+            shared.reader.confirm_missing(log, &missing).await?;
+        }
+        Ok(Self { direct: shared.backend.driver(shard), shared, bundled })
+    }
+}
+
+#[async_trait]
+impl Driver for UnchainedDriver {
+    async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
+        self.direct.put(name, value, written).await
+    }
+
+    /// A direct value takes precedence, because Takeovers are direct.
+    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+        if let Some(value) = self.direct.get(name).await? {
+            return Ok(Some(split_link(value).1));
+        }
+        let Name::Entry(key) = name else { return Ok(None) };
+        let Some((log, number, range)) = self.bundled.get(&key).cloned() else { return Ok(None) };
+        Ok(self.shared.reader.entry(log, number, range).await?.map(|entry| vec![entry]))
+    }
+
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+        let is_selected = |key: &Key| match listing {
+            Listing::Heads => false,
+            Listing::EntriesBelow(slot) => key.slot < slot,
+            Listing::EntriesFrom(first) => *key >= first,
+        };
+        let mut names = self.direct.list(listing).await?;
+        names.extend(self.bundled.keys().copied().filter(is_selected).map(Name::Entry));
+        names.sort_unstable();
+        names.dedup();
+        Ok(names)
+    }
+
+    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+        self.direct.delete(names).await
+    }
+}
