@@ -128,7 +128,8 @@ impl ReadCaches {
         let path = shared.segment_path(id);
         let message = |error: &io::Error| format!("cannot open {}: {error}", path.display());
         let file = open_segment(shared, id, &path).await.map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => ReadError::Gone,
+            // A deletion removes the segment from the catalog first.
+            io::ErrorKind::NotFound if !shared.catalog.lock().contains(id) => ReadError::Gone,
             _ if is_resource_exhausted(&error) => ReadError::Exhausted(message(&error)),
             _ => ReadError::Io(message(&error)),
         })?;

@@ -100,7 +100,17 @@ pub async fn prune(archive: &Archive, policy: &PrunePolicy) -> Result<PruneOutco
         }
         // List again, because a backup may have completed in the meantime. A backup that completes later detects the deletion itself, in
         // `is_safe_from_prune`.
-        kept = archive.list_backup_ids(MANIFESTS_FOLDER).await?;
+        kept.extend(archive.list_backup_ids(MANIFESTS_FOLDER).await?);
+        kept.sort_unstable();
+        kept.dedup();
+    }
+    // Every policy keeps a cluster's newest backup, so a listing without one is incomplete.
+    if let Some((_, cluster)) =
+        unfinished.iter().find(|(_, cluster)| kept.iter().all(|(_, other)| other != cluster))
+    {
+        return Err(
+            archive.error(format!("no backup of cluster {cluster} is listed, so no part was deleted"))
+        );
     }
     // The manifests are read again, so that only one is in memory at a time.
     for (id, cluster) in &kept {

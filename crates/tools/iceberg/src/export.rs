@@ -115,7 +115,7 @@ impl Export {
     #[klamm_env::boxed]
     pub(crate) async fn open(host: &Host, topic: &ExportedTopic) -> Result<Self> {
         let folder = host.table_folder(topic, Namespace::Topics).await?;
-        let (version, metadata) = match folder.metadata().await? {
+        let (version, metadata) = match folder.metadata_for_takeover().await? {
             Some(current) => current,
             None => {
                 let offsets = host
@@ -136,7 +136,7 @@ impl Export {
     /// Takes the error table in `folder` over too, and completes the last commit.
     pub(crate) async fn recover(mut table: Table, folder: TableFolder) -> Result<Self> {
         let new = || (0, new_metadata(&folder, &Mapping::for_errors(), Partitioning::None));
-        let (version, metadata) = folder.metadata().await?.unwrap_or_else(new);
+        let (version, metadata) = folder.metadata_for_takeover().await?.unwrap_or_else(new);
         let errors = Table::take_over(folder, version, metadata, Some(table.epoch)).await?;
         table.load_delete_targets().await?;
         let mut export = Self {

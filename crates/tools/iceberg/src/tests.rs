@@ -72,6 +72,18 @@ async fn sweep_deletes_files_of_old_writers_but_not_of_new_ones() {
 }
 
 #[tokio::test]
+async fn table_without_its_metadata_is_not_taken_for_a_new_one() {
+    let directory = TempDir::new();
+    let mut export = open(&directory).await;
+    commit_rows(&mut export, 2).await;
+    let folder = &export.table.folder;
+    assert!(folder.metadata_for_takeover().await.unwrap().is_some());
+    let versions = folder.blobs.list(crate::warehouse::METADATA).await.unwrap();
+    folder.blobs.delete(&Vec::from_iter(versions.into_iter().map(|blob| blob.name))).await.unwrap();
+    assert!(matches!(folder.metadata_for_takeover().await, Err(Error::Missing(_))));
+}
+
+#[tokio::test]
 async fn compacted_files_stay_until_their_snapshots_expire() {
     let directory = TempDir::new();
     let mut export = open(&directory).await;

@@ -17,6 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use klamm_env::Env;
+use klamm_iceberg_format::metadata::TableMetadata;
 use klamm_store::{Blobs as _, ConnectError};
 use klamm_store_object::{DirectStoreAccess, ObjectBlobs};
 use tokio::sync::OnceCell;
@@ -25,6 +26,7 @@ use url::Url;
 use crate::{
     disk_space::has_space,
     error::{Error, Result},
+    file_name::FileName,
 };
 
 pub(crate) const METADATA: &str = "metadata";
@@ -187,6 +189,18 @@ impl TableFolder {
             }
         }
         Ok(None)
+    }
+
+    /// Like [`Self::metadata`], but fails if the data files show that later versions are missing. A sweep would delete those files.
+    pub(crate) async fn metadata_for_takeover(&self) -> Result<Option<(u64, TableMetadata)>> {
+        // The files are listed first, so those of a running writer are at most one snapshot ahead.
+        let files = self.blobs.list(DATA).await?;
+        let current = self.metadata().await?;
+        let next = current.as_ref().map_or(0, |(_, metadata)| metadata.sequence() + 1);
+        match files.iter().find(|file| FileName::parse(&file.name).is_some_and(|name| name.sequence > next)) {
+            Some(file) => Err(Error::Missing(format!("the metadata of {}", self.path(&file.name)))),
+            None => Ok(current),
+        }
     }
 
     /// Removes the files `NAME#N` that interrupted puts leave in a local folder, where `is_abandoned` holds for the name.

@@ -288,6 +288,8 @@ impl Broker {
         let (dirt, transactions) = (view.dirty_stats(), view.transactions());
         let end = dirt.sealed_end.min(marks.last_stable_offset);
         let end = self.cleanup_limit(Cleanup::Compaction, &schedule.topic, view.id.index, end);
+        // Beyond a missing segment, compaction would make the loss look like its own work.
+        let end = view.lost_offsets(0).map_or(end, |lost| end.min(lost.start));
         let now_ms = self.env.clock.steady_ms();
         let lag_cutoff_ms = now_ms.saturating_sub(log.compaction_lag_min_ms);
         let mut offset_map = KeyOffsetMap::new([self.env.entropy.u64(), self.env.entropy.u64()], keys_max);
