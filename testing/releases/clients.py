@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from cluster import Cluster
 from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, OffsetSpec, ResourceType
-from processes import DEADLINE_S, wait_for
+from processes import DEADLINE_S, PASSWORD, wait_for
 
 Partition = tuple[str, int]
 T = TypeVar("T")
@@ -87,6 +87,12 @@ def write_error(producer: Any, topic: str, value: bytes, partition: int = 0) -> 
     if producer.flush(DEADLINE_S):
         raise TimeoutError(f"the write to {topic} got no response")
     return errors[0]
+
+
+def write_as(cluster: Cluster, user: str, mechanism: str, topic: str) -> int | None:
+    """The error code of a write by a user."""
+    login = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": mechanism, "sasl_username": user, "sasl_password": PASSWORD}
+    return write_error(Producer(cluster.client(bootstrap_servers=",".join(cluster.sasl), **login)), topic, user.encode(), partition=2)
 
 
 def commit(cluster: Cluster, group: str, positions: list[Any]) -> None:

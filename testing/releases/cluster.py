@@ -15,11 +15,14 @@ from fixtures import below, prefixed
 from processes import DEADLINE_S, PASSWORD, claim_port, run, spawn, wait_for, wait_for_line
 from servers import S3, S3_CREDENTIALS, Postgres, Redis, Server, temporary
 
-# The format level that a release writes, if it is not the newest. 0.1.0 has no transactions, compaction, forks, users, ACLs, quotas or SQL.
-LEVELS = {"4549bc0": 0, "d0f5763": 1, "e625685": 2}
+# The format level that each release writes. 0.1.0 has no transactions, compaction, forks, users, ACLs, quotas or SQL.
+LEVELS = {"4549bc0": 0, "d0f5763": 1, "e625685": 2, "5e9e82f": 3}
 NEWEST_LEVEL = 3
 # Members that have left stay in their groups for so long after each start.
 SESSION_TIMEOUT_MS = 1_800_000
+AUDIT_TOPIC = "_audit"
+# Iceberg tables store absolute paths. This one is the same wherever a fixture is unpacked.
+WORKING_DIRECTORY = "/proc/self/cwd"
 
 
 @dataclass(frozen=True)
@@ -34,20 +37,29 @@ class Backend:
     is_backup: bool = False
     # The format level of the first release that has it.
     level: int = 1
+    # The other fields apply from format level 3 on. Each zone has one broker.
+    zones: tuple[str, ...] = ()
+    has_audit_topic: bool = False
+    has_iceberg: bool = False
+    has_bundles: bool = False
+    has_retained_entries: bool = False
+    is_encrypted: bool = False
 
 
 BACKENDS = {
-    "folder": Backend(has_sql=True, level=0),
+    "folder": Backend(has_sql=True, level=0, has_audit_topic=True, has_iceberg=True),
     "disks": Backend(settings={"store": "file:disks/1,file:disks/2"}, level=2),
-    "raft": Backend(replicas=3),
+    "raft": Backend(replicas=3, has_audit_topic=True),
     "raft5": Backend(replicas=5, level=2),
     "tiered": Backend(S3, {"store": "tiered+{}", "log.local.retention.ms": "1", "remote.log.manager.task.interval.ms": "500"}, replicas=1),
-    "objects": Backend(S3, {"store": "{}"}, has_sql=True),
+    "objects": Backend(S3, {"store": "{}"}, has_sql=True, has_iceberg=True, has_bundles=True, has_retained_entries=True),
+    "zones": Backend(S3, {"store": "{}"}, level=3, zones=("east", "west"), has_audit_topic=True, has_bundles=True),
     "postgres": Backend(Postgres, {"store": "{}"}),
     "redis": Backend(Redis, {"store": "{}"}),
-    "slatedb": Backend(S3, {"store": "{}", "store.index": "slatedb+{}"}),
+    "slatedb": Backend(S3, {"store": "{}", "store.index": "slatedb+{}"}, has_bundles=True),
     "backup": Backend(is_backup=True, level=2),
     "backup-sql": Backend(has_sql=True, is_backup=True, level=2),
+    "backup-encrypted": Backend(is_backup=True, level=3, is_encrypted=True),
 }
 
 COMMON_SETTINGS = {
@@ -78,7 +90,7 @@ class Cluster:
         self.processes: list[subprocess.Popen[bytes]] = []
 
         def addresses() -> list[str]:
-            return [f"{host}:{claim_port(stack, host, ports)}" for _ in range(max(backend.replicas, 1))]
+            return [f"{host}:{claim_port(stack, host, ports)}" for _ in range(max(backend.replicas, len(backend.zones), 1))]
 
         self.plain, self.sasl, self.peers, self.postgres, self.http = (addresses() for _ in range(5))
         # One connection, so that the broker verifies the password once. It connects with the first request.
@@ -97,8 +109,19 @@ class Cluster:
         settings |= {"listen": f"PLAINTEXT://{self.plain[index]},SASL_PLAINTEXT://{self.sasl[index]}"}
         settings |= {"cluster.brokers": ",".join(self.peers)} if self.backend.replicas else {"peer.listen": self.peers[index]}
         settings |= LEVEL_2_SETTINGS | {"http": self.http[index]} if self.level >= 2 else {}
+        settings |= self.level_3_settings(index) if self.level >= 3 else {}
         settings |= {"postgres": self.postgres[index]} if self.backend.has_sql else {"sql.enable": "false"}
         return settings | {key: value.format(self.server and self.server.url) for key, value in self.backend.settings.items()}
+
+    def level_3_settings(self, index: int) -> dict[str, str]:
+        settings = {"group.streams.max.session.timeout.ms": str(SESSION_TIMEOUT_MS)}
+        if self.backend.zones:
+            settings["broker.rack"] = self.backend.zones[index]
+        if self.backend.has_audit_topic:
+            settings["audit.topic"] = AUDIT_TOPIC
+        if self.backend.has_iceberg and not self.server:
+            settings["iceberg.store"] = f"{WORKING_DIRECTORY}/disks/1/iceberg"
+        return settings
 
     def start(self, compacts: bool = False) -> None:
         logs = [self.folder / f"klamm-{index + 1}-{len(self.processes)}.log" for index in range(len(self.plain))]

@@ -3,6 +3,7 @@
 import pytest
 
 pytest.register_assert_rewrite("consumer_groups", "mirrors", "replication", "schemas", "share_groups", "sql_objects")
+pytest.register_assert_rewrite("audit", "bundles", "iceberg_tables", "roles")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -10,36 +10,61 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import backups
+import bundles
 import fixtures
+import iceberg_tables
 import replication
 import workload
 from cluster import BACKENDS, Backend, Cluster, level_of
+from confluent_kafka import OFFSET_END
 from fixtures import Fixture
 from processes import claim_port
 from report import report
 from servers import TEMPORARY_PREFIX
 from workload import BadTiming
 
-from clients import topics, unstable
+from clients import delete_records, topics, unstable
 
 # Brokers store their addresses, and a later start calls them. Nothing else uses this loopback address or these ports.
 HOST, PORTS = "127.75.0.1", range(30000, 31000)
 # Mirrors store their source's address, and the tests start the source there.
 SOURCE_HOST = "127.75.0.2"
 ATTEMPTS = 3
-# Remote stores and Raft seal a journal of this age.
+# Remote stores and Raft seal a journal of this age. With a put budget, the age is 480 intervals.
 SEALED_AFTER_S = 60
+BUNDLES_SEALED_AFTER_S = 480 * bundles.DEFAULT_INTERVAL_MS / 1000
+
+
+def concatenated(files: dict[str, bytes]) -> bytes:
+    return b"\n".join(name.encode() + b"\n" + content for name, content in files.items())
 
 
 def check_store(cluster: Cluster, files: dict[str, bytes], shards: int) -> None:
     """A fixture that lacks snapshots or segments would pass its test, and prove little."""
-    everything = b"\n".join(name.encode() + b"\n" + content for name, content in files.items())
+    everything = concatenated(files)
     if len(found := set(re.findall(rb"shard-(\d+)/snapshots/[0-9a-f]", everything))) < shards:
         raise RuntimeError(f"{shards} shards should have a snapshot, and only these have one: {sorted(found)}")
     if not all(f"disks/{index + 1}/replicas/log/head" in files for index in range(cluster.backend.replicas)):
         raise RuntimeError("a Raft log was never trimmed to its snapshots")
     if cluster.server and not any(name.startswith("server/") and b"/segments/" in name.encode() + data for name, data in files.items()):
         raise RuntimeError("the remote store has no segment")
+
+
+def check_level_3(cluster: Cluster, files: dict[str, bytes]) -> None:
+    """Searches the stored bytes for the state of level 3, since a report could come from a broker's memory."""
+    patterns = {}
+    for name in workload.ROUNDS:
+        patterns[f"the members of the role writers-{name}"] = rf"writers-{name}[^,]{{1,40}}Group:finance"
+        patterns[f"the members of the streams group counts-{name}"] = rf"counts-{name}.{{1,1000}}process-second"
+        if cluster.backend.has_audit_topic:
+            patterns[f"the audit event of the round {name}"] = rf'"[^"\0]*audited-{name}[^"\0]*"[,}}]'
+    if cluster.backend.has_iceberg:
+        patterns |= {f"the Iceberg table lake-{mode}": rf"lake-{mode}-[^/]+/data/[^/]+\.parquet\nPAR1" for mode in iceberg_tables.MODES}
+    everything = concatenated(files)
+    if missing := [what for what, pattern in patterns.items() if not re.search(pattern.encode(), everything, re.DOTALL)]:
+        raise RuntimeError(f"the store lacks {', '.join(missing)}")
+    if cluster.backend.has_bundles and (missing := bundles.missing(cluster, files)):
+        raise BadTiming(f"the store lacks {', '.join(missing)}")
 
 
 def check_privacy(files: dict[str, bytes]) -> None:
@@ -61,10 +86,13 @@ def record_store(cluster: Cluster) -> Fixture:
     homed_shards = len(replication.FACTORS) if cluster.backend.replicas == 5 else 0
     shards = 1 + len(workload.padding_groups(cluster)) + topics(cluster)["padding"] + homed_shards
     cluster.kill()
-    if (cluster.server or cluster.backend.replicas) and time.monotonic() - restarted > SEALED_AFTER_S:
+    sealed_after_s = BUNDLES_SEALED_AFTER_S if cluster.level >= 3 and cluster.backend.has_bundles else SEALED_AFTER_S
+    if (cluster.server or cluster.backend.replicas) and time.monotonic() - restarted > sealed_after_s:
         raise BadTiming("the journals' tails may have been sealed for their age")
     files = cluster.dump()
     check_store(cluster, files, shards)
+    if cluster.level >= 3:
+        check_level_3(cluster, files)
     if cluster.level >= 2:
         cluster.source.kill()
         files |= fixtures.prefixed("source/", cluster.source.dump())
@@ -75,11 +103,17 @@ def record_backups(cluster: Cluster) -> Fixture:
     """A backup after each round; the second shares parts with the first. The report is of the cluster that the release restores."""
     workload.write_snapshots(cluster)
     cluster.start()
+    if cluster.backend.is_encrypted:
+        # Encrypted padding would not compress.
+        for partition in range(topics(cluster)["padding"]):
+            delete_records(cluster, "padding", partition, OFFSET_END)
     backups.create(cluster)
     workload.write_tail(cluster)
     backups.create(cluster)
     cluster.kill()
     files = cluster.dump()
+    if cluster.backend.is_encrypted:
+        backups.check_encrypted(files)
     shutil.rmtree(cluster.folder / "disks")
     cluster.start()
     backups.restore(cluster)

@@ -7,13 +7,18 @@ import hashlib
 import json
 from typing import Any
 
+import audit
+import bundles
 import consumer_groups
+import iceberg_tables
 import mirrors
 import replication
+import roles
 import schemas
 import share_groups
 import sql_objects
-from cluster import Cluster
+import streams_groups
+from cluster import AUDIT_TOPIC, Cluster
 from confluent_kafka import ConsumerGroupTopicPartitions, KafkaError, KafkaException, TopicCollection
 from confluent_kafka.admin import (
     AclBindingFilter,
@@ -126,15 +131,27 @@ def of_level_2(cluster: Cluster) -> Report:
     return found
 
 
+def of_level_3(cluster: Cluster) -> Report:
+    found = roles.report(cluster)
+    for name in ROUNDS:
+        found |= streams_groups.report(cluster, name) | schemas.report_strict(cluster, name)
+    found |= bundles.report_zones(cluster) if cluster.backend.zones else {}
+    found |= audit.report(cluster) if cluster.backend.has_audit_topic else {}
+    found |= iceberg_tables.report(cluster) if cluster.backend.has_iceberg else {}
+    return found | (sql_objects.report_upserts(cluster) if cluster.backend.has_sql else {})
+
+
 def report(cluster: Cluster, level: int) -> Report:
     """Only what a release of this format level can store. The keys that need SQL begin with `sql`."""
     counts = topics(cluster)
     # A view's state is compacted at any time. Its results show whether it was read.
-    partitions = [(name, index) for name, count in counts.items() if not name.startswith("__") for index in range(count)]
+    partitions = [(name, index) for name, count in counts.items() if not name.startswith(("__", AUDIT_TOPIC)) for index in range(count)]
     found = {"cluster id": cluster.admin.describe_cluster().result(DEADLINE_S).cluster_id}
     found |= retried(of_topics, cluster, list(counts)) | of_partitions(cluster, partitions) | retried(of_groups, cluster)
     if level >= 1:
         found |= of_security(cluster) | (of_sql(cluster) if cluster.backend.has_sql else {})
     if level >= 2:
         found |= of_level_2(cluster)
+    if level >= 3:
+        found |= of_level_3(cluster)
     return found

@@ -158,3 +158,17 @@ def use(cluster: Cluster, name: str) -> None:
     assert register(cluster, subject, schema, references=references) > max(IMPORTED_IDS.values()) + 3
     assert call(cluster, "GET", f"/subjects/{subject}/versions") == [1, 3]
     assert call(cluster, "DELETE", f"/subjects/deleted-{name}?permanent=true") == [1]
+
+
+def write_strict(cluster: Cluster, name: str) -> None:
+    """This setting needs format level 3."""
+    call(cluster, "PUT", f"/config/strict-{name}", {"validateNewSchemas": True})
+
+
+def report_strict(cluster: Cluster, name: str) -> dict[str, Any]:
+    return {f"strict subject strict-{name}": call(cluster, "GET", f"/config/strict-{name}")["validateNewSchemas"]}
+
+
+def use_strict(cluster: Cluster, name: str) -> None:
+    schema = avro_record("Strict", [NOTE_FIELD | {"default": 1}])
+    assert request(cluster, "POST", f"/subjects/strict-{name}/versions", {"schema": schema})[0] == 422

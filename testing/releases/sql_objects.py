@@ -85,3 +85,28 @@ def use(cluster: Cluster) -> None:
     wait_for_rows(cluster, "all_readings", [(0.5,), (1,), (99.5,)])
     wait_for_rows(cluster, "sold", [("lamp",), ("pen",)])
     wait_for("the views have read all records", lambda: views_have_read_all(cluster))
+
+
+def send_tickets(cluster: Cluster, owners: dict[str, str | None]) -> None:
+    send(new_producer(cluster), "tickets", [{"key": key, "value": owner and json.dumps({"owner": owner})} for key, owner in owners.items()])
+
+
+def write_upserts(cluster: Cluster) -> None:
+    """A view of current rows, which needs format level 3. Its state has the owner of each ticket."""
+    create_topic(cluster, "tickets")
+    send_tickets(cluster, {"1": "Olga", "2": "Olga", "3": "Frieda"})
+    cluster.sql(
+        "CREATE MATERIALIZED VIEW assigned WITH (topic = 'of_tickets', partitions = 1, upsert = true) AS "
+        "SELECT owner, count(*) AS n FROM tickets GROUP BY owner"
+    )
+    wait_for_rows(cluster, "assigned", [("Frieda", 1), ("Olga", 2)])
+
+
+def report_upserts(cluster: Cluster) -> dict[str, Any]:
+    return {"sql assigned": list(map(list, rows(cluster, "SELECT * FROM assigned")))}
+
+
+def use_upserts(cluster: Cluster) -> None:
+    send_tickets(cluster, {"2": "Amalia", "3": None})
+    wait_for_rows(cluster, "assigned", [("Amalia", 1), ("Olga", 1)])
+    wait_for("the views have read all records", lambda: views_have_read_all(cluster))

@@ -9,23 +9,28 @@ from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 
+import audit
 import backups
+import bundles
 import consumer_groups
 import fixtures
+import iceberg_tables
 import mirrors
 import pytest
 import replication
+import roles
 import schemas
 import share_groups
 import sql_objects
+import streams_groups
 from cluster import BACKENDS, Cluster, level_of
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, TopicPartition
 from fixtures import Fixture
-from processes import CACHE, DEADLINE_S, PASSWORD, PORTS, claim_address, wait_for
+from processes import CACHE, DEADLINE_S, PORTS, claim_address, wait_for
 from report import Report, report
 from workload import ROUNDS, send_orders
 
-from clients import create_topic, new_producer, retried, send, set_topic_config, static_member, unstable, values, write_error
+from clients import create_topic, new_producer, retried, send, set_topic_config, static_member, unstable, values, write_as
 
 KLAMM = Path(os.environ.get("KLAMM_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug/klamm")
 LISTED = [(commit, backend) for commit, backends in fixtures.releases().items() for backend in backends]
@@ -91,12 +96,6 @@ def check_transactions(cluster: Cluster) -> None:
             assert retried(consumer.committed, [TopicPartition(f"events-{name}", 0)], DEADLINE_S)[0].offset == 3
 
 
-def write_as(cluster: Cluster, user: str, mechanism: str, topic: str) -> int | None:
-    """The error code of a write by a user."""
-    login = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": mechanism, "sasl_username": user, "sasl_password": PASSWORD}
-    return write_error(Producer(cluster.client(bootstrap_servers=",".join(cluster.sasl), **login)), topic, user.encode(), partition=2)
-
-
 def check_logins_and_acls(cluster: Cluster) -> None:
     for name, other, mechanism in zip(ROUNDS, reversed(ROUNDS), ["SCRAM-SHA-256", "SCRAM-SHA-512"], strict=True):
         assert write_as(cluster, f"alice-{name}", mechanism, f"events-{other}") is None
@@ -154,6 +153,21 @@ def use_level_2(cluster: Cluster) -> None:
         sql_objects.use(cluster)
 
 
+def use_level_3(cluster: Cluster) -> None:
+    for name in ROUNDS:
+        roles.use(cluster, name)
+        streams_groups.use(cluster, name)
+        schemas.use_strict(cluster, name)
+        if cluster.backend.zones:
+            bundles.send_from_each_zone(cluster, name)
+    if cluster.backend.has_audit_topic:
+        audit.use(cluster)
+    if cluster.backend.has_iceberg:
+        iceberg_tables.use(cluster)
+    if cluster.backend.has_sql:
+        sql_objects.use_upserts(cluster)
+
+
 def open_fixture(cluster: Cluster, fixture: Fixture, level: int) -> Report:
     """Starts the brokers on the fixture's store, or restores its backup. Returns what they report."""
     cluster.load(fixture.files)
@@ -177,12 +191,15 @@ def test_store_opens_whole(commit: str, backend: str, cluster: Cluster) -> None:
     expected = {key: value for key, value in fixture.report.items() if cluster.backend.has_sql or not key.startswith("sql ")}
     assert_contains(open_fixture(cluster, fixture, level), expected)
 
+    bundles.set_interval(cluster, bundles.SHORT_INTERVAL_MS)
     create_topic(cluster, "new")
     append(cluster, ["new", *(f"{topic}-{name}" for topic in (["events", "fork"] if level >= 1 else ["events"]) for name in ROUNDS)])
     for name in ROUNDS:
         resume_group(cluster, name)
     if level >= 2:
         use_level_2(cluster)
+    if level >= 3:
+        use_level_3(cluster)
     if level >= 1:
         check_logins_and_acls(cluster)
         if cluster.backend.has_sql:
@@ -204,6 +221,8 @@ def test_store_opens_whole(commit: str, backend: str, cluster: Cluster) -> None:
     if level >= 1:
         check_transactions(cluster)
         compact_again(cluster)
+    if level >= 3 and cluster.backend.has_retained_entries:
+        bundles.delete_large(cluster)
 
 
 @pytest.mark.parametrize(("commit", "backend", "with_sql"), [("e625685", "objects", False)])

@@ -8,12 +8,17 @@ import json
 from contextlib import closing
 from typing import Any
 
+import audit
+import bundles
 import consumer_groups
+import iceberg_tables
 import mirrors
 import replication
+import roles
 import schemas
 import share_groups
 import sql_objects
+import streams_groups
 from cluster import Cluster
 from confluent_kafka import OFFSET_END, Consumer, TopicPartition
 from confluent_kafka.admin import NewPartitions
@@ -216,6 +221,18 @@ def write_level_2(cluster: Cluster, name: str) -> None:
         replication.write(cluster, name)
 
 
+def write_level_3(cluster: Cluster, name: str) -> None:
+    roles.write(cluster, name)
+    streams_groups.write(cluster, name)
+    schemas.write_strict(cluster, name)
+    if cluster.backend.zones:
+        bundles.write_zoned(cluster, name)
+    if cluster.backend.has_iceberg:
+        iceberg_tables.write(cluster, name)
+    if cluster.backend.has_audit_topic:
+        audit.write(cluster, name)
+
+
 def write_round(cluster: Cluster, name: str) -> None:
     write_records(cluster, name)
     if cluster.level >= 1:
@@ -225,6 +242,8 @@ def write_round(cluster: Cluster, name: str) -> None:
     write_groups(cluster, name)
     if cluster.level >= 2:
         write_level_2(cluster, name)
+    if cluster.level >= 3:
+        write_level_3(cluster, name)
 
 
 def partition_shards(cluster: Cluster) -> int:
@@ -240,6 +259,7 @@ def write_snapshots(cluster: Cluster) -> None:
     """Starts the brokers, and stops them."""
     cluster.start(compacts=True)
     wait_for("there is a shard of partitions for each broker", lambda: partition_shards(cluster) >= len(cluster.plain))
+    bundles.set_interval(cluster, bundles.SHORT_INTERVAL_MS)
     # As the first topic, it gets a partition in each shard.
     create_topic(cluster, "padding", partition_shards(cluster))
     if cluster.level >= 1:
@@ -250,6 +270,10 @@ def write_snapshots(cluster: Cluster) -> None:
             write_sql(cluster)
         if cluster.backend.has_sql and cluster.level >= 2:
             sql_objects.write(cluster)
+        if cluster.backend.has_sql and cluster.level >= 3:
+            sql_objects.write_upserts(cluster)
+    if cluster.backend.has_retained_entries and cluster.level >= 3:
+        bundles.write_large(cluster)
     write_round(cluster, "snapshot")
     pad_partitions(cluster)
     if cluster.level >= 1:
@@ -260,6 +284,7 @@ def write_snapshots(cluster: Cluster) -> None:
     # On a remote store, a rewritten segment is durable two checkpoints later.
     for pad in [pad_partitions, pad_metadata, pad_partitions, pad_groups, pad_partitions]:
         pad(cluster)
+    bundles.set_interval(cluster, bundles.DEFAULT_INTERVAL_MS)
     cluster.stop()
 
 
