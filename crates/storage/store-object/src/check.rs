@@ -2,29 +2,49 @@
 //!
 //! The full check writes one name several times, which takes seconds on stores that allow one write per name per second (GCS, R2). Brokers
 //! also use the check as a health probe with a short deadline, so after one pass it only writes and reads a new name.
+//!
+//! Some implementations of S3 evaluate a put's condition and store its object in separate steps. A plain race often misses that, so the
+//! check forces its puts to [`Overlap`], and also refuses the versions that are known for it.
 
-use std::{slice, sync::atomic::Ordering, time::Duration};
+use std::{pin::pin, slice, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
-use futures_util::future::{join, join_all};
+use futures_util::future::{Either, join, join_all, select};
 use klamm_env::{Clock as _, Entropy, OsClock, OsEntropy};
 use klamm_store::{ConnectError, Request, Small, flatten};
-use object_store::path::Path;
-use tokio::time::sleep;
+use object_store::{Error, PutMode, PutOptions, path::Path};
+use tokio::time::{sleep, timeout};
 
 use crate::{
     address::StoreKind,
     backend::ObjectBackend,
     client::backoff,
-    failure::{Failure, advice},
+    failure::{Failure, advice, reclassify_conflict},
+    overlap::Overlap,
 };
 
 /// The number of concurrent conditional puts of one name, of which at most one may succeed.
 const RACING_PUTS: u8 = 4;
+/// How long the racing puts' bodies are withheld after the server has responded to a later request.
+const OVERLAP_MARGIN: Duration = Duration::from_millis(10);
+/// The longest time for which the bodies are withheld. A server with few workers responds to no later request before it has them.
+const OVERLAP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The first version of SeaweedFS whose conditional puts are atomic (seaweedfs/seaweedfs#8802).
+const SEAWEEDFS_VERSION_MIN: (u32, u32) = (4, 18);
 /// The most attempts for a put that keeps failing without taking effect.
 const PUT_ATTEMPTS_MAX: u32 = 8;
 /// How long a failing source of credentials is retried. A pod's metadata service may start after the pod.
 const CREDENTIALS_RETRY_TIMEOUT: Duration = Duration::from_secs(4);
+
+const IGNORES_CONDITIONS: &str = "it overwrites objects that must not exist (If-None-Match), so brokers would overwrite each other's data: \
+                                  use a store with conditional puts";
+
+/// Parses a `Server` header such as `SeaweedFS 30GB 4.09`.
+fn seaweedfs_version(server: &str) -> Option<(u32, u32)> {
+    let (major, minor) =
+        server.strip_prefix("SeaweedFS ")?.split(' ').find_map(|word| word.split_once('.'))?;
+    major.parse().ok().zip(minor.parse().ok())
+}
 
 impl ObjectBackend {
     pub(crate) async fn check_store(&self) -> Result<(), ConnectError> {
@@ -72,18 +92,17 @@ impl ObjectBackend {
         first: &Path,
         raced: &Path,
     ) -> Result<(), ConnectError> {
-        let (overwrote, winners) = join(self.create(first, 1), self.race_conditional_puts(raced)).await;
-        let winners = winners?;
-        let mut overwrites = overwrote? || winners.len() > 1;
-        for (path, number) in [(first, Some(0)), (raced, winners.first().copied())] {
-            let found = self.read(path).await?;
-            overwrites |= number.is_some_and(|number| found != [number][..]);
+        let (overwrote, winner) = join(self.create(first, 1), self.race_conditional_puts(raced, first)).await;
+        if matches!(overwrote, Ok(true)) {
+            return Err(self.refused(IGNORES_CONDITIONS));
         }
-        if overwrites {
-            return Err(self.refused(
-                "it overwrites objects that must not exist (If-None-Match), so brokers would overwrite each other's data: \
-                 use a store with conditional puts",
-            ));
+        let winner = winner?;
+        overwrote?;
+        for (path, number) in [(first, Some(0)), (raced, winner)] {
+            let found = self.read(path).await?;
+            if number.is_some_and(|number| found != [number][..]) {
+                return Err(self.refused(IGNORES_CONDITIONS));
+            }
         }
         let listed = self.client.list(folder, None, |object| Some(object.location)).await;
         if listed.map_err(|failure| self.advice(&failure))?.len() != 2 {
@@ -94,23 +113,72 @@ impl ObjectBackend {
         Ok(())
     }
 
-    /// Sends concurrent creates of one name, and returns the numbers of those that succeeded. A create that is rejected for contention
-    /// counts as lost.
-    async fn race_conditional_puts(&self, path: &Path) -> Result<Vec<u8>, ConnectError> {
-        let puts = (1..=RACING_PUTS).map(|number| self.client.create(path, vec![Bytes::from(vec![number])]));
-        let mut winners = Vec::new();
-        for (number, put) in (1..=RACING_PUTS).zip(join_all(puts).await) {
-            match put {
-                Ok(won) => winners.extend(won.then_some(number)),
-                Err(failure) if failure.is_contended() => {}
-                Err(failure) => return Err(self.advice(&failure)),
-            }
+    /// Sends concurrent creates of `path`, and returns the number of the one that succeeded. A create that is rejected for contention
+    /// counts as lost. `existing` is any other object.
+    async fn race_conditional_puts(&self, path: &Path, existing: &Path) -> Result<Option<u8>, ConnectError> {
+        let overlap = Overlap::default();
+        let puts = join_all((1..=RACING_PUTS).map(|number| self.create_overlapping(path, number, &overlap)));
+        let results = match select(puts, pin!(self.release_bodies(&overlap, existing))).await {
+            Either::Left((results, _)) => results,
+            Either::Right(((), puts)) => puts.await,
+        };
+        let winners: Vec<u8> = results.iter().flatten().flatten().copied().collect();
+        if winners.len() > 1 {
+            return Err(self.refused(
+                "several concurrent puts of one new name succeed (If-None-Match), so brokers would overwrite each other's data: \
+                 upgrade the server, or use a store with atomic conditional puts",
+            ));
         }
-        // A conflict can reject all the concurrent creates.
-        if winners.is_empty() && self.create(path, 0).await? {
-            winners.push(0);
+        if overlap.server().and_then(seaweedfs_version).is_some_and(|version| version < SEAWEEDFS_VERSION_MIN)
+        {
+            let (major, minor) = SEAWEEDFS_VERSION_MIN;
+            return Err(self.refused(&format!(
+                "SeaweedFS before {major}.{minor} has no atomic conditional puts, so brokers would overwrite each other's data: \
+                 upgrade the server"
+            )));
         }
-        Ok(winners)
+        if let Some(failure) =
+            results.into_iter().filter_map(Result::err).find(|failure| !failure.is_contended())
+        {
+            return Err(self.advice(&failure));
+        }
+        match winners.first() {
+            Some(winner) => Ok(Some(*winner)),
+            // A conflict can reject all the concurrent creates.
+            None => Ok(self.create(path, 0).await?.then_some(0)),
+        }
+    }
+
+    /// Sends one create of a race, and returns its number if it succeeded. It is not hedged, because a rejected hedge could hide a winner.
+    async fn create_overlapping(
+        &self,
+        path: &Path,
+        number: u8,
+        overlap: &Overlap,
+    ) -> Result<Option<u8>, Failure> {
+        let (store, mut options) = (self.client.store(), PutOptions::from(PutMode::Create));
+        if self.address.kind == StoreKind::S3 {
+            options.extensions.insert(overlap.clone());
+        }
+        let put = store.put_opts(path, vec![number].into(), options);
+        match self.client.call_with_deadline("put", 1, put).await?.map_err(reclassify_conflict) {
+            Ok(_) => Ok(Some(number)),
+            Err(Error::AlreadyExists { .. }) => Ok(None),
+            Err(error) => Err(Failure::new("put", error)),
+        }
+    }
+
+    /// Releases the racing puts' bodies when the server has had time to evaluate their conditions. A read that is sent after their headers
+    /// measures that time, so the wait grows with the server's distance and load.
+    async fn release_bodies(&self, overlap: &Overlap, existing: &Path) {
+        let evaluated = async {
+            overlap.wait_until_started(RACING_PUTS).await;
+            // The read after the race reports any failure.
+            let _ = self.read(existing).await;
+            sleep(OVERLAP_MARGIN).await;
+        };
+        let _ = timeout(OVERLAP_TIMEOUT, evaluated).await;
+        overlap.release();
     }
 
     /// Creates an object if it is absent, and returns true if it was. Retries only the failures that certainly wrote nothing.

@@ -112,7 +112,8 @@ impl Driver for ObjectDriver {
             Listing::EntriesBelow(_) => (names::entries_folder(&self.prefix), None),
             Listing::EntriesFrom(Key { epoch, slot }) => {
                 let before = match slot.0.checked_sub(1) {
-                    None => names::epoch(&self.prefix, epoch),
+                    // A listing that starts after the folder's own name omits the folder in SeaweedFS.
+                    None => names::epoch(&self.prefix, epoch).join("0"),
                     Some(before) => names::path(&self.prefix, Name::Entry(Key { epoch, slot: Slot(before) })),
                 };
                 (names::entries_folder(&self.prefix), Some(before))

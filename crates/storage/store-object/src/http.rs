@@ -18,14 +18,19 @@ use klamm_store::{Request, Usage};
 use object_store::{
     ClientOptions,
     client::{
-        HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
-        HttpResponseBody, HttpService,
+        HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
+        HttpService,
     },
 };
 use rustls::{ClientConfig, RootCertStore, crypto::ring};
 use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 
-use crate::{environment::Options, error::ConfigError, proxy::ProxyConnector};
+use crate::{
+    environment::Options,
+    error::ConfigError,
+    overlap::{Overlap, RequestBody},
+    proxy::ProxyConnector,
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an idle connection stays in the pool. Stores close idle connections, and a request on a closed one fails.
@@ -37,7 +42,7 @@ const BUCKET_REGION_HEADER: &str = "x-amz-bucket-region";
 /// The HTTP connection pool of one store. It counts the requests to the bucket in `usage`.
 #[derive(Debug, Clone)]
 pub(crate) struct HttpConnectionPool {
-    client: Client<HttpsConnector<ProxyConnector>, HttpRequestBody>,
+    client: Client<HttpsConnector<ProxyConnector>, RequestBody>,
     usage: Arc<Usage>,
     bucket: Arc<str>,
 }
@@ -139,8 +144,16 @@ impl HttpService for HttpConnectionPool {
         }
         let agent = HeaderValue::from_static(concat!("klamm/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().insert(header::USER_AGENT, agent);
+        let overlap = request.extensions_mut().remove::<Overlap>();
+        let mut request = request.map(|body| match &overlap {
+            Some(overlap) => overlap.withhold(body),
+            None => body.boxed_unsync(),
+        });
         let connection = capture_connection(&mut request);
         let (head, body) = self.client.request(request).await.map_err(error)?.into_parts();
+        if let Some(overlap) = overlap {
+            overlap.record_response(&head.headers);
+        }
         // MinIO closes the connection after this response without announcing it, so the next put on it would have an unknown outcome.
         if head.status == http::StatusCode::PRECONDITION_FAILED
             && let Some(connection) = &*connection.connection_metadata()

@@ -45,6 +45,7 @@ mod http;
 mod latency_estimator;
 mod library;
 mod names;
+mod overlap;
 mod parts;
 mod proxy;
 mod refresh;

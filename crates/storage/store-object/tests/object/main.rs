@@ -7,6 +7,7 @@ mod azure;
 mod contention;
 mod contract;
 mod credentials;
+mod flawed_servers;
 mod gcs;
 mod local;
 #[path = "../../../store-remote/tests/shared/measure.rs"]
