@@ -1,9 +1,10 @@
-"""What librdkafka's clients keep open while the scenario looks at a broker."""
+"""What librdkafka's clients keep open while the scenario looks at a broker, and the deletion of records."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import OFFSET_END, Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 from processes import DEADLINE_S, wait_until
 
 
@@ -27,3 +28,9 @@ def open_transaction(address: str, transaction: str, topic: str) -> Iterator[Non
     wait_until(lambda: producer.flush(0.05) == 0, "a transaction's record")
     yield
     producer.abort_transaction(DEADLINE_S)
+
+
+def delete_records(address: str, topic: str) -> None:
+    admin = AdminClient({"bootstrap.servers": address})
+    for future in admin.delete_records([TopicPartition(topic, 0, OFFSET_END)]).values():
+        future.result(DEADLINE_S)

@@ -1,6 +1,7 @@
 """Which promises only a binary with optional features keeps. The default binary must keep all others. Pure.
 
-Of the optional features, only SQL adds to what the snapshots hold: the keys of the others are in every binary.
+The default binary is that of `./test`, which has Iceberg. Of the other features, only SQL adds to what the snapshots hold: the keys of
+the rest are in every binary.
 """
 
 import re

@@ -9,6 +9,8 @@ from snapshot import Snapshot
 
 # Lists of messages for people. Whether a run has any is no promise, so their elements count as strings even where there are none.
 MESSAGES = ("conflicts", "failures", "notes", "warnings")
+# Lists of strings that no run can fill: the broker assigns no warm-up tasks.
+ALWAYS_EMPTY = ("warmup",)
 
 
 @dataclass
@@ -19,8 +21,9 @@ class Printed:
 
     def add(self, label: str, output: str) -> None:
         shapes.add_json(self.json, f"klamm {label}: $", json.loads(output))
-        for path in [path for path, types in self.json.outputs.items() if "array" in types and path.rpartition(".")[2] in MESSAGES]:
-            self.json.provides(f"{path}[]", "string")
+        for path, types in list(self.json.outputs.items()):
+            if "array" in types and path.rpartition(".")[2] in MESSAGES + ALWAYS_EMPTY:
+                self.json.provides(f"{path}[]", "string")
 
     def run(self, klamm: Klamm, command: str, *arguments: str, status: int = 0) -> None:
         """Runs a command with `-o json`. Its label has the flags, because they may change the shape."""

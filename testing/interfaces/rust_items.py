@@ -38,7 +38,7 @@ class Item:
     module: "Module"
     public: bool = False
     attributes: list[str] = field(default_factory=list)
-    qualifiers: Tokens = field(default_factory=list)  # const, async
+    qualifiers: Tokens = field(default_factory=list)  # const, async, unsafe
     generics: list[Tokens] = field(default_factory=list)
     where: Tokens = field(default_factory=list)
     parameters: list[Tokens] = field(default_factory=list)
@@ -128,7 +128,7 @@ def read_use(tokens: Tokens, prefix: Tokens) -> list[tuple[str, Tokens]]:
 
 def read_item(tokens: Tokens, item: Item) -> Item:
     at = 0
-    while tokens[at] in ("const", "async") and tokens[at + 1] in ("async", "fn"):
+    while tokens[at] in ("const", "async", "unsafe") and tokens[at + 1] in ("async", "unsafe", "fn", "impl"):
         at += 1
     item.qualifiers, item.kind = tokens[:at], tokens[at]
     if item.kind not in (*KEYWORDS, "const"):

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from lexer import Tokens, find, split
 from rust_items import Item, Variant
 from rust_names import Workspace
-from rust_policy import CRATES, NOT_SEND, NOT_SEND_OR_SYNC, PRIVATE_MACROS, can_grow
+from rust_policy import CRATES, NOT_SEND, NOT_SYNC, PRIVATE_MACROS, can_grow
 from rust_scope import Scope, arguments, has_hole, name_lifetimes, parameter_name
 from rust_traits import implement
 
@@ -158,8 +158,8 @@ def pin_data(scope: Scope, item: Item, path: str) -> Iterator[str]:
     if scope.has_type_parameters:
         bounded = [f"{each[0]}: {' + '.join(traits)}" for each in item.generics if each[0][0].isupper()]
         scope = replace(scope, where=(*scope.where, *bounded))
-    elif path not in NOT_SEND_OR_SYNC:
-        traits += ["Send", "Sync"]
+    else:
+        traits += ["Send"] if path in NOT_SYNC else ["Send", "Sync"]
     if traits:
         yield f"{scope.header(identifier(path, 'traits'), [f'it: {subject}'], 'impl ' + ' + '.join(traits))} {{ it }}"
 

@@ -11,7 +11,7 @@ REEXPORTS = {"datafusion::arrow": "klamm::sql::arrow"}
 PRIVATE_MACROS = {"numbers", "texts"}
 
 # Declarations do not show auto traits. Types and futures without type parameters are pinned as Send, and types as Sync, except these.
-NOT_SEND_OR_SYNC: set[str] = set()
+NOT_SYNC = {"klamm_filter::IncrementalFilter"}
 # Async functions, by how their paths begin.
 NOT_SEND = (
     "klamm::Klamm::",

@@ -4,6 +4,7 @@ import json
 from contextlib import ExitStack
 
 import scenario_groups
+import scenario_iceberg
 import scenario_mirror
 import scenario_schemas
 import shapes
@@ -14,6 +15,8 @@ from processes import Klamm, broker, free_port, get, minio, wait_until
 TOPIC, GROUP, IDLE_GROUP, TRANSACTION = "orders", "billing", "audit", "checkout"
 # Series that appear some time after their cause.
 LATE_SERIES = {"klamm_checkpoint_age_seconds", "klamm_client_metric", "klamm_disk_free_bytes"}
+# Records that fill journal files, for a checkpoint.
+FILLER = (b"x" * 100_000 + b"\n") * 30
 
 # The command, and the arguments of each run. All get `-o json`.
 LISTINGS: list[tuple[str, list[str]]] = [
@@ -91,10 +94,25 @@ def run_on_single_broker(klamm: Klamm, printed: Printed) -> None:
         if klamm.has("backup"):
             for command in ("backup create", "backup list", "backup verify"):
                 printed.run(klamm, command, "backups")
+        if klamm.has("backup prune"):
+            klamm.run("backup", "create", "backups")
+            printed.run(klamm, "backup prune", "backups", "--keep-last", "1")
     printed.add("storage check", klamm.run("storage", "check", "--data=single", "-o", "json"))
     if klamm.has("restore"):
         with broker(klamm, "--data=restored"):
             printed.run(klamm, "restore", "backups")
+
+
+def check_damaged_records(klamm: Klamm, printed: Printed) -> None:
+    """The first record is damaged in a sealed segment, so that `cluster check` has a finding."""
+    flags = ["--data=damaged", "--set=klamm.journal.file.bytes=1MiB"]
+    with broker(klamm, *flags) as http:
+        klamm.run("produce", TOPIC, records=b"intact record\n" + FILLER)
+        scrape(http, {"klamm_checkpoint_age_seconds"})
+    for file in (each for each in (klamm.folder / "damaged").rglob("*") if each.is_file()):
+        file.write_bytes(file.read_bytes().replace(b"intact record", b"broken record"))
+    with broker(klamm, *flags):
+        printed.run(klamm, "cluster check", status=1)
 
 
 def run(klamm: Klamm) -> Printed:
@@ -120,12 +138,23 @@ def run(klamm: Klamm) -> Printed:
         # The parts of later releases come after the listings, whose rows must stay those that the earlier releases saw.
         series = set(LATE_SERIES)
         if http:
-            klamm.run("produce", "filler", "--partition=0", records=(b"x" * 100_000 + b"\n") * 30)  # fills journal files, for a checkpoint
+            klamm.run("produce", "filler", "--partition=0", records=FILLER)
         if klamm.has("schema"):
             scenario_schemas.run(klamm, printed)
         if klamm.has("consume --share-group"):
             running.enter_context(scenario_groups.members(klamm, printed))
             series |= scenario_groups.SERIES
+        if klamm.has("role"):  # streams groups came in the same release
+            scenario_groups.describe_streams_group(klamm, printed)
+            klamm.run("role", "add", "analysts", "alice")
+            printed.run(klamm, "role list")
+            printed.run(klamm, "acl check", "alice", "read", f"topic:{TOPIC}")
+        if klamm.has("iceberg"):
+            scenario_iceberg.run(klamm, printed)
+            series |= scenario_iceberg.SERIES
+        if klamm.has("storage cost --cluster"):
+            scrape(http, {"klamm_cost_monthly_dollars"})
+            printed.run(klamm, "storage cost", "--cluster")
         if klamm.has("mirror"):
             running.enter_context(scenario_mirror.running(klamm, printed))
             series |= scenario_mirror.SERIES
@@ -133,6 +162,8 @@ def run(klamm: Klamm) -> Printed:
             printed.metrics, printed.openapi = scrape(http, series), get(http, "/api/v1/openapi.json")
     if klamm.has("storage check"):
         run_on_single_broker(klamm, printed)
+    if klamm.has("cluster check"):
+        check_damaged_records(klamm, printed)
     if klamm.has("sql") and klamm.has("schema"):  # the metrics of views came in the same release as the registry
         printed.metrics += view_metrics(klamm)
     return printed

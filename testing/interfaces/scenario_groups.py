@@ -1,4 +1,4 @@
-"""The part of the scenario with a consumer group (KIP-848) and a share group. Each has a member that has caught up."""
+"""The part of the scenario with a consumer group (KIP-848), a share group and a streams group, each with settled members."""
 
 import json
 from collections.abc import Iterator
@@ -6,8 +6,9 @@ from contextlib import contextmanager
 
 from printed import Printed
 from processes import Klamm, wait_until
+from streams_member import StreamsMember
 
-TOPIC, CONSUMER_GROUP, SHARE_GROUP = "jobs", "reports", "workers"
+TOPIC, CONSUMER_GROUP, SHARE_GROUP, STREAMS_GROUP = "jobs", "reports", "workers", "counts"
 SERIES = {"klamm_share_group_lag"}
 
 
@@ -41,3 +42,22 @@ def members(klamm: Klamm, printed: Printed) -> Iterator[None]:
         describe_when_settled(klamm, printed, SHARE_GROUP, "share")
         printed.run(klamm, "group list", "--type=share")
         yield
+
+
+def describe_streams_group(klamm: Klamm, printed: Printed) -> None:
+    """The group has two members, so that one has a standby task."""
+    config = ["streams.num.standby.replicas=1", "streams.initial.rebalance.delay.ms=0", "streams.assignment.interval.ms=0"]
+    klamm.run("group", "config", "set", STREAMS_GROUP, *config)
+    klamm.run("consume", TOPIC, "--group", STREAMS_GROUP, "--from-beginning", "--count=1")
+    streams_members = [StreamsMember([klamm.address], STREAMS_GROUP, TOPIC, name) for name in ("first", "second")]
+
+    def is_settled() -> bool:
+        for member in streams_members:
+            member.heartbeat()
+        output = klamm.run("group", "describe", STREAMS_GROUP, "-o", "json")
+        if json.loads(output)["state"] != "Stable" or not any(each["standby"] for each in json.loads(output)["members"]):
+            return False
+        printed.add("group describe (streams group)", output)
+        return True
+
+    wait_until(is_settled, "the tasks of the streams group")

@@ -13,6 +13,18 @@ TOPIC, PROMOTED_TOPIC = "imports", "impressions"
 SERIES = {"klamm_mirror_lag"}
 
 
+def add_discrepancies(klamm: Klamm, printed: Printed, source: Klamm) -> None:
+    """Two selected topics are not copied, because the target has their names. One of these discrepancies is accepted."""
+    for cluster in (klamm, source):
+        for topic in ("impacts", "imprints"):
+            cluster.run("topic", "create", topic, "--partitions=1")
+    for command in ("verify", "promote"):
+        printed.add(f"mirror {command}", klamm.run("mirror", command, "--accept=topic:impacts", "-o", "json", status=1))
+    # Only this list: the error that comes with it has a type that the earlier releases did not see.
+    (status,) = json.loads(klamm.run("mirror", "status", "-o", "json"))
+    printed.add("mirror status", json.dumps([{"missing_topics": status["missing_topics"]}]))
+
+
 @contextmanager
 def running(klamm: Klamm, printed: Printed) -> Iterator[None]:
     """The mirror has caught up inside the block. Afterwards it gets a gap, a difference and an obstacle, so that no list is empty."""
@@ -22,6 +34,8 @@ def running(klamm: Klamm, printed: Printed) -> Iterator[None]:
         printed.add("mirror start", klamm.run("mirror", "start", "--from", source["bootstrap"], *settings, "-o", "json"))
         printed.add("mirror status", klamm.run("mirror", "status", f"--wait={DEADLINE_S}s", "-o", "json"))
         yield
+        if klamm.has("mirror verify --accept"):
+            add_discrepancies(klamm, printed, replace(klamm, address=source["bootstrap"]))
         # The record of an open transaction is not copied, so a forced promotion lists it as missing.
         with open_transaction(source["bootstrap"], "pending", PROMOTED_TOPIC):
             wait_until(lambda: json.loads(klamm.run("mirror", "status", "-o", "json"))[0]["lag"], "the mirror to see the transaction")

@@ -23,6 +23,7 @@ def pins_of(root: Path, client: str, model: str = "") -> list[str]:
         ("#[derive(Clone)] pub struct A;", "fn A_traits(it: c::A) -> impl Clone + Send + Sync { it }"),
         ("pub enum E { A(u8), B }", "fn E_A(field0: u8) -> c::E { c::E::A(field0) }"),
         ("pub enum E { A(u8), B }", "fn E_is_exhaustive(it: c::E) { match it { c::E::A { .. } => (), c::E::B { .. } => (), } }"),
+        ("pub struct A; unsafe impl Send for A {}", "fn A_is_Send(it: c::A) -> impl Send { it }"),
         ("pub const ALL: [&str; 2] = [];", "const fn ALL() -> &'static [&'static str] { &c::ALL }"),
         (
             "mod a { use std::time::Duration as D; pub fn f(t: D) {} } pub use a::f;",

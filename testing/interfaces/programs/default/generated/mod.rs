@@ -3,6 +3,11 @@
 mod release_4549bc0_client;
 mod release_4549bc0_reached;
 mod release_4549bc0_store;
+mod release_5e9e82f_client;
+mod release_5e9e82f_klamm;
+mod release_5e9e82f_protocol;
+mod release_5e9e82f_reached;
+mod release_5e9e82f_store;
 mod release_d0f5763_client;
 mod release_d0f5763_klamm;
 mod release_d0f5763_protocol;

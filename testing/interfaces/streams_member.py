@@ -1,0 +1,1 @@
+../releases/streams_member.py
