@@ -24,6 +24,14 @@ pub enum PeerError {
     BadResponse(Corrupt),
 }
 
+impl PeerError {
+    /// Returns whether the call was not sent because its address leads to a broker of another cluster.
+    pub fn is_other_cluster(&self) -> bool {
+        let cause = ConnectionError::Handshake(HandshakeError::OtherCluster);
+        matches!(self, Self::NotSent(Unreachable::Transport(error)) if error.cause == cause)
+    }
+}
+
 /// Why a request was not sent. Each message names the recipient first, because it completes "not sent to".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unreachable {
@@ -149,6 +157,8 @@ pub(crate) enum HandshakeError {
     RefusedByServer(String),
     #[error("it does not know this cluster's secret; it may belong to another cluster")]
     BadServerProof,
+    #[error("it belongs to another cluster; was an address reused?")]
+    OtherCluster,
     #[error("it chose version {0}, which was not offered")]
     VersionNotOffered(u16),
     #[error("broker {from} was refused: {reason}")]

@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! caller   hello:   magic, oldest and newest version, caller's id, server's expected id, nonce
-//! server   welcome: 1, version, nonce, proof       or a refusal: 0, length, message
-//! caller   proof
+//! server   welcome: 1, version, nonce, cluster id, proof       or a refusal: 0, length, message
+//! caller   cluster id, proof
 //! ```
 //!
-//! A proof covers the hello, the version, both nonces, and the side that computed it. So it is valid only for these two brokers and this
-//! connection. Later versions must start with the same hello.
+//! A proof covers everything that was sent before it, except for the other proof, and the side that computed it. So it is valid only for
+//! these two brokers and this connection. The cluster ids are sent from version 3 on. Later versions must start with the same hello.
 
 use std::ops::RangeInclusive;
 
@@ -19,11 +19,16 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::{
     Member,
     error::{HandshakeError, HelloError},
+    member::ClusterId,
     secret::{PROOF_BYTES, Secret},
 };
 
 /// The supported versions of the protocol that follows the handshake. From version 2 on, frames have checksums.
-pub(crate) const PROTOCOL_VERSIONS: RangeInclusive<u16> = 1..=2;
+pub(crate) const PROTOCOL_VERSIONS: RangeInclusive<u16> = 1..=3;
+/// The first version whose handshake has the cluster ids.
+const CLUSTER_IDS_VERSION_MIN: u16 = 3;
+/// The cluster id that an unbound side sends.
+const NO_CLUSTER: ClusterId = [0; 16];
 /// The first version whose servers offer calls to [`crate::PeerHandler::submit`] in order.
 pub(crate) const ORDERED_CALLS_VERSION_MIN: u16 = 2;
 const MAGIC: [u8; 4] = *b"KLPR";
@@ -65,9 +70,21 @@ impl Hello {
 }
 
 /// The handshake messages of one connection, which both proofs authenticate.
+#[derive(Clone)]
 struct Transcript {
     hello: [u8; HELLO_BYTES],
     welcome: [u8; WELCOME_BYTES],
+    /// The cluster ids that were sent so far.
+    clusters: Vec<u8>,
+}
+
+/// The authenticated caller of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Caller {
+    pub(crate) id: BrokerId,
+    pub(crate) cluster: Option<ClusterId>,
+    /// The negotiated version.
+    pub(crate) version: u16,
 }
 
 #[derive(Clone, Copy)]
@@ -77,12 +94,43 @@ enum Side {
 }
 
 impl Transcript {
+    fn new(hello: [u8; HELLO_BYTES]) -> Self {
+        Self { hello, welcome: [0; WELCOME_BYTES], clusters: Vec::new() }
+    }
+
+    fn version(&self) -> u16 {
+        (&self.welcome[..]).get_u16()
+    }
+
+    /// Returns this side's cluster id and proof, as they are sent.
+    fn credentials(&mut self, me: &Member, side: Side) -> Vec<u8> {
+        let start = self.clusters.len();
+        if self.version() >= CLUSTER_IDS_VERSION_MIN {
+            self.clusters.extend(me.cluster.id().unwrap_or(NO_CLUSTER));
+        }
+        [&self.clusters[start..], &self.prove(&me.secret, side)].concat()
+    }
+
+    /// Reads the other side's cluster id and proof.
+    async fn read_credentials(
+        &mut self,
+        connection: &mut dyn Connection,
+    ) -> std::io::Result<(Option<ClusterId>, [u8; PROOF_BYTES])> {
+        let (mut cluster, mut proof) = (NO_CLUSTER, [0; PROOF_BYTES]);
+        if self.version() >= CLUSTER_IDS_VERSION_MIN {
+            connection.read_exact(&mut cluster).await?;
+            self.clusters.extend(cluster);
+        }
+        connection.read_exact(&mut proof).await?;
+        Ok(((cluster != NO_CLUSTER).then_some(cluster), proof))
+    }
+
     fn signed_bytes(&self, side: Side) -> Vec<u8> {
         let label: &[u8] = match side {
             Side::Caller => b"klamm peer, caller",
             Side::Server => b"klamm peer, server",
         };
-        [label, &self.hello, &self.welcome].concat()
+        [label, &self.hello, &self.welcome, &self.clusters].concat()
     }
 
     fn prove(&self, secret: &Secret, side: Side) -> [u8; PROOF_BYTES] {
@@ -126,19 +174,22 @@ pub(crate) async fn client_handshake(
         }
         _ => return Err(HandshakeError::OtherProtocol),
     }
-    let mut transcript = Transcript { hello, welcome: [0; WELCOME_BYTES] };
+    let mut transcript = Transcript::new(hello);
     connection.read_exact(&mut transcript.welcome).await?;
-    let mut proof = [0; PROOF_BYTES];
-    connection.read_exact(&mut proof).await?;
+    let (cluster, proof) = transcript.read_credentials(connection).await?;
     if !transcript.accepts(&me.secret, Side::Server, &proof) {
         return Err(HandshakeError::BadServerProof);
     }
-    let version = (&transcript.welcome[..]).get_u16();
+    let version = transcript.version();
     if !versions.contains(&version) {
         return Err(HandshakeError::VersionNotOffered(version));
     }
-    connection.write_all(&transcript.prove(&me.secret, Side::Caller)).await?;
+    connection.write_all(&transcript.credentials(me, Side::Caller)).await?;
     connection.flush().await?;
+    // This is checked last, so that the server can log the reason too.
+    if me.cluster.conflicts_with(cluster) {
+        return Err(HandshakeError::OtherCluster);
+    }
     Ok(version)
 }
 
@@ -165,20 +216,20 @@ pub(crate) async fn server_handshake(
     me: &Member,
     entropy: &dyn Entropy,
     versions: RangeInclusive<u16>,
-) -> Result<(BrokerId, u16), HandshakeError> {
+) -> Result<Caller, HandshakeError> {
     let hello = read_hello(connection).await?;
     authenticate(connection, hello, me, entropy, versions).await
 }
 
-/// Runs the server's side of the handshake after the hello. Returns the caller's authenticated id and the negotiated version.
+/// Runs the server's side of the handshake after the hello.
 pub(crate) async fn authenticate(
     connection: &mut dyn Connection,
     hello: [u8; HELLO_BYTES],
     me: &Member,
     entropy: &dyn Entropy,
     versions: RangeInclusive<u16>,
-) -> Result<(BrokerId, u16), HandshakeError> {
-    let mut transcript = Transcript { hello, welcome: [0; WELCOME_BYTES] };
+) -> Result<Caller, HandshakeError> {
+    let mut transcript = Transcript::new(hello);
     let Some(hello) = Hello::decode(&transcript.hello) else {
         return Err(HandshakeError::OtherProtocol);
     };
@@ -196,17 +247,20 @@ pub(crate) async fn authenticate(
     let mut welcome = &mut transcript.welcome[..];
     welcome.put_u16(version);
     welcome.put_slice(&nonce(entropy));
-    let bytes =
-        [&[WELCOME_TAG][..], &transcript.welcome, &transcript.prove(&me.secret, Side::Server)].concat();
+    let credentials = transcript.credentials(me, Side::Server);
+    let bytes = [&[WELCOME_TAG][..], &transcript.welcome, &credentials].concat();
     connection.write_all(&bytes).await?;
     connection.flush().await?;
-    let mut proof = [0; PROOF_BYTES];
-    let read = connection.read_exact(&mut proof).await;
-    read.map_err(|error| HandshakeError::NoClientProof { from: hello.from, io_error: error.to_string() })?;
+    let read = transcript.read_credentials(connection).await;
+    let (cluster, proof) = read
+        .map_err(|error| HandshakeError::NoClientProof { from: hello.from, io_error: error.to_string() })?;
     if !transcript.accepts(&me.secret, Side::Caller, &proof) {
         return Err(HandshakeError::BadClientProof(hello.from));
     }
-    Ok((hello.from, version))
+    if me.cluster.conflicts_with(cluster) {
+        return Err(HandshakeError::OtherCluster);
+    }
+    Ok(Caller { id: hello.from, cluster, version })
 }
 
 /// Checks that the hello is addressed to broker `me`, and returns the version to use.
@@ -254,18 +308,21 @@ mod tests {
     fn proof_is_valid_for_one_transcript_and_one_side() {
         let secret = Secret::new([1; 32]);
         let hello = Hello { versions: PROTOCOL_VERSIONS, from: 1, to: 2, nonce: [7; NONCE_BYTES] };
-        let transcript = Transcript { hello: hello.encode(), welcome: [3; WELCOME_BYTES] };
+        let transcript =
+            Transcript { hello: hello.encode(), welcome: [3; WELCOME_BYTES], clusters: vec![4; 32] };
         let proof = transcript.prove(&secret, Side::Caller);
         assert!(transcript.accepts(&secret, Side::Caller, &proof));
         assert!(!transcript.accepts(&secret, Side::Server, &proof), "the other end");
         assert!(!transcript.accepts(&Secret::new([2; 32]), Side::Caller, &proof), "another secret");
+        let other = Transcript { clusters: vec![5; 32], ..transcript };
+        assert!(!other.accepts(&secret, Side::Caller, &proof), "other clusters");
         for at in 0..HELLO_BYTES {
-            let mut other = Transcript { ..transcript };
+            let mut other = transcript.clone();
             other.hello[at] ^= 1;
             assert!(!other.accepts(&secret, Side::Caller, &proof), "another byte {at} of the hello");
         }
         for at in 0..WELCOME_BYTES {
-            let mut other = Transcript { ..transcript };
+            let mut other = transcript.clone();
             other.welcome[at] ^= 1;
             assert!(!other.accepts(&secret, Side::Caller, &proof), "another byte {at} of the welcome");
         }

@@ -4,7 +4,8 @@
 //! [`Peers`] is the client, and [`PeerServer`] is the server. Both sides first prove that they know the cluster's secret. This crate
 //! neither encrypts nor signs the bytes after that, so brokers must reach each other over a network that they trust.
 //!
-//! Contract: a call is handled at most once. [`PeerError`] shows whether a failed call may have been handled.
+//! Contract: a call is handled at most once. [`PeerError`] shows whether a failed call may have been handled. No call is handled
+//! between two sides that are bound to different clusters ([`ClusterBinding`]).
 
 mod call;
 mod crash;
@@ -31,7 +32,7 @@ pub use crash::{Crash, CrashDetector};
 pub use error::{PeerError, Refusal, TransportError, UnknownKind, Unreachable};
 pub use handler::{PeerHandler, Response};
 pub use limits::Limits;
-pub use member::{Member, PeerAddress, UNASSIGNED_ID};
+pub use member::{ClusterBinding, Member, PeerAddress, UNASSIGNED_ID};
 pub use peers::{Peers, PendingCall};
 pub use secret::Secret;
 pub use server::PeerServer;

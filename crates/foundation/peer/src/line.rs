@@ -23,6 +23,7 @@ use crate::{
     error::ConnectionError,
     frame::{CallOutcome, RequestFrame, ResponseFrame, encode_request_head},
     handshake::{PROTOCOL_VERSIONS, client_handshake},
+    member::ClusterId,
     phase,
     room::{CallLimiter, CallPermit},
     stream::{FrameReader, FrameWriter},
@@ -61,6 +62,8 @@ pub(crate) struct PeerConnection {
     pub(crate) limiter: CallLimiter,
     /// The negotiated version, once the handshake is complete.
     pub(crate) version: Arc<OnceLock<u16>>,
+    /// The cluster that this side was bound to when it opened the connection.
+    pub(crate) cluster: Option<ClusterId>,
     failure: Arc<Mutex<Option<ConnectionFailure>>>,
 }
 
@@ -72,6 +75,7 @@ impl PeerConnection {
         let (failure, version) = (Arc::default(), Arc::default());
         let connection = Self {
             calls: sender,
+            cluster: me.cluster.id(),
             limiter: limiter.clone(),
             version: Arc::clone(&version),
             failure: Arc::clone(&failure),

@@ -1,6 +1,9 @@
 //! The identities of this broker and of its peers.
 
-use std::fmt;
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use klamm_model::BrokerId;
 
@@ -18,6 +21,38 @@ pub struct Member {
     pub secret: Secret,
     /// The limits of this broker's connections.
     pub limits: Limits,
+    /// The cluster that this broker belongs to. It may stay unbound if no other cluster can have the same `secret`.
+    pub cluster: ClusterBinding,
+}
+
+impl Member {
+    /// Creates an identity with the default limits, which is bound to no cluster.
+    pub fn new(id: BrokerId, secret: Secret) -> Self {
+        Self { id, secret, limits: Limits::default(), cluster: ClusterBinding::default() }
+    }
+}
+
+pub(crate) type ClusterId = [u8; 16];
+
+/// The id of the cluster that a process belongs to, once that is known. Clones share it. An unbound process can talk to any cluster.
+#[derive(Debug, Clone, Default)]
+pub struct ClusterBinding(Arc<OnceLock<ClusterId>>);
+
+impl ClusterBinding {
+    /// Binds the process to a cluster, unless it is bound already. This also covers the connections that are open.
+    pub fn bind(&self, id: [u8; 16]) {
+        self.0.get_or_init(|| id);
+    }
+
+    /// Returns the cluster's id, if the process is bound.
+    pub fn id(&self) -> Option<[u8; 16]> {
+        self.0.get().copied()
+    }
+
+    /// Returns whether this process and a peer both have a cluster, and not the same one.
+    pub fn conflicts_with(&self, peer: Option<[u8; 16]>) -> bool {
+        self.id().zip(peer).is_some_and(|(own, peer)| own != peer)
+    }
 }
 
 /// The id and address of a broker to call.

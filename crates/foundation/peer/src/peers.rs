@@ -123,7 +123,8 @@ impl Peers {
         let mut connections = self.connections.lock();
         let now = self.env.clock.monotonic();
         let mut failures = 0;
-        if let Some(connection) = connections.get(peer) {
+        // A connection from before this side was bound is replaced, because its handshake has not compared the clusters.
+        if let Some(connection) = connections.get(peer).filter(|open| open.cluster == self.me.cluster.id()) {
             if !connection.calls.is_closed() {
                 return Ok(connection.clone());
             }

@@ -4,7 +4,6 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_env::{Backoff, Connection, Env, Listener, LogLimit};
-use klamm_model::BrokerId;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task::{JoinHandle, JoinSet},
@@ -16,7 +15,7 @@ use crate::{
     Member,
     error::HandshakeError,
     handler::{PeerHandler, ServerState},
-    handshake::{PROTOCOL_VERSIONS, addressed_broker, authenticate, read_hello},
+    handshake::{Caller, PROTOCOL_VERSIONS, addressed_broker, authenticate, read_hello},
     serving,
     shared_port::{ReplayingConnection, SharedPort},
 };
@@ -145,22 +144,22 @@ async fn serve<H: PeerHandler>(
     let address = connection.peer_address().map_or_else(|error| error.to_string(), |peer| peer.to_string());
     let connect_max = shared.me.limits.connect_max;
     let admitted = timeout(connect_max, accept_handshake(connection, &shared)).await;
-    let AuthenticatedConnection { connection, from, version } =
+    let AuthenticatedConnection { connection, caller } =
         match admitted.unwrap_or(Err(HandshakeError::Timeout(connect_max))) {
             Ok(Some(admitted)) => admitted,
             Ok(None) | Err(HandshakeError::Probe) => return,
             Err(reason) => return shared.log_refused_connection(&format!("{address}: {reason}")),
         };
     drop(handshake_permit);
+    let from = caller.id;
     debug!(from, %address, "a broker connected");
-    let reason = Box::pin(serving::serve(connection, version, from, &address, shared)).await;
+    let reason = Box::pin(serving::serve(connection, caller, &address, shared)).await;
     info!(from, %address, why = %reason, "a broker's connection ended");
 }
 
 struct AuthenticatedConnection {
     connection: Box<dyn Connection>,
-    from: BrokerId,
-    version: u16,
+    caller: Caller,
 }
 
 /// Runs the server's side of the handshake. Returns `None` if the connection was passed to the port's second server.
@@ -176,7 +175,7 @@ async fn accept_handshake<H: PeerHandler>(
             Box::new(ReplayingConnection { read: Bytes::copy_from_slice(&hello), connection });
         return if port.forward(rewound) { Ok(None) } else { Err(HandshakeError::NotReady) };
     }
-    let (from, version) =
+    let caller =
         authenticate(&mut *connection, hello, &shared.me, &*shared.entropy, PROTOCOL_VERSIONS).await?;
-    Ok(Some(AuthenticatedConnection { connection, from, version }))
+    Ok(Some(AuthenticatedConnection { connection, caller }))
 }

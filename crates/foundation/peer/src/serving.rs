@@ -12,9 +12,10 @@ use tokio::{
 };
 
 use crate::{
-    error::ConnectionError,
+    error::{ConnectionError, HandshakeError},
     frame::{CallOutcome, RequestFrame, ResponseFrame},
     handler::{PeerHandler, Response, ServerState},
+    handshake::Caller,
     stream::{FrameReader, FrameWriter},
 };
 
@@ -26,19 +27,18 @@ const IDLE_TIMEOUT_FACTOR: u32 = 3;
 /// Serves a connection until it closes, and returns the reason.
 pub(crate) async fn serve<H: PeerHandler>(
     connection: Box<dyn Connection>,
-    version: u16,
-    from: BrokerId,
+    caller: Caller,
     address: &str,
     shared: Arc<ServerState<H>>,
 ) -> ConnectionError {
     let limits = &shared.me.limits;
     let (read, write) = tokio::io::split(connection);
-    let reader = FrameReader::new(read, limits.body_bytes_max, Arc::clone(&shared.clock), version);
-    let writer = FrameWriter::new(write, limits.silence_max, version);
+    let reader = FrameReader::new(read, limits.body_bytes_max, Arc::clone(&shared.clock), caller.version);
+    let writer = FrameWriter::new(write, limits.silence_max, caller.version);
     let (sender, responses) = mpsc::channel(QUEUED_RESPONSES_MAX);
     tokio::select! { biased;
         error = write_responses(writer, responses) => error,
-        error = read_calls(reader, from, address, &shared, sender) => error,
+        error = read_calls(reader, caller, address, &shared, sender) => error,
     }
 }
 
@@ -67,7 +67,7 @@ async fn queue_response(writer: &mut FrameWriter, response: ResponseFrame) -> Re
 
 async fn read_calls<H: PeerHandler>(
     mut reader: FrameReader,
-    from: BrokerId,
+    Caller { id: from, cluster, .. }: Caller,
     address: &str,
     shared: &Arc<ServerState<H>>,
     responses: mpsc::Sender<ResponseFrame>,
@@ -113,6 +113,10 @@ async fn read_calls<H: PeerHandler>(
             Ok(Err(error)) => return ConnectionError::Frame(error),
             Err(error) => return error,
         };
+        // This broker may have joined a cluster since the handshake.
+        if shared.me.cluster.conflicts_with(cluster) {
+            return ConnectionError::Handshake(HandshakeError::OtherCluster);
+        }
         guard.get_or_insert_with(|| shared.handler.connection_guard(from, request.kind, &request.body));
         shared.handler.audit(address, request.kind, &request.body);
         let (shared, responses, size) = (Arc::clone(shared), responses.clone(), request.body.len());

@@ -89,7 +89,7 @@ fn size(body: &[u8]) -> usize {
 }
 
 fn member(id: BrokerId) -> Member {
-    Member { id, secret: Secret::new([7; 32]), limits: Limits::default() }
+    Member::new(id, Secret::new([7; 32]))
 }
 
 /// Returns a member with long timeouts, so that its connections survive a stall of the test machine.

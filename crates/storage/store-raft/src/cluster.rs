@@ -132,25 +132,25 @@ fn decode_option(input: &mut PayloadReader) -> Result<Option<Cluster>, Corrupt> 
 }
 
 impl DiskIdentity {
-    /// Reads a disk's identity file. If there is none, creates one with a new random disk number.
-    pub(crate) async fn open(env: &Env, folder: &Path) -> io::Result<Self> {
-        env.disk.create_folder(folder).await?;
+    /// Reads a disk's identity file, if there is one.
+    pub(crate) async fn find(env: &Env, folder: &Path) -> io::Result<Option<Self>> {
         let path = folder.join(IDENTITY_FILE);
         match env.disk.read(&path).await {
             Ok(written) => {
                 let failed = |corrupt: Corrupt| io::Error::other(format!("{}: {corrupt}", path.display()));
-                Self::decode(written.into()).map_err(failed)
+                Self::decode(written.into()).map(Some).map_err(failed)
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let identity = Self {
-                    disk: env.entropy.u64().max(1),
-                    cluster: None,
-                    peer_durable_slots: BTreeMap::new(),
-                };
-                identity.save(env, folder).await.map(|()| identity)
-            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Creates the identity file of a new disk, with a random disk number.
+    pub(crate) async fn create(env: &Env, folder: &Path) -> io::Result<Self> {
+        env.disk.create_folder(folder).await?;
+        let identity =
+            Self { disk: env.entropy.u64().max(1), cluster: None, peer_durable_slots: BTreeMap::new() };
+        identity.save(env, folder).await.map(|()| identity)
     }
 
     pub(crate) async fn save(&self, env: &Env, folder: &Path) -> io::Result<()> {
@@ -211,6 +211,10 @@ impl Introduction {
 }
 
 impl PeerStatus {
+    pub(crate) fn cluster_id(&self) -> Option<[u8; 16]> {
+        self.cluster.as_ref().map(|cluster| cluster.id)
+    }
+
     pub(crate) fn encode(&self, out: &mut PayloadWriter) {
         self.introduction.encode(out);
         encode_option(out, self.cluster.as_ref());
@@ -226,14 +230,31 @@ impl PeerStatus {
     }
 }
 
-/// Drops the statuses of brokers that belong to another cluster. A known address may have moved to another cluster with its machine.
-pub(crate) fn filter_by_cluster(cluster: &Cluster, reported: Vec<PeerStatus>) -> Vec<PeerStatus> {
-    let is_same_cluster =
-        |reported: &PeerStatus| reported.cluster.as_ref().is_none_or(|other| other.id == cluster.id);
-    reported.into_iter().filter(is_same_cluster).collect()
+/// Two addresses lead to different clusters, and nothing says which one is meant.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the brokers at {0} and {1} belong to different clusters; give only brokers of one cluster as seeds")]
+pub struct AmbiguousCluster(String, String);
+
+/// Returns the id of the one cluster that these brokers belong to, or None if they have none. A cluster that another one of them was
+/// recovered from does not count.
+pub(crate) fn sole_cluster<'a>(
+    reported: impl IntoIterator<Item = &'a PeerStatus>,
+) -> Result<Option<[u8; 16]>, AmbiguousCluster> {
+    let members = Vec::from_iter(
+        reported.into_iter().filter_map(|status| Some((&status.introduction, status.cluster.as_ref()?))),
+    );
+    let is_superseded = |old: &Cluster| {
+        members.iter().any(|(_, new)| old.nodes.keys().any(|disk| new.supersedes_cluster_of(*disk)))
+    };
+    let mut current = members.iter().filter(|(_, cluster)| !is_superseded(cluster));
+    let Some((first, cluster)) = current.next() else { return Ok(None) };
+    match current.find(|(_, other)| other.id != cluster.id) {
+        Some((second, _)) => Err(AmbiguousCluster(first.info.address.clone(), second.info.address.clone())),
+        None => Ok(Some(cluster.id)),
+    }
 }
 
-/// Returns the cluster with the highest version that any peer reported.
+/// Returns the cluster with the highest version that any peer reported. The peers must not belong to different clusters.
 pub(crate) fn newest_cluster(reported: &[PeerStatus]) -> Option<&Cluster> {
     reported.iter().filter_map(|reported| reported.cluster.as_ref()).max_by_key(|cluster| cluster.version)
 }
@@ -316,11 +337,14 @@ mod tests {
             cluster: Some(Cluster { id: [8; 16], version: 9, ..cluster.clone() }),
             ..new(40, 1)
         };
-        let all = vec![new(5, 7), knows.clone(), other];
+        assert_eq!(sole_cluster([&new(5, 7)]), Ok(None));
+        assert_eq!(sole_cluster([&new(5, 7), &knows, &knows]), Ok(Some(id)));
+        assert_eq!(sole_cluster([&knows, &other]), Err(AmbiguousCluster("h20:1".into(), "h40:1".into())));
+        let founders = Nodes::from([(20, NodeInfo { is_leaving: true, ..NodeInfo::default() })]);
+        let recovered = Cluster { id: [9; 16], founders, nodes: Nodes::new(), version: 1 };
         assert_eq!(
-            filter_by_cluster(&cluster, all),
-            [new(5, 7), knows.clone()],
-            "another cluster does not count"
+            sole_cluster([&knows, &PeerStatus { cluster: Some(recovered), ..other }]),
+            Ok(Some([9; 16]))
         );
         assert_eq!(step(30, -1, 2, &[new(5, 7), knows.clone()]), JoinStep::Join(cluster.clone()));
         assert_eq!(step(31, -1, 2, &[new(5, 7), knows.clone()]), JoinStep::RequestAdmission(cluster.clone()));

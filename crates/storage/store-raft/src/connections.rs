@@ -4,20 +4,24 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_env::{Clock, Env, watch};
-use klamm_peer::{Call, PeerError, Peers, Unreachable};
+use klamm_peer::{Call, Member, PeerError, Peers, Unreachable};
 use klamm_store::flatten;
 use parking_lot::Mutex;
 
 use crate::{
-    cluster::JoinState,
+    cluster::{Introduction, JoinState, PeerStatus},
     placement::NodeInfo,
     pressure_reports::PressureReports,
-    rpc::{GroupHeader, Kind, peer_at, peer_identity},
+    rpc::{GroupHeader, Introduce, Kind, peer_at, peer_identity},
 };
 
 /// The connections to the other brokers, with the addresses and the free disk space that those brokers have reported.
 pub(crate) struct Connections {
     pub(crate) clock: Arc<dyn Clock>,
+    /// The identity of this broker's server and clients. It is bound as soon as the disk has a cluster.
+    pub(crate) identity: Member,
+    /// Reaches other clusters too, and carries only requests for a status.
+    unbound: Peers,
     /// Carries votes, heartbeats and other small calls, so that they do not wait behind entries.
     pub(crate) control: Peers,
     /// Carries entries and values.
@@ -32,14 +36,31 @@ pub(crate) struct Connections {
 
 impl Connections {
     pub(crate) fn new(env: &Env, secret: &str, join_state: watch::Sender<JoinState>) -> Self {
-        let [control, bulk] = [(); 2].map(|()| Peers::new(env.clone(), peer_identity(secret)));
+        let identity = peer_identity(secret);
+        if let Some(cluster) = join_state.borrow().cluster() {
+            identity.cluster.bind(cluster.id);
+        }
+        let [control, bulk] = [(); 2].map(|()| Peers::new(env.clone(), identity.clone()));
         Self {
             clock: Arc::clone(&env.clock),
+            identity,
+            unbound: Peers::new(env.clone(), peer_identity(secret)),
             control,
             bulk,
             reported_addresses: Mutex::default(),
             pressure_reports: PressureReports::default(),
             join_state,
+        }
+    }
+
+    /// Returns the status of the process at `address`, whichever cluster it belongs to. That process learns nothing about this broker.
+    pub(crate) async fn status_at(&self, address: &str, time_limit: Duration) -> Option<PeerStatus> {
+        let (to, anonymous) = (peer_at(address), Introduction::default());
+        match self.control.request(Introduce, &to, &anonymous, time_limit).await {
+            Err(error) if error.is_other_cluster() => {
+                self.unbound.request(Introduce, &to, &anonymous, time_limit).await.ok()
+            }
+            status => status.ok(),
         }
     }
 

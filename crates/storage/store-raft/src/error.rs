@@ -24,6 +24,13 @@ pub(crate) enum ReplicaError {
     /// This replica was deleted and recreated, and may not vote until a leader has sent it the entries that it had before.
     #[error("this broker had a replica, gave it up, and has not caught up since")]
     BlankReplica,
+    #[error("the candidate lacks entries that this replica may have acknowledged")]
+    CandidateBehind,
+    #[error(
+        "its leader lacks committed entries, so other disks have lost writes that were durable. Copy this data folder first, because \
+         it may have records that the cluster lost"
+    )]
+    Diverged,
     #[error("the value is not there any more")]
     ValueGone,
     /// One value of a batch no longer exists.

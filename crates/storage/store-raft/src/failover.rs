@@ -13,7 +13,7 @@ use crate::{
     error::ReplicaError,
     group::Group,
     node::Node,
-    rpc::{HasMember, peer_at, peer_identity},
+    rpc::{HasMember, peer_at},
     types::Vote,
 };
 
@@ -27,7 +27,7 @@ const TURNS_MAX: usize = 12;
 impl Node {
     /// Watches the other brokers for as long as the node lives, and replaces those that crash as leaders.
     pub(crate) async fn replace_crashed_leaders(self: Arc<Self>) {
-        let me = peer_identity(&self.settings.secret);
+        let me = self.connections.identity.clone();
         let mut detector = CrashDetector::<u64>::new(self.env.clone(), me, HasMember, &self.disk);
         loop {
             detector.set_peers(self.peers_by_disk());

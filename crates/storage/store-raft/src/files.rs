@@ -111,10 +111,14 @@ impl ValueFiles {
         Ok(all)
     }
 
+    /// Returns the numbers of all value files.
+    pub(crate) async fn list(&self) -> io::Result<BTreeSet<u64>> {
+        Ok(self.env.disk.list(&self.folder).await?.iter().filter_map(|file| number(file)).collect())
+    }
+
     /// Deletes all value files whose numbers are not in `used`.
     pub(crate) async fn keep_only(&self, used: &BTreeSet<u64>) -> io::Result<()> {
-        let names = self.env.disk.list(&self.folder).await?;
-        for number in names.iter().filter_map(|file| number(file)).filter(|number| !used.contains(number)) {
+        for &number in self.list().await?.difference(used) {
             self.env.disk.remove(&self.folder.join(name(number))).await?;
         }
         Ok(())

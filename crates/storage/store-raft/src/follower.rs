@@ -4,12 +4,13 @@
 use std::{
     future::{Future, ready},
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     task::{Context, Poll},
 };
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use klamm_machine::Corrupt;
 use klamm_peer::{Call as _, Refusal, Response};
 use openraft::{
     raft::{AppendEntriesRequest, AppendEntriesResponse},
@@ -17,7 +18,13 @@ use openraft::{
 };
 use tokio::{runtime::Handle, task::coop::unconstrained};
 
-use crate::{error::ReplicaError, group::Group, rpc::AppendEntries, types::Types};
+use crate::{
+    error::ReplicaError,
+    group::Group,
+    invariants::{are_consecutive, contradicts_committed},
+    rpc::AppendEntries,
+    types::{LogId, Types},
+};
 
 impl Group {
     /// Puts a request into Raft's queue before returning, unless the queue is full. Returns the future of the response.
@@ -40,12 +47,27 @@ impl Group {
         request: AppendEntriesRequest<Types>,
     ) -> Result<AppendEntriesResponse<Types>, ReplicaError> {
         let received_at = Types::now();
+        let ids = || request.entries.iter().map(|entry| entry.log_id);
+        if !are_consecutive(request.prev_log_id, ids()) {
+            return Err(Corrupt::Malformed("entries that are not consecutive").into());
+        }
+        self.check_leader_log(request.prev_log_id.into_iter().chain(ids()))?;
         let response = self.raft.append_entries(request).await.map_err(ReplicaError::raft)?;
         let is_from_leader = !matches!(response, AppendEntriesResponse::HigherVote(_));
         if is_from_leader {
             self.record_leader_contact(received_at);
         }
         Ok(response)
+    }
+
+    /// Fails the replica if one of these entries of a leader's log replaces an applied one. `openraft` does not compare committed entries.
+    pub(crate) fn check_leader_log(&self, ids: impl IntoIterator<Item = LogId>) -> Result<(), ReplicaError> {
+        let Some(applied) = self.machine.applied.lock().last else { return Ok(()) };
+        if ids.into_iter().any(|id| contradicts_committed(id, applied)) {
+            self.has_diverged.store(true, Ordering::Relaxed);
+            return Err(ReplicaError::Diverged);
+        }
+        Ok(())
     }
 
     /// Records the time of the last contact with the leader. Requests may complete out of order, so the time only moves forward.

@@ -5,7 +5,7 @@ use std::{
     ops::Range,
     sync::{
         Arc, Weak,
-        atomic::{AtomicU32, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -33,6 +33,7 @@ use crate::{
     connections::Connections,
     error::{ReplicaError, closed},
     group_log::GroupLog,
+    invariants::CheckedStorage,
     machine::{GroupStateMachine, ValueStorage},
     network::RaftClientFactory,
     pieces::StoredValue,
@@ -44,7 +45,7 @@ use crate::{
     values::DiskUsage,
 };
 
-type Raft = openraft::Raft<Types, GroupStateMachine>;
+type Raft = openraft::Raft<Types, CheckedStorage>;
 
 /// The delay before a request is retried while the group has no reachable leader.
 const NO_LEADER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
@@ -67,6 +68,8 @@ pub(crate) struct Group {
     pub(crate) settled_version: Mutex<Option<u64>>,
     /// The number of consecutive checks that found this replica removed from its group.
     removed_checks: AtomicU32,
+    /// Whether a leader has contradicted an entry that this replica has applied.
+    pub(crate) has_diverged: AtomicBool,
     /// The arrival time of the last AppendEntries whose sender this replica accepted as its leader.
     pub(crate) leader_heard: Mutex<Option<InstantOf<Types>>>,
     /// The index up to which the last garbage collection pass requested a purge, if the snapshot covered that entry.
@@ -109,11 +112,14 @@ impl Group {
             enable_pre_vote: Some(true),
             // A restarted leader must not resume its term: the followers may have entries of that term that its own disk has lost.
             enable_leader_restore: Some(planted(Bug::LeadAgain)),
+            // Without this, a leader never resends the entries that a follower's disk has lost.
+            allow_log_reversion: Some(!planted(Bug::TrustRolledBackDisk)),
             ..Config::default()
         };
         let config = config.validate().map_err(|error| failed(error.to_string()))?;
-        let machine = GroupStateMachine::new(log.clone(), storage);
-        let raft = Box::pin(Raft::new(disk, Arc::new(config), network, log, machine.clone())).await;
+        let machine = GroupStateMachine::new(log, storage);
+        let checked = CheckedStorage(machine.clone());
+        let raft = Box::pin(Raft::new(disk, Arc::new(config), network, checked.clone(), checked)).await;
         let raft = raft.map_err(|error| failed(error.to_string()))?;
         Ok(Arc::new(Self {
             id,
@@ -123,6 +129,7 @@ impl Group {
             membership_lock: Default::default(),
             settled_version: Default::default(),
             removed_checks: Default::default(),
+            has_diverged: Default::default(),
             leader_heard: Default::default(),
             purge_requested: Default::default(),
             leadership_requested: Default::default(),
@@ -178,8 +185,11 @@ impl Group {
         self.raft.is_leader()
     }
 
-    /// Returns the error with which Raft stopped by itself, after a storage error or a panic. The replica does nothing from then on.
+    /// Returns the error after which the replica can't go on: a storage error, a panic, or a leader that lacks committed entries.
     pub(crate) fn fatal_error(&self) -> Option<String> {
+        if self.has_diverged.load(Ordering::Relaxed) {
+            return Some(ReplicaError::Diverged.to_string());
+        }
         let mut metrics = self.raft.metrics();
         let state = metrics.borrow_and_update().running_state.clone();
         match state {

@@ -28,7 +28,9 @@ use parking_lot::Mutex;
 use rand::Rng as _;
 
 use crate::{
+    cluster::NO_DISK,
     command::{Command, ValueName},
+    election_floor::ElectionFloor,
     election_pace::ElectionPace,
     log::{DurableCallback, SharedLog},
     pieces::Location,
@@ -108,6 +110,7 @@ pub(crate) struct GroupIndex {
     /// The id of the replica's last entry when it was deleted. While it catches up again, it votes for no candidate with a shorter log, not
     /// even for itself.
     pub(crate) last_log_id_before_deletion: Option<LogId>,
+    election_floor: ElectionFloor,
     /// Whether a read failed because a newer release wrote the entry. The flag is needed because `openraft` keeps only the text of a
     /// storage error.
     pub(crate) has_newer_entry: bool,
@@ -229,11 +232,37 @@ impl GroupIndex {
         self.entries.range(from..).map(|(_, indexed)| indexed.entry.as_ref())
     }
 
-    /// Returns the id of the last entry that the replica has, or had when it was deleted.
-    fn highest_log_id(&self) -> Option<LogId> {
+    /// Returns the id of the last entry that the replica has, in its log or in its snapshot.
+    pub(crate) fn last_log_id(&self) -> Option<LogId> {
         let last = self.entries.last_key_value().map(|(_, indexed)| indexed.log_id);
-        let saved = self.saved_snapshot.as_ref().and_then(|saved| saved.meta.last_log_id);
-        last.max(self.purged).max(saved).max(self.last_log_id_before_deletion)
+        last.max(self.purged).max(self.snapshot_log_id())
+    }
+
+    /// Returns the id of the last entry that the replica has, or had when it was deleted.
+    pub(crate) fn highest_log_id(&self) -> Option<LogId> {
+        self.last_log_id().max(self.last_log_id_before_deletion)
+    }
+
+    /// Sets the floor of a replica that is about to start. The replica also moves to the floor's term, in which it may have voted. So it
+    /// neither votes there again, nor follows an earlier leader.
+    pub(crate) fn set_election_floor(&mut self, floor: ElectionFloor) {
+        self.election_floor = floor;
+        if self.vote.map_or(0, |vote| vote.leader_id.term) < floor.term() {
+            self.vote = Some(Vote::new(floor.term(), NO_DISK));
+        }
+    }
+
+    /// Returns whether a candidate whose log ends at `last` has the entries that this replica may have lost, by a deletion or a rollback.
+    /// The candidate may be this replica.
+    pub(crate) fn may_elect(&self, last: Option<LogId>) -> bool {
+        last >= self.last_log_id_before_deletion && self.election_floor.admits(last, Types::now())
+    }
+
+    /// Returns the index of the first entry that is neither in the snapshot nor in the log, although the replica has had it.
+    pub(crate) fn first_missing_index(&self) -> Option<u64> {
+        let first = self.snapshot_index().map_or(0, |index| index + 1);
+        let last = self.last_index().max(self.purged.map(|purged| purged.index()))?;
+        (first..=last).find(|index| !self.entries.contains_key(index))
     }
 
     fn to_tombstoned(&self, vote: Vote, slot: Slot) -> Self {
@@ -331,7 +360,11 @@ impl GroupIndex {
 
     /// Returns the index of the last entry that the snapshot covers.
     pub(crate) fn snapshot_index(&self) -> Option<u64> {
-        self.saved_snapshot.as_ref().and_then(|saved| saved.meta.last_log_id).map(|last| last.index())
+        self.snapshot_log_id().map(|last| last.index())
+    }
+
+    pub(crate) fn snapshot_log_id(&self) -> Option<LogId> {
+        self.saved_snapshot.as_ref().and_then(|saved| saved.meta.last_log_id)
     }
 }
 

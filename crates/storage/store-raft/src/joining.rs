@@ -4,7 +4,6 @@
 //! finds, because each group's voters are recorded in its own log.
 
 use std::{
-    collections::BTreeSet,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -16,18 +15,19 @@ use tokio::time::sleep;
 
 use crate::{
     cluster::{
-        Cluster, DiskIdentity, Introduction, JoinState, JoinStep, NO_DISK, PeerStatus, filter_by_cluster,
-        newest_cluster, next_join_step,
+        Cluster, DiskIdentity, Introduction, JoinState, JoinStep, PeerStatus, newest_cluster, next_join_step,
     },
+    discovery::{DISCOVERY_CALL_TIMEOUT, Discovered, SUPERSEDED_MESSAGE},
     error::{MembershipError, ReplicaError},
     node::Node,
     placement::{NodeInfo, Nodes},
     router::RemoteGroup,
-    rpc::{HasMember, Introduce, Promise},
+    rpc::{HasMember, Promise},
 };
 
-/// The timeout of discovery calls. A broker that responds at all does so within this time.
-const DISCOVERY_CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a restarted broker that has heard from a majority waits for the remaining brokers. One of them may have the only other copy of
+/// entries that this disk has lost.
+const REMAINING_PEERS_WAIT: Duration = Duration::from_secs(2);
 /// The delay before a broker retries the discovery of its peers.
 const DISCOVERY_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 /// The delay after the cluster has refused this broker, or its identity could not be saved.
@@ -38,21 +38,18 @@ const JOIN_PROMISE_DURATION: Duration = Duration::from_secs(10);
 const ANNOUNCE_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// The peers' durable slots are saved to the identity file once per this many announcements.
 const ANNOUNCEMENTS_PER_IDENTITY_SAVE: u32 = 6;
-/// The most broker addresses that a broker or seed remembers.
-pub(crate) const KNOWN_ADDRESSES_MAX: usize = 1000;
-const SUPERSEDED_MESSAGE: &str = "the cluster was recovered without this disk (`klamm cluster recover`); move the data folder away, because it \
-                          may have records that the cluster lost, and start the broker with an empty one";
 
 impl Node {
     /// Joins or founds the cluster, and from then on periodically announces this broker to its peers.
     pub(crate) async fn join(self: Arc<Self>) {
         let (mut last_refusal, mut saved_slots, mut announcements) =
             (String::new(), self.peer_durable_slots.lock().clone(), 0);
+        let mut majority_since = None;
         loop {
             let join_state = self.join_state.borrow().clone();
             let delay = match join_state {
                 JoinState::Discovering => self.try_join_or_found(&mut last_refusal).await,
-                JoinState::Rejoining(cluster) => self.rejoin(&cluster).await,
+                JoinState::Rejoining(cluster) => self.rejoin(&cluster, &mut majority_since).await,
                 JoinState::Member(cluster) => {
                     announcements += 1;
                     let current_slots = self.peer_durable_slots.lock().clone();
@@ -71,54 +68,10 @@ impl Node {
         }
     }
 
-    /// Returns the status of each broker that responds at a known address.
-    async fn peer_statuses(&self) -> Vec<PeerStatus> {
-        self.poll_peers().await.0
-    }
-
-    /// Returns the statuses of the brokers that respond. If a seed responded too, also returns the known addresses that did not respond.
-    async fn poll_peers(&self) -> (Vec<PeerStatus>, Option<Vec<String>>) {
-        let own = self.introduction();
-        let peers = own.known_addresses.iter().filter(|address| **address != own.info.address);
-        let requests = peers.map(|address| async {
-            let status =
-                self.connections.call_address(Introduce, address, &own, DISCOVERY_CALL_TIMEOUT).await.ok()?;
-            Some((address.clone(), status))
-        });
-        let (mut responded, mut reported): (BTreeSet<_>, Vec<_>) =
-            join_all(requests).await.into_iter().flatten().unzip();
-        responded.insert(own.info.address.clone());
-        reported.retain(|reported| reported.introduction.disk != self.disk);
-        reported.iter().for_each(|reported| self.learn_addresses(&reported.introduction));
-        let has_seed = reported.iter().any(|reported| reported.introduction.disk == NO_DISK);
-        reported.retain(|reported| reported.introduction.disk != NO_DISK);
-        (reported, has_seed.then(|| self.known_addresses.lock().difference(&responded).cloned().collect()))
-    }
-
-    /// Returns the status of the broker at `address`, if one responds. This broker does not introduce itself.
-    async fn status_at(&self, address: &str) -> Option<PeerStatus> {
-        self.connections
-            .call_address(Introduce, address, &Introduction::default(), DISCOVERY_CALL_TIMEOUT)
-            .await
-            .ok()
-    }
-
-    /// Adds the addresses in a peer's introduction to the known addresses.
-    fn learn_addresses(&self, other: &Introduction) {
-        let mut known = self.known_addresses.lock();
-        for address in
-            other.known_addresses.iter().chain([&other.info.address]).filter(|address| !address.is_empty())
-        {
-            if known.len() < KNOWN_ADDRESSES_MAX {
-                known.insert(address.clone());
-            }
-        }
-    }
-
     /// Handles a peer's introduction, and returns this broker's status.
     pub(crate) async fn handle_introduction(&self, other: Introduction) -> PeerStatus {
         if self.known_cluster().is_some_and(|cluster| cluster.supersedes_cluster_of(other.disk)) {
-            // Omit the cluster: the caller ignores responses from other clusters, and must not learn of this one's disks.
+            // Omit the cluster: a caller of a release up to 0.1.3 ignores responses from other clusters.
             return PeerStatus {
                 introduction: self.introduction(),
                 cluster: None,
@@ -154,7 +107,7 @@ impl Node {
         let info = cluster.as_ref().and_then(|cluster| cluster.nodes.get(&other.disk));
         let Some(info) = info.filter(|info| info.address != other.info.address) else { return String::new() };
         // The address differs: either the broker has moved, or this is a copy of a disk that is still in use.
-        let reported = self.status_at(&info.address).await;
+        let reported = self.connections.status_at(&info.address, DISCOVERY_CALL_TIMEOUT).await;
         match reported {
             Some(reported)
                 if reported.introduction.disk == other.disk
@@ -172,7 +125,11 @@ impl Node {
     /// Makes one attempt to join or found a cluster, and returns the delay before the next. `last_refusal` prevents logging the same
     /// warning twice.
     async fn try_join_or_found(self: &Arc<Self>, last_refusal: &mut String) -> Duration {
-        let ((reported, unresponsive), own) = (self.poll_peers().await, self.introduction());
+        let Discovered { brokers: reported, unresponsive } = match self.discover().await {
+            Ok(discovered) => discovered,
+            Err(ambiguous) => return report_refusal(ambiguous.to_string(), last_refusal),
+        };
+        let own = self.introduction();
         // Seeds know every broker that may have founded a cluster, so no minimum number of brokers is needed once all of those have
         // responded.
         let expected_brokers = match &unresponsive {
@@ -182,7 +139,11 @@ impl Node {
         *self.awaited_addresses.lock() = unresponsive.unwrap_or_default();
         match next_join_step(&own, expected_brokers, &reported) {
             JoinStep::Wait => DISCOVERY_BACKOFF.initial(),
-            JoinStep::Join(cluster) => self.become_member(cluster).await,
+            JoinStep::Join(cluster) => {
+                // The disk may have been rolled back to a time before it first joined.
+                self.raise_election_floors(&reported).await;
+                self.become_member(cluster).await
+            }
             JoinStep::Found(nodes) => self.found_cluster(nodes).await,
             JoinStep::RequestAdmission(cluster) => {
                 let applied =
@@ -192,11 +153,7 @@ impl Node {
                     Ok(Err(refusal)) => refusal.to_string(),
                     Err(failure) => failure.text,
                 };
-                if *last_refusal != reason {
-                    tracing::warn!("the cluster has not admitted this broker; trying again: {reason}");
-                    *last_refusal = reason;
-                }
-                REFUSAL_BACKOFF.initial()
+                report_refusal(reason, last_refusal)
             }
             JoinStep::Refused(reason) => {
                 self.join_state.send_replace(JoinState::Refused(reason));
@@ -228,6 +185,7 @@ impl Node {
             let _ = self.save_identity(None).await;
             return REFUSAL_BACKOFF.initial();
         }
+        self.connections.identity.cluster.bind(id);
         self.join_state.send_replace(JoinState::Member(Arc::new(cluster)));
         Duration::ZERO
     }
@@ -252,6 +210,7 @@ impl Node {
             tracing::warn!(%error, "can't write the identity of this disk; trying again");
             return REFUSAL_BACKOFF.initial();
         }
+        self.connections.identity.cluster.bind(cluster.id);
         self.join_state.send_replace(JoinState::Member(cluster));
         Duration::ZERO
     }
@@ -268,10 +227,9 @@ impl Node {
     }
 
     /// Makes one attempt to rejoin the cluster after a restart. It succeeds once a majority of the brokers, counting this one, has accepted
-    /// that this disk is not a stale copy.
-    async fn rejoin(&self, cluster: &Arc<Cluster>) -> Duration {
-        self.known_addresses.lock().extend(cluster.nodes.values().map(|info| info.address.clone()));
-        let reported = filter_by_cluster(cluster, self.peer_statuses().await);
+    /// that this disk is not a stale copy, and all have reported their logs or [`REMAINING_PEERS_WAIT`] has passed.
+    async fn rejoin(&self, cluster: &Arc<Cluster>, majority_since: &mut Option<Duration>) -> Duration {
+        let reported = self.poll_members(cluster).await;
         let cluster = match newest_cluster(&reported).filter(|other| other.version > cluster.version) {
             Some(newer) => Arc::new(newer.clone()),
             None => Arc::clone(cluster),
@@ -284,6 +242,12 @@ impl Node {
         let member_count = cluster.nodes.keys().filter(|disk| stays(disk)).count();
         let confirmed = reported.iter().filter(|reported| stays(&reported.introduction.disk)).count() + 1;
         if confirmed * 2 <= member_count {
+            return DISCOVERY_BACKOFF.initial();
+        }
+        let deadline = *majority_since.get_or_insert(self.env.clock.monotonic()) + REMAINING_PEERS_WAIT;
+        let heard = self.raise_election_floors(&reported).await;
+        let is_awaited = |disk: &u64| stays(disk) && *disk != self.disk && !heard.contains(disk);
+        if cluster.nodes.keys().any(is_awaited) && self.env.clock.monotonic() < deadline {
             return DISCOVERY_BACKOFF.initial();
         }
         self.join_state.send_replace(JoinState::Member(cluster));
@@ -303,7 +267,7 @@ impl Node {
     /// Reports this disk's durable slot to the peers, so that they can later detect a stale copy of it. Returns the delay before the next
     /// announcement.
     async fn announce_durable_slot(&self, cluster: &Arc<Cluster>) -> Duration {
-        let reported = filter_by_cluster(cluster, self.peer_statuses().await);
+        let reported = self.poll_members(cluster).await;
         let newer = newest_cluster(&reported).filter(|newer| newer.version > cluster.version);
         if let Some(reason) = self.refusal_reason(newer.unwrap_or(cluster), &reported) {
             // Adopt the newer cluster, so that this broker can hand its shards over while it can still reach its peers.
@@ -330,7 +294,7 @@ impl Node {
             return Err(MembershipError::LastBroker(broker).into());
         }
         if is_lost || !singles.is_empty() {
-            let reported = self.status_at(&info.address).await;
+            let reported = self.connections.status_at(&info.address, DISCOVERY_CALL_TIMEOUT).await;
             let is_running = reported.is_some_and(|status| status.introduction.disk == disk);
             match (is_lost, is_running) {
                 (true, true) => return Err(MembershipError::DiskNotLost(broker).into()),
@@ -366,4 +330,13 @@ impl Node {
         });
         !self.is_disk_in_any_shard_group(disk) && join_all(requests).await.into_iter().all(|is_free| is_free)
     }
+}
+
+/// Logs why this broker can't join, unless the reason is unchanged. Returns the delay before the next attempt.
+fn report_refusal(reason: String, last_refusal: &mut String) -> Duration {
+    if *last_refusal != reason {
+        tracing::warn!("the cluster has not admitted this broker; trying again: {reason}");
+        *last_refusal = reason;
+    }
+    REFUSAL_BACKOFF.initial()
 }

@@ -24,7 +24,10 @@
 //! relocation        moves values out of files that are being retired
 //! group_log, log    Raft's log of each group; all of them in one journal, so that one sync serves all
 //! files, gc         files for large, long-lived values; garbage collection of the shared log
-//! cluster, joining  how brokers discover each other and form a cluster
+//! cluster, joining  how brokers form a cluster; discovery: which addresses they trust
+//! directory         opens this disk, and refuses it if a part is missing
+//! rollback          a disk that lost its last writes; election_floor: the candidates that it may vote for
+//! invariants        asserts Raft's safety rules
 //! seed              a process that only exchanges the brokers' addresses
 //! placement         which disks should have a group's replicas; reconciler: the membership changes that get them there
 //! single            groups with one replica, which never leave their disk
@@ -45,8 +48,11 @@ mod change_requests;
 mod cluster;
 mod command;
 mod connections;
+mod directory;
+mod discovery;
 mod driver;
 mod early_ack;
+mod election_floor;
 mod election_pace;
 mod error;
 mod failover;
@@ -58,6 +64,7 @@ mod gc;
 mod group;
 mod group_log;
 mod heartbeats;
+mod invariants;
 mod joining;
 mod log;
 mod machine;
@@ -78,6 +85,7 @@ mod reconciler;
 mod relocation;
 mod repair;
 mod replicas;
+mod rollback;
 mod router;
 mod rpc;
 mod runtime;
@@ -100,7 +108,7 @@ mod verification_progress;
 mod watching;
 mod wire;
 
-use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -113,12 +121,9 @@ use tokio::{task::JoinHandle, time::timeout};
 
 use crate::{
     blobs::RaftBlobs,
-    cluster::{DiskIdentity, JoinState},
+    cluster::JoinState,
+    directory::{Directory, DirectoryError},
     driver::RaftDriver,
-    files::ValueFiles,
-    group_log::GroupIndex,
-    log::{SharedLog, claim},
-    machine::ValueStorage,
     node::Node,
     replicas::RaftReplication,
     server::RpcHandler,
@@ -126,14 +131,12 @@ use crate::{
 };
 
 pub use change_requests::ChangeRequest;
+pub use cluster::AmbiguousCluster;
 pub use group_log::forced::OfflineLogReader;
 pub use operator::{ClusterDisk, Operator, OperatorError, ReplicaMoveProgress, VerifyError};
 pub use seed::Seed;
 pub use survivor::{LocalReplica, RaftLogs, RecoveryWrites, Survivor};
 pub use verification_progress::Verification;
-
-const REPLACE_DISK_ADVICE: &str =
-    "; start with an empty data folder and run `klamm cluster replace-disk`, or see docs/operate/recovery.md";
 
 /// The shard id of the log that all groups share. No shard of a cluster has this id.
 pub const SHARED_LOG_SHARD_ID: ShardId = ShardId(u32::MAX);
@@ -190,7 +193,7 @@ pub struct Replicas {
 /// connect to `listener`.
 ///
 /// # Errors
-/// If the directory can't be read.
+/// If the directory can't be read, or a part of it is missing.
 #[klamm_env::boxed]
 pub async fn open(
     env: Env,
@@ -199,44 +202,17 @@ pub async fn open(
     listener: Box<dyn Listener>,
     settings: Settings,
 ) -> Result<Arc<Replicas>, ConnectError> {
-    let refused =
-        |context: String| move |error: std::io::Error| ConnectError::Refused(format!("{context}: {error}"));
-    let context = || format!("the replicas in {}", folder.display());
-    runtime::seed(env.entropy.u64());
-    let identity = DiskIdentity::open(&env, folder).await.map_err(refused(context()))?;
-    let mut found = BTreeMap::<u32, GroupIndex>::new();
-    let claim = claim(SHARED_LOG_SHARD_ID, 0, env.entropy.bytes16(), env.clock.wall_ms());
-    let store = log;
-    let log = SharedLog::open(store.clone(), claim, settings.file_bytes, |slot, record| {
-        let (group, record) = group_log::split_group_id(record)?;
-        found.entry(group).or_default().replay(slot, record)
-    });
-    let log = log.await.map_err(|error| {
-        let remedy = if error.is_damage(&store) { REPLACE_DISK_ADVICE } else { "" };
-        ConnectError::Refused(format!("{}: {error}{remedy}", context()))
-    })?;
-    // The `values` directory is created before any group's first record, so it must exist if there are records.
-    if !found.is_empty()
-        && !env.disk.list(folder).await.map_err(refused(context()))?.iter().any(|name| name == "values")
-    {
-        return Err(ConnectError::Refused(format!(
-            "{} is missing; put it back, or start with an empty data folder and run `klamm cluster replace-disk`",
-            folder.join("values").display()
-        )));
-    }
-    let files = ValueFiles::open(&env, &folder.join("values")).await.map_err(refused(context()))?;
-    let storage = ValueStorage {
-        log: Arc::new(log),
-        files,
-        tables: Arc::default(),
-        relocation: Arc::default(),
-        deletion_lock: Arc::default(),
+    let refused = |error: DirectoryError| {
+        ConnectError::Refused(format!("the replicas in {}: {error}", folder.display()))
     };
-    let peer_identity = rpc::peer_identity(&settings.secret);
-    let node = Node::new(env.clone(), folder.to_owned(), settings, identity, storage, found);
+    runtime::seed(env.entropy.u64());
+    let Directory { identity, storage, groups } =
+        Directory::open(&env, folder, log, settings.file_bytes).await.map_err(refused)?;
+    let node = Node::new(env.clone(), folder.to_owned(), settings, identity, storage, groups);
+    let peer_identity = node.connections.identity.clone();
     let server =
         PeerServer::start_with_shared_port(&env, listener, peer_identity, RpcHandler(Arc::downgrade(&node)));
-    let (server, port) = server.map_err(refused(context()))?;
+    let (server, port) = server.map_err(|error| refused(error.into()))?;
     let server = Mutex::new(Some(server));
     let tasks = vec![
         tokio::spawn(Arc::clone(&node).join()),

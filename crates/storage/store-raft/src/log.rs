@@ -288,6 +288,11 @@ impl SharedLog {
         end.kept.iter().filter(|(_, slots)| slots.end <= start).map(|(file, _)| *file).collect()
     }
 
+    /// Returns whether the kept file with this first slot exists.
+    pub(crate) fn has_kept_file(&self, file: Slot) -> bool {
+        self.end.lock().kept.contains_key(&file)
+    }
+
     /// Returns whether a kept file before the start of the log starts below `slot`.
     pub(crate) fn has_kept_file_below(&self, slot: Slot) -> bool {
         let (start, end) = (self.start(), self.end.lock());

@@ -97,10 +97,10 @@ impl RaftClient {
         Ok(())
     }
 
-    /// Fails a vote request from a replica that was deleted, until its log is as long as it was before.
+    /// Fails a vote request from a replica that was deleted or rolled back, until it has the entries that it may have lost.
     fn check_log_restored_before_vote(&self, request: &VoteRequest<Types>) -> Result<(), RPCError<Types>> {
-        if request.last_log_id < self.index.lock().last_log_id_before_deletion {
-            return Err(NetworkError::from_string(ReplicaError::BlankReplica).into());
+        if !self.index.lock().may_elect(request.last_log_id) {
+            return Err(NetworkError::from_string(ReplicaError::CandidateBehind).into());
         }
         Ok(())
     }

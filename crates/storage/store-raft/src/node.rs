@@ -22,6 +22,7 @@ use crate::{
     change_requests::ChangeRequests,
     cluster::{Cluster, DiskIdentity, Introduction, JoinState},
     connections::Connections,
+    election_floor::ElectionFloor,
     error::closed,
     group::Group,
     group_log::{GroupIndex, GroupLog},
@@ -53,6 +54,8 @@ pub(crate) struct Node {
     pub(crate) promised: Mutex<Option<(u64, Duration)>>,
     /// See [`DiskIdentity::peer_durable_slots`].
     pub(crate) peer_durable_slots: Mutex<BTreeMap<u64, u64>>,
+    /// What the peers had of each group when this broker started. It includes groups that this disk does not know.
+    pub(crate) election_floors: Mutex<BTreeMap<u32, ElectionFloor>>,
     /// A cache of the disk of each single-replica group. These disks never change.
     pub(crate) single_replica_disks: Mutex<BTreeMap<u32, u64>>,
     /// Serializes large blob puts while disks are short of space.
@@ -93,6 +96,7 @@ impl Node {
             expected_brokers: AtomicUsize::new(settings.expected_brokers),
             known_addresses: Mutex::new(settings.seeds.iter().cloned().collect()),
             awaited_addresses: Mutex::default(),
+            election_floors: Mutex::default(),
             promised: Mutex::default(),
             peer_durable_slots: Mutex::new(identity.peer_durable_slots),
             single_replica_disks: Mutex::default(),
@@ -129,7 +133,13 @@ impl Node {
     pub(crate) fn introduction(&self) -> Introduction {
         let cluster = self.known_cluster();
         let broker = cluster.as_ref().and_then(|cluster| Some(cluster.nodes.get(&self.disk)?.broker));
-        let known_addresses = self.known_addresses.lock().iter().cloned().collect();
+        let known_addresses = match &cluster {
+            // A member passes on only the members' addresses, because those of former members get reused.
+            Some(cluster) => {
+                cluster.nodes.keys().filter_map(|disk| self.connections.address(*disk, None).ok()).collect()
+            }
+            None => self.known_addresses.lock().iter().cloned().collect(),
+        };
         let durable = self.storage.log.durable().0;
         Introduction { disk: self.disk, info: self.own_info(broker), durable, known_addresses }
     }
@@ -183,6 +193,8 @@ impl Node {
         let start = async {
             // The index outlives this start. If the start is cancelled, the next one must know what the replica had voted for and written.
             let index = Arc::clone(self.indexes.lock().entry(id).or_default());
+            let floor = self.election_floors.lock().get(&id).copied().unwrap_or_default();
+            index.lock().set_election_floor(floor);
             index.lock().is_deleted = false;
             index.lock().memory = Some(self.settings.entries_memory.lease());
             let network = self.network(id, Arc::clone(&index));

@@ -9,10 +9,10 @@ use futures_util::future::join_all;
 use klamm_env::Env;
 use klamm_machine::Corrupt;
 use klamm_model::BrokerId;
-use klamm_peer::{PeerError, Peers};
+use klamm_peer::{ClusterBinding, PeerError, Peers};
 
 use crate::{
-    cluster::{Cluster, Introduction, NO_DISK, PeerStatus, newest_cluster},
+    cluster::{AmbiguousCluster, Cluster, Introduction, NO_DISK, PeerStatus, newest_cluster, sole_cluster},
     placement::NodeInfo,
     rpc::{
         Introduce, RequiredClusterVersion, Retire, SetExpectedBrokers, Settled, Verify, peer_at,
@@ -37,6 +37,9 @@ pub enum OperatorError {
     /// The broker at this address does not respond.
     #[error("no broker responds at {0}")]
     BrokerUnreachable(String),
+    /// The seeds lead to more than one cluster.
+    #[error(transparent)]
+    Ambiguous(#[from] AmbiguousCluster),
     /// The brokers have not formed a cluster.
     #[error("there is no cluster yet; begin it with: klamm cluster init")]
     NotInitialized,
@@ -97,28 +100,56 @@ impl ReplicaMoveProgress {
     }
 }
 
-/// An admin client of a cluster. It needs the cluster's secret and the address of one broker.
+/// The brokers that can be discovered from the seeds.
+#[derive(Default)]
+struct Survey {
+    /// The statuses of the cluster's brokers, and of brokers without a cluster.
+    reported: Vec<PeerStatus>,
+    /// The addresses at which another cluster responds. Its brokers may run a release whose handshake does not compare clusters.
+    foreign_addresses: BTreeSet<String>,
+}
+
+impl Survey {
+    fn cluster(&self) -> Result<&Cluster, OperatorError> {
+        newest_cluster(&self.reported).ok_or(OperatorError::NotInitialized)
+    }
+
+    /// Returns the cluster's disks that have responded, with the addresses that they reported themselves.
+    fn members(&self) -> impl Iterator<Item = (&u64, &NodeInfo)> {
+        let cluster = newest_cluster(&self.reported);
+        let brokers =
+            self.reported.iter().map(|status| (&status.introduction.disk, &status.introduction.info));
+        brokers.filter(move |(disk, _)| cluster.is_some_and(|cluster| cluster.nodes.contains_key(disk)))
+    }
+}
+
+/// An admin client of a cluster. It needs the cluster's secret and the address of one broker. It stays with the first cluster that its
+/// seeds lead to.
 pub struct Operator {
+    cluster: ClusterBinding,
+    /// Reaches only brokers of that cluster, and brokers without one.
     peers: Peers,
+    /// Reaches other clusters too, and carries only requests for a status.
+    unbound: Peers,
     seeds: Vec<String>,
 }
 
 impl Operator {
     /// Creates a client. `seeds` are addresses at which brokers listen for each other.
     pub fn new(env: Env, seeds: Vec<String>, secret: &str) -> Self {
-        Self { peers: Peers::new(env, peer_identity(secret)), seeds }
+        let (identity, unbound) = (peer_identity(secret), Peers::new(env.clone(), peer_identity(secret)));
+        Self { cluster: identity.cluster.clone(), peers: Peers::new(env, identity), unbound, seeds }
     }
 
-    async fn fetch_peer_status(&self, address: &str, known_addresses: Vec<String>) -> Option<PeerStatus> {
-        let introduction = Introduction { known_addresses, ..Introduction::default() };
-        self.peers.request(Introduce, &peer_at(address), &introduction, CALL_TIMEOUT).await.ok()
+    async fn status_at(&self, address: &str) -> Option<PeerStatus> {
+        self.unbound.request(Introduce, &peer_at(address), &Introduction::default(), CALL_TIMEOUT).await.ok()
     }
 
-    /// Returns the status of every broker that can be discovered from the seeds.
-    async fn broker_statuses(&self) -> Result<Vec<PeerStatus>, OperatorError> {
-        let (mut queried, mut reported) = (BTreeSet::new(), Vec::<PeerStatus>::new());
+    /// Follows the brokers' addresses from the seeds, breadth first, so that the members nearest to the seeds decide the cluster.
+    async fn survey(&self) -> Result<Survey, OperatorError> {
+        let (mut queried, mut survey) = (BTreeSet::new(), Survey::default());
         loop {
-            let known = reported.iter().flat_map(|reported| {
+            let known = survey.reported.iter().flat_map(|reported| {
                 reported.introduction.known_addresses.iter().chain([&reported.introduction.info.address])
             });
             let next: BTreeSet<_> =
@@ -126,26 +157,28 @@ impl Operator {
             if next.is_empty() {
                 break;
             }
-            reported.extend(
-                join_all(next.iter().map(|address| self.fetch_peer_status(address, Vec::new())))
-                    .await
-                    .into_iter()
-                    .flatten(),
-            );
+            let statuses = join_all(next.iter().map(|address| self.status_at(address))).await;
+            if self.cluster.id().is_none()
+                && let Some(id) = sole_cluster(statuses.iter().flatten())?
+            {
+                self.cluster.bind(id);
+            }
+            for (address, status) in next.iter().zip(statuses) {
+                if self.cluster.conflicts_with(status.as_ref().and_then(PeerStatus::cluster_id)) {
+                    survey.foreign_addresses.insert(address.clone());
+                } else {
+                    survey.reported.extend(status);
+                }
+            }
             queried.extend(next);
         }
-        reported.retain(|reported| reported.introduction.disk != NO_DISK);
-        reported.sort_by_key(|reported| reported.introduction.disk);
-        reported.dedup_by_key(|reported| reported.introduction.disk);
-        match reported.is_empty() {
+        survey.reported.retain(|reported| reported.introduction.disk != NO_DISK);
+        survey.reported.sort_by_key(|reported| reported.introduction.disk);
+        survey.reported.dedup_by_key(|reported| reported.introduction.disk);
+        match survey.reported.is_empty() {
             true => Err(OperatorError::SeedsUnreachable(self.seeds.clone())),
-            false => Ok(reported),
+            false => Ok(survey),
         }
-    }
-
-    async fn cluster(&self) -> Result<Cluster, OperatorError> {
-        let reported = self.broker_statuses().await?;
-        newest_cluster(&reported).cloned().ok_or(OperatorError::NotInitialized)
     }
 
     /// Lets the running brokers found a cluster, if there are at least `brokers_min`. Returns their number, or None if there are fewer.
@@ -153,7 +186,7 @@ impl Operator {
     /// # Errors
     /// If a cluster already exists, or no broker responds.
     pub async fn init(&self, brokers_min: usize) -> Result<Option<usize>, OperatorError> {
-        let reported = self.broker_statuses().await?;
+        let reported = self.survey().await?.reported;
         if let Some(cluster) = newest_cluster(&reported) {
             return Err(OperatorError::AlreadyInitialized(cluster.nodes.len()));
         }
@@ -173,15 +206,16 @@ impl Operator {
     /// # Errors
     /// If there is no cluster, or the broker does not respond or is already in a cluster.
     pub async fn join(&self, broker: &str) -> Result<(), OperatorError> {
-        let cluster = self.cluster().await?;
-        let known = cluster.nodes.values().map(|info| info.address.clone()).collect();
-        match self.fetch_peer_status(broker, known).await {
-            None => Err(OperatorError::BrokerUnreachable(broker.to_owned())),
-            Some(reported) if reported.cluster.is_some() => {
-                Err(OperatorError::AlreadyMember(broker.to_owned()))
-            }
-            Some(_) => Ok(()),
+        let survey = self.survey().await?;
+        survey.cluster()?;
+        let status = self.status_at(broker).await;
+        if status.ok_or_else(|| OperatorError::BrokerUnreachable(broker.to_owned()))?.cluster.is_some() {
+            return Err(OperatorError::AlreadyMember(broker.to_owned()));
         }
+        let known_addresses = survey.members().map(|(_, info)| info.address.clone()).collect();
+        let introduction = Introduction { known_addresses, ..Introduction::default() };
+        self.peers.request(Introduce, &peer_at(broker), &introduction, CALL_TIMEOUT).await?;
+        Ok(())
     }
 
     /// Makes the other brokers verify and repair the replicas that they share with `disk`. Call it before [`Self::retire`], with the same
@@ -195,13 +229,12 @@ impl Operator {
         is_lost: bool,
         mut report: impl FnMut(&Verification),
     ) -> Result<(Verification, Vec<BrokerId>), VerifyError> {
-        let reported = self.broker_statuses().await.map_err(VerifyError::Unreachable)?;
-        let responds = |disk: u64| reported.iter().any(|status| status.introduction.disk == disk);
-        let nodes = newest_cluster(&reported).map(|cluster| cluster.nodes.clone()).unwrap_or_default();
+        let survey = self.survey().await.map_err(VerifyError::Unreachable)?;
+        let responds = |disk: u64| survey.reported.iter().any(|status| status.introduction.disk == disk);
+        let nodes = survey.cluster().map(|cluster| cluster.nodes.clone()).unwrap_or_default();
         // Skip the verification if `retire` would refuse or change nothing.
         let is_due = nodes.get(&disk).is_some_and(|info| !info.is_leaving) && !(is_lost && responds(disk));
-        let mut pending =
-            Vec::from_iter(nodes.iter().filter(|(other, _)| is_due && **other != disk && responds(**other)));
+        let mut pending = Vec::from_iter(survey.members().filter(|(other, _)| is_due && **other != disk));
         let (mut progress, mut unsupported) = (BTreeMap::<u64, Verification>::new(), Vec::new());
         let mut total = Verification::default();
         while !pending.is_empty() {
@@ -240,8 +273,12 @@ impl Operator {
     /// # Errors
     /// If the cluster refuses. The message gives the reason.
     pub async fn retire(&self, disk: u64, is_lost: bool) -> Result<(), OperatorError> {
-        let mut last_error = OperatorError::LastDisk;
-        for (_, info) in self.cluster().await?.nodes.iter().filter(|(other, _)| **other != disk) {
+        let survey = self.survey().await?;
+        let mut last_error = match survey.cluster()?.nodes.iter().find(|(other, _)| **other != disk) {
+            Some((_, info)) => OperatorError::BrokerUnreachable(info.address.clone()),
+            None => OperatorError::LastDisk,
+        };
+        for (_, info) in survey.members().filter(|(other, _)| **other != disk) {
             match self
                 .peers
                 .request(Retire, &peer_at(&info.address), &(disk, is_lost), CLUSTER_CHANGE_TIMEOUT)
@@ -268,11 +305,16 @@ impl Operator {
     /// # Errors
     /// If there is no cluster.
     pub async fn settlement(&self) -> Result<ReplicaMoveProgress, OperatorError> {
-        let (cluster, mut silent_brokers) = (self.cluster().await?, Vec::new());
+        let survey = self.survey().await?;
+        let (cluster, mut silent_brokers) = (survey.cluster()?, Vec::new());
         let (mut known, mut settled) = (BTreeSet::<u32>::new(), BTreeSet::<u32>::new());
         // Require the current version, because a leader may not have noticed the last change of the cluster yet.
         let version = RequiredClusterVersion(cluster.version);
         for info in cluster.nodes.values() {
+            if survey.foreign_addresses.contains(&info.address) {
+                silent_brokers.push(info.broker);
+                continue;
+            }
             match self.peers.request(Settled, &peer_at(&info.address), &version, CALL_TIMEOUT).await {
                 Ok([its_known, its_settled]) => {
                     known.extend(its_known);
@@ -292,13 +334,13 @@ impl Operator {
     /// # Errors
     /// If there is no cluster.
     pub async fn disks(&self) -> Result<Vec<ClusterDisk>, OperatorError> {
-        let cluster = self.cluster().await?;
+        let survey = self.survey().await?;
         let disk_info = |(disk, info): (&u64, &NodeInfo)| ClusterDisk {
             broker: info.broker,
             disk: *disk,
             address: info.address.clone(),
         };
-        let mut all: Vec<_> = cluster.nodes.iter().map(disk_info).collect();
+        let mut all: Vec<_> = survey.cluster()?.nodes.iter().map(disk_info).collect();
         all.sort_by_key(|disk_info| disk_info.broker);
         Ok(all)
     }

@@ -22,7 +22,7 @@ impl Replicas {
     }
 }
 
-async fn wait_until_caught_up(node: Arc<Node>, id: u32) {
+pub(crate) async fn wait_until_caught_up(node: Arc<Node>, id: u32) {
     if ShardId(id).is_single() {
         return;
     }

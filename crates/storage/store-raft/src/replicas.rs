@@ -100,15 +100,18 @@ impl Group {
         let members = metrics.membership_config.membership();
         let voters = members.voter_ids().filter_map(|disk| Some((disk, members.get_node(&disk)?)));
         let replica = |(disk, info): (u64, &crate::placement::NodeInfo)| {
-            let matched = replication.get(&disk).copied().flatten().map_or(0, |matched| matched.index());
+            let matched = replication.get(&disk).copied().flatten().map(|matched| matched.index());
             let is_heard = heartbeat
                 .get(&disk)
                 .and_then(Option::as_ref)
                 .is_some_and(|at| at.elapsed() < IN_SYNC_SILENCE_MAX);
-            let lag_bytes = || self.machine.log.index.lock().entry_bytes_after(matched);
+            let lag_bytes = |matched| self.machine.log.index.lock().entry_bytes_after(matched);
+            // A replica that has lost entries matches nothing, until the leader has found the end of its log.
             let keeps_up = is_heard
-                && matched + IN_SYNC_LAG_ENTRIES_MAX >= last
-                && lag_bytes().is_some_and(|bytes| bytes <= IN_SYNC_LAG_BYTES_MAX);
+                && matched.is_some_and(|matched| {
+                    matched + IN_SYNC_LAG_ENTRIES_MAX >= last
+                        && lag_bytes(matched).is_some_and(|bytes| bytes <= IN_SYNC_LAG_BYTES_MAX)
+                });
             (disk, Replica { broker: info.broker, is_in_sync: disk == metrics.id || keeps_up })
         };
         Some(voters.map(replica).collect())

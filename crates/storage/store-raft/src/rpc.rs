@@ -14,6 +14,7 @@ use openraft::raft::{
 use crate::{
     cluster::{Introduction, PeerStatus},
     command::{Command, Outcome, ValueName},
+    election_floor::LogEnd,
     placement::NodeInfo,
     types::{SnapshotMeta, Types, Vote},
     verification_progress::Verification,
@@ -39,6 +40,8 @@ klamm_peer::calls! {
         ReportPressure = 6: (u64, Option<SpacePressure>) => (),
         /// Verifies the next values of the groups that the callee shares with a disk. An earlier release refuses it.
         Verify = 7: u64 => Verification,
+        /// Reports the ends of the callee's logs to the given disk, which has restarted. Releases up to 0.1.3 refuse it.
+        LogEnds = 8: u64 => Repeated<LogEnd>,
 
         /// Raft's AppendEntries. Only replicas send this call and the others with numbers below `Propose`.
         AppendEntries = 16: AppendEntriesRequest<Types> => AppendEntriesResponse<Types>,
@@ -144,7 +147,7 @@ pub(crate) fn peer_identity(secret: &str) -> Member {
         calls_bytes_max: 2 * MESSAGE_BYTES_MAX,
         ..Limits::default()
     };
-    Member { id: UNASSIGNED_ID, secret: Secret::from_passphrase(secret), limits }
+    Member { limits, ..Member::new(UNASSIGNED_ID, Secret::from_passphrase(secret)) }
 }
 
 /// Returns the address of a peer whose broker id is not checked.
@@ -198,6 +201,7 @@ macro_rules! encodings {
 encodings! {
     Introduction: |value, out| value.encode(out), |input| Self::decode(input);
     PeerStatus: |value, out| value.encode(out), |input| Self::decode(input);
+    LogEnd: |value, out| value.encode(out), |input| Self::decode(input);
     NodeInfo: |value, out| value.encode(out), |input| Self::decode(input);
     ValueName: |value, out| value.encode(out), |input| Self::decode(input);
     Outcome: |value, out| out.u8(value.code()), |input| Self::from_code(input.u8()?);

@@ -8,7 +8,14 @@ use futures_util::future::OptionFuture;
 use klamm_env::Throttle;
 use tokio::time::sleep;
 
-use crate::{command::ValueName, group::Group, node::Node, rpc::VALUE_TRANSFER_PART_BYTES};
+use crate::{
+    command::ValueName,
+    group::Group,
+    node::Node,
+    pieces::{Location, Piece},
+    readiness::wait_until_caught_up,
+    rpc::VALUE_TRANSFER_PART_BYTES,
+};
 
 /// The longest delay before the first pass. Without it, a broker that restarts within every interval would never scrub.
 const FIRST_PASS_DELAY_MAX: Duration = Duration::from_secs(3600);
@@ -35,6 +42,7 @@ struct ScrubPassStats {
 impl Node {
     /// Runs periodic scrubs for as long as the node lives.
     pub(crate) async fn run_scrub(self: Arc<Self>) {
+        self.repair_missing_files().await;
         let interval = self.settings.scrub_interval;
         if interval.is_zero() {
             return;
@@ -53,6 +61,35 @@ impl Node {
                 "the replicas were scrubbed"
             );
             sleep(interval).await;
+        }
+    }
+
+    /// Repairs the values whose files are missing at startup. Finding them takes no reads, so they need not wait for a scrub.
+    async fn repair_missing_files(self: &Arc<Self>) {
+        let indexes = self.indexes.lock().clone();
+        let snapshots = Vec::from_iter(
+            indexes.iter().filter_map(|(id, index)| Some((*id, index.lock().saved_snapshot.clone()?))),
+        );
+        // Garbage collection reports a directory that can't be listed.
+        let Ok(files) = self.storage.files.list().await else { return };
+        let is_missing = |piece: &Piece| match piece.location {
+            Location::Log { .. } => false,
+            Location::Kept { file, .. } => !self.storage.log.has_kept_file(file),
+            Location::File { number, .. } | Location::Table { number, .. } => !files.contains(&number),
+        };
+        for (id, saved) in snapshots {
+            let lost = Vec::from_iter(
+                saved.state.values.iter().filter(|(_, stored)| stored.referenced_pieces().any(is_missing)),
+            );
+            if lost.is_empty() || self.cluster().await.is_err() {
+                continue;
+            }
+            // The group may have deleted some of the values since the snapshot.
+            wait_until_caught_up(Arc::clone(self), id).await;
+            let Some(group) = self.running_group(id) else { continue };
+            for (name, stored) in lost {
+                self.scrub_value(&group, name, stored.bytes()).await;
+            }
         }
     }
 

@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 
 use crate::{
     cluster::{Introduction, NO_DISK, PeerStatus},
-    joining::KNOWN_ADDRESSES_MAX,
+    discovery::KNOWN_ADDRESSES_MAX,
     rpc::{Introduce, peer_identity},
 };
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak, atomic::Ordering};
 use bytes::Bytes;
 use klamm_machine::PayloadReader;
 use klamm_model::BrokerId;
-use klamm_peer::{Call as _, PeerHandler, Refusal, Response};
+use klamm_peer::{Call as _, PeerHandler, Refusal, Repeated, Response};
 
 use crate::{
     audit,
@@ -15,7 +15,7 @@ use crate::{
     error::ReplicaError,
     node::Node,
     rpc::{
-        AppendEntries, GroupHeader, HasMember, Introduce, Kind, Promise, Propose, ReportPressure,
+        AppendEntries, GroupHeader, HasMember, Introduce, Kind, LogEnds, Promise, Propose, ReportPressure,
         RequiredClusterVersion, Retire, SetExpectedBrokers, Settled, Verify, redirect_to_any,
     },
 };
@@ -71,6 +71,11 @@ impl RpcHandler {
                 node.retire(disk, is_lost).await?;
                 Ok(Retire::encode_response(&()))
             }
+            Some(Kind::LogEnds) => {
+                Ok(LogEnds::encode_response(&Repeated(node.log_ends(LogEnds::decode_request(input)?))))
+            }
+            // An empty disk at a member's address knows nothing about that member's groups.
+            Some(Kind::HasMember) if node.known_cluster().is_none() => Err(ReplicaError::WrongDisk),
             Some(Kind::HasMember) => Ok(HasMember::encode_response(
                 &node.is_disk_in_any_shard_group(HasMember::decode_request(input)?),
             )),

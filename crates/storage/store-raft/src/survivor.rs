@@ -38,8 +38,8 @@ use crate::{
     wire::to_bytes,
 };
 
-/// The gap between the old logs' last indexes and the new logs' first. Given two clusters, an empty broker joins the one whose membership
-/// has the higher index.
+/// The gap between the old logs' last indexes and the new logs' first. Given two clusters, an empty broker of a release up to 0.1.3 joins
+/// the one whose membership has the higher index.
 const LOG_INDEX_GAP: u64 = 1 << 32;
 
 /// The Raft logs of all groups on a disk, which are rebuilt by replaying its shared log.

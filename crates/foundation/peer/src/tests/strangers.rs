@@ -26,6 +26,23 @@ async fn another_secret_or_broker_is_refused() {
     assert_eq!(pair.handler.started.load(SeqCst), 0);
 }
 
+#[tokio::test]
+async fn another_cluster_is_refused_also_on_an_open_connection() {
+    for is_server_bound_last in [false, true] {
+        let (handler, [one, two]) = (Handler::default(), [1, 2].map(member_with_long_timeouts));
+        let (_server, to) = serve(two.clone(), "127.0.0.1:0", &handler).await;
+        let peers = Peers::new(Env::os(), one.clone());
+        let call = || peers.call(&to, ECHO, Bytes::new(), LONG_TIMEOUT);
+        let (first, last) = if is_server_bound_last { (&one, &two) } else { (&two, &one) };
+        first.cluster.bind([1; 16]);
+        call().await.expect("an unbound side talks to any cluster");
+        last.cluster.bind([2; 16]);
+        call().await.expect_err("the clusters differ");
+        assert_eq!(refusal(one, &to).await, "it belongs to another cluster; was an address reused?");
+        assert_eq!(handler.started.load(SeqCst), 1);
+    }
+}
+
 /// Sends raw bytes to the server, and returns everything that it sends back before it closes the connection.
 async fn raw_exchange(pair: &Pair, bytes: &[u8]) -> Vec<u8> {
     let mut raw = Env::os().net.connect(&pair.two.address).await.expect("it listens");
@@ -40,17 +57,17 @@ async fn raw_exchange(pair: &Pair, bytes: &[u8]) -> Vec<u8> {
 async fn garbage_before_the_handshake_does_no_harm() {
     let pair = Pair::new(Limits { connect_max: Duration::from_millis(700), ..Limits::default() }).await;
     let mut hello = [&b"KLPR\0\x08\0\x09\0\0\0\x01\0\0\0\x02"[..], &[5; 32]].concat();
-    let message = "it speaks versions 8 to 9, this broker 1 to 2; upgrade the older one";
+    let message = "it speaks versions 8 to 9, this broker 1 to 3; upgrade the older one";
     assert_eq!(raw_exchange(&pair, &hello).await, [&[0, 68], message.as_bytes()].concat());
     for bytes in [&b""[..], b"GET / HTTP/1.1\r\n\r\n", &hello[..20], &[0xff; 1000]] {
         assert_eq!(raw_exchange(&pair, bytes).await, b"", "{bytes:?}");
     }
     hello[4..8].copy_from_slice(&[0, 1, 0, 9]);
-    for proof in [&[][..], &[0; 31], &[0; 32], &[0; 3000]] {
+    for proof in [&[][..], &[0; 47], &[0; 48], &[0; 3000]] {
         let response = raw_exchange(&pair, &[&hello[..], proof].concat()).await;
         assert_eq!(
             (response.len(), &response[..3]),
-            (1 + 2 + 32 + 32, &[1, 0, 2][..]),
+            (1 + 2 + 32 + 16 + 32, &[1, 0, 3][..]),
             "a welcome, and no more"
         );
     }

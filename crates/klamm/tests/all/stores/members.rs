@@ -2,6 +2,8 @@
 
 mod admin_apis;
 mod factors;
+mod lost_writes;
+mod reused_addresses;
 
 use std::{
     fs,
@@ -56,6 +58,13 @@ impl Cluster {
 
     fn serve(&self, index: usize, extra_args: &[&str]) -> Broker {
         ready(self.launch(index, extra_args))
+    }
+
+    /// Starts the first `count` brokers as a new cluster.
+    fn bootstrap(&self, count: usize) -> Vec<Broker> {
+        let flags = ["--bootstrap-expect", &count.to_string()];
+        let waiting: Vec<_> = (0..count).map(|index| self.launch(index, &flags)).collect();
+        waiting.into_iter().map(ready).collect()
     }
 
     /// Runs a `klamm cluster` subcommand against this cluster, asserts that it succeeds, and returns its stdout.

@@ -76,12 +76,14 @@ async fn pre_vote(group: &Group, request: VoteRequest<Types>) -> HandlerResult<V
     Ok(response)
 }
 
-/// Checks that this replica may vote. A replica that was deleted votes only after it has received entries again, and only for a log at
-/// least as long as the one that it had.
+/// Checks that this replica may vote. A replica that was deleted votes only after it has received entries again.
 fn check_may_vote(group: &Group, request: &VoteRequest<Types>) -> HandlerResult<()> {
     let index = group.machine.log.index.lock();
-    if index.is_blank || request.last_log_id < index.last_log_id_before_deletion {
+    if index.is_blank {
         return Err(ReplicaError::BlankReplica);
+    }
+    if !index.may_elect(request.last_log_id) {
+        return Err(ReplicaError::CandidateBehind);
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::BufMut as _;
 use klamm_env::Env;
-use klamm_peer::{Limits, Member, PeerAddress, Peers, Secret, UNASSIGNED_ID};
+use klamm_peer::{Member, PeerAddress, Peers, Secret, UNASSIGNED_ID};
 
 use crate::TestCluster;
 
@@ -25,8 +25,7 @@ async fn group_bootstraps_although_its_first_candidate_is_lost() {
     cluster.stop(2).await;
 
     // The other brokers get only one message about shard 7: a vote request for term 1, from a log with only the founding entry.
-    let member =
-        Member { id: UNASSIGNED_ID, secret: Secret::from_passphrase("a secret"), limits: Limits::default() };
+    let member = Member::new(UNASSIGNED_ID, Secret::from_passphrase("a secret"));
     let peers = Peers::new(Env::os(), member);
     for number in 0..2 {
         let mut body = Vec::new();
