@@ -16,6 +16,7 @@ mod state;
 mod tests;
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     io::{self, IoSlice},
     path::{Path, PathBuf},
     sync::Arc,
@@ -37,6 +38,13 @@ use crate::{Dice, Log};
 /// The machine's disk, which outlives brokers.
 #[derive(Clone)]
 pub struct SimDisk(Arc<Mutex<State>>);
+
+/// A copy of a whole disk at one instant.
+pub(crate) struct DiskImage {
+    files: BTreeMap<PathBuf, Content>,
+    folders: BTreeSet<PathBuf>,
+    unsynced_names: BTreeSet<PathBuf>,
+}
 
 impl SimDisk {
     /// An empty disk; the log knows it by its name.
@@ -83,6 +91,24 @@ impl SimDisk {
         state.files.clear();
         state.folders.clear();
         state.unsynced_names.clear();
+    }
+
+    /// Copies the disk, as a snapshot of its volume does.
+    pub(crate) fn image(&self) -> DiskImage {
+        let state = self.0.lock();
+        let files =
+            state.files.iter().map(|(path, content)| (path.clone(), content.lock().clone())).collect();
+        DiskImage { files, folders: state.folders.clone(), unsynced_names: state.unsynced_names.clone() }
+    }
+
+    /// Replaces the disk's contents. Its cluster may refuse it only if the image `is_old`.
+    pub(crate) fn restore(&self, image: DiskImage, is_old: bool) {
+        let mut state = self.0.lock();
+        state.unmount();
+        state.files =
+            image.files.into_iter().map(|(path, content)| (path, Arc::new(Mutex::new(content)))).collect();
+        (state.folders, state.unsynced_names) = (image.folders, image.unsynced_names);
+        state.is_rolled_back = is_old;
     }
 
     /// Lays a trap: the disk stands still at that operation, and [`SimDisk::is_frozen`] says so.
@@ -145,7 +171,9 @@ impl SimDisk {
     pub fn excuses(&self, why: &str) -> bool {
         let state = self.0.lock();
         let full = io::ErrorKind::StorageFull.to_string();
-        state.rotten || state.is_hurt && (why.contains(&full) || why.contains(DEVICE_FAILED))
+        state.rotten
+            || state.is_rolled_back && why.contains("is an old copy")
+            || state.is_hurt && (why.contains(&full) || why.contains(DEVICE_FAILED))
     }
 
     /// Whether it has no space, or little, and the mount was told so.

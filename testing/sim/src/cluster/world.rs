@@ -1,43 +1,27 @@
 //! One run: a seed decides everything.
 
-use std::{cell::Cell, rc::Rc, time::Duration};
-
-use futures_util::{future::join_all, join};
-use klamm_checker::Part;
+use std::time::Duration;
 
 use super::{
-    admin,
-    auditor::Auditor,
-    committer::Committer,
+    clients::{Clients, rack},
     defect::Defect,
-    factors::FactorChanger,
     faults::{self, Faults},
     filler::{self, Filler},
-    forker::Forker,
-    keeper::{Keeper, KeptReader, Table},
-    onlooker::Onlooker,
     operator::{Changes, SharedHistory, Wipe},
     pipeliner,
-    reader::Reader,
-    reassigner::Reassigner,
-    single::{self, SingleClient},
-    topic_churn::TopicChurn,
-    transactor::{self, Transactor},
+    rollbacks::Rollbacks,
     upgrader::Upgrader,
-    writer::{IN_FLIGHT_MAX, Writer},
     zones,
 };
 use crate::{
     Dice, GroupProtocol, Log, Time,
     disk::SimDisk,
     env::SimNet,
-    guide::{self, Guide},
+    guide,
     host::{Control, Host},
     log::DAMAGED_COPIES,
-    member::{Kind, Member, Place, Way},
-    model::{Life, Model, Phase, Shared},
+    model::{Model, Phase, Shared},
     promises::NOT_CONVERGED,
-    registry,
     releases::Releases,
     run::{Counts, Outcome, judge, network, watched},
     share_group,
@@ -76,6 +60,7 @@ enum Scenario {
     },
     WrongClock,
     Zones,
+    Rollbacks,
 }
 
 /// Runs a seed.
@@ -130,6 +115,11 @@ pub fn run_zones(seed: u64) -> Outcome {
     run_with(seed, Kept::InOneStore, Scenario::Zones)
 }
 
+/// Runs a seed of three or five brokers whose disks lose their last moments, one at a time. In odd seeds, all brokers crash at that moment.
+pub fn run_rollbacks(seed: u64) -> Outcome {
+    run_with(seed, Kept::OnTheirDisks, Scenario::Rollbacks)
+}
+
 fn run_with(seed: u64, kept: Kept, scenario: Scenario) -> Outcome {
     let time = Time::default();
     let log = Log::new(time.clone());
@@ -152,6 +142,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         Scenario::Registry => brokers.max(2),
         Scenario::Factors if seed % 4 == 3 => 3,
         Scenario::Factors => 5,
+        Scenario::Rollbacks => brokers.max(3),
         Scenario::Zones => *dice.pick(&[3, 4, 4, 5]),
         Scenario::OneFullDisk | Scenario::FullDisks | Scenario::Damage { .. } | Scenario::WrongClock => 3,
         Scenario::Usual | Scenario::Group(_) | Scenario::ShareGroups => brokers,
@@ -172,7 +163,11 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         let name = host.config.peer_host.clone();
         host.releases.clone_from(&releases);
         match scenario {
-            Scenario::Usual | Scenario::Upgrades | Scenario::Factors | Scenario::Registry => {}
+            Scenario::Usual
+            | Scenario::Upgrades
+            | Scenario::Factors
+            | Scenario::Registry
+            | Scenario::Rollbacks => {}
             // As in Kafka, a broker that believes a wrong clock refuses timestamps that seem to be in the future.
             Scenario::WrongClock => host.config.log_message_timestamp_after_max_ms = i64::MAX,
             Scenario::OneFullDisk | Scenario::FullDisks => {
@@ -196,6 +191,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
     let names = match scenario {
         Scenario::Usual
         | Scenario::Upgrades
+        | Scenario::Rollbacks
         | Scenario::FullDisks
         | Scenario::OneFullDisk
         | Scenario::Damage { .. }
@@ -213,6 +209,8 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
     };
     let model = clients.model.clone();
     let (wipe, disks) = (Wipe::default(), Vec::from_iter(hosts.iter().filter_map(faults::Host::disk)));
+    let mut rollbacks =
+        (scenario == Scenario::Rollbacks).then(|| Rollbacks::new(seed, log.clone(), disks.clone(), calm_at));
     let defect = match scenario {
         Scenario::Damage { .. } => Some(Defect::Disk(disks.clone())),
         Scenario::WrongClock => Some(Defect::Clock(hosts[0].clock())),
@@ -239,7 +237,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         });
     } else if kept == Kept::OnTheirDisks
         && brokers > 2
-        && scenario != Scenario::OneFullDisk
+        && rollbacks.is_none()
         && (has_factors || matches!(scenario, Scenario::Damage { .. }) || dice.one_in(2))
     {
         let net = SimNet::new(Dice::new(seed, "operator's net"), log.clone());
@@ -254,7 +252,10 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
     let mut faults = Faults::new(Dice::new(seed, "faults"), log.clone(), hosts, names, wipe.clone());
     faults.has_zones = has_zones;
 
-    if matches!(scenario, Scenario::Damage { has_other_faults: false } | Scenario::OneFullDisk) {
+    if matches!(
+        scenario,
+        Scenario::Damage { has_other_faults: false } | Scenario::OneFullDisk | Scenario::Rollbacks
+    ) {
         faults.calm_down(&sim, 0);
     }
     let has_lost_last_copy =
@@ -287,6 +288,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
             break;
         }
         remote.iter().for_each(|remote| remote.step(now));
+        rollbacks.iter_mut().for_each(|rollbacks| rollbacks.step(&mut sim, now));
         if now == calm_at {
             log.note("world", format_args!("no more faults"));
             remote.iter().for_each(RemoteStore::heal);
@@ -321,11 +323,6 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
     judge(&model, is_whole, &mut problems);
     let (millis, model) = (log.millis(), model.borrow());
     (problems, Counts { millis, operations: model.operations, read: model.read, faults: log.counts() })
-}
-
-/// The rack of a broker. In one of four runs each broker has its own, and readers fetch from followers.
-fn rack(seed: u64, broker: usize) -> String {
-    if Dice::new(seed, "racks").one_in(4) { format!("rack{broker}") } else { String::new() }
 }
 
 /// A broker that keeps everything in the store that all share, or else on its disk; and its host as faults see it.
@@ -365,329 +362,4 @@ fn broker(
             "org.apache.kafka.common.replica.RackAwareReplicaSelector".to_owned();
     }
     (host, faults::Host::new(name, control, clock, store))
-}
-
-/// The clients of a run. Each kind is on a host of its own.
-struct Clients {
-    seed: u64,
-    brokers: usize,
-    has_zones: bool,
-    until_ms: u64,
-    model: Shared,
-    log: Log,
-}
-
-impl Clients {
-    fn guide(&self, name: String) -> Guide {
-        let (log, dice) = (self.log.clone(), Dice::new(self.seed, &name));
-        let net = SimNet::new(Dice::new(self.seed, &format!("{name}'s net")), log.clone());
-        let name = if self.has_zones { zones::client_id(self.seed, name) } else { name };
-        Guide { name, brokers: self.brokers, net, log, dice, found: None, streak: 0 }
-    }
-
-    /// Starts them; gives their hosts.
-    fn start(&self, dice: &mut Dice, sim: &mut turmoil::Sim<'_>) -> Vec<String> {
-        for number in 0..dice.within(1..4) {
-            let partitions = dice.within(1..5) as u32;
-            self.model.borrow_mut().add_topic(format!("t{number}"), partitions, Vec::new());
-        }
-        let topics: Vec<(usize, String, Vec<Part>)> = {
-            let topics = &self.model.borrow().topics;
-            topics
-                .iter()
-                .enumerate()
-                .map(|(at, topic)| (at, topic.name.clone(), topic.parts.clone()))
-                .collect()
-        };
-        let (mut writers, mut readers, mut committers) = (Vec::new(), Vec::new(), Vec::new());
-        let begun = Rc::<Cell<usize>>::default();
-        for (_, topic, parts) in &topics {
-            for (index, part) in (0..).zip(parts) {
-                let (part, model) = (*part, self.model.clone());
-                let (guide, name) = (self.guide(format!("writer{}", part.0)), topic.clone());
-                let (until_ms, in_flight_max, begun) = (self.until_ms, IN_FLIGHT_MAX, Rc::clone(&begun));
-                writers.push(Writer {
-                    guide,
-                    model,
-                    part,
-                    topic: name,
-                    index,
-                    until_ms,
-                    in_flight_max,
-                    begun,
-                });
-                let (guide, model) = (self.guide(format!("reader{}", part.0)), self.model.clone());
-                let rack = rack(self.seed, part.0 as usize % self.brokers);
-                readers.push(Reader {
-                    guide,
-                    model,
-                    part,
-                    topic: topic.clone(),
-                    index,
-                    is_late: false,
-                    rack,
-                });
-            }
-        }
-        for number in 0..dice.within(1..4) {
-            let (_, topic, parts) = &topics[0];
-            let (guide, model) = (self.guide(format!("committer{number}")), self.model.clone());
-            let (group, topic, parts) = (format!("g{number}"), topic.clone(), parts.clone());
-            committers.push(Committer { guide, model, group, topic, parts });
-        }
-
-        let onlooker = Onlooker {
-            guide: self.guide("onlooker".to_owned()),
-            model: self.model.clone(),
-            groups: committers.iter().map(|committer: &Committer| committer.group.clone()).collect(),
-            topic: topics[0].1.clone(),
-            parts: topics[0].2.clone(),
-        };
-
-        let topic_churn: Vec<_> = (0..dice.within(0..3))
-            .map(|number| {
-                let (guide, name) = (self.guide(format!("fleeting{number}")), format!("f{number}"));
-                let (model, until_ms) = (self.model.clone(), self.until_ms);
-                TopicChurn { guide, model, name, until_ms, begun: (Rc::clone(&begun), writers.len()) }
-            })
-            .collect();
-        let forker = dice.one_in(2).then(|| Forker {
-            guide: self.guide("forker".to_owned()),
-            model: self.model.clone(),
-            topic: topics[0].1.clone(),
-            parts: topics[0].2.clone(),
-            until_ms: self.until_ms,
-        });
-        let reassigner = dice.one_in(2).then(|| Reassigner {
-            guide: self.guide("reassigner".to_owned()),
-            model: self.model.clone(),
-            topics: topics.iter().map(|(_, name, parts)| (name.clone(), parts.len())).collect(),
-            until_ms: self.until_ms,
-        });
-        let members = self.members(dice);
-        let (workers, partitions) = (dice.within(0..4) as u32, dice.within(1..5) as i32);
-        let parts = self.model.borrow_mut().new_parts(partitions as u32);
-        let transactors: Vec<_> = (0..workers)
-            .map(|worker| Transactor {
-                guide: self.guide(format!("transactor{worker}")),
-                model: self.model.clone(),
-                worker,
-                parts: parts.clone(),
-                until_ms: self.until_ms,
-                is_new: dice.one_in(2),
-            })
-            .collect();
-        let table = Table::default();
-        let keeper = dice.one_in(2).then(|| Keeper {
-            guide: self.guide("keeper".to_owned()),
-            until_ms: self.until_ms,
-            table: Rc::clone(&table),
-        });
-        let kept_reader = keeper.is_some().then(|| KeptReader {
-            guide: self.guide("kept reader".to_owned()),
-            model: self.model.clone(),
-            table,
-        });
-        let auditor = (workers > 0).then(|| Auditor {
-            guide: self.guide("auditor".to_owned()),
-            model: self.model.clone(),
-            parts,
-            workers,
-            is_alone: self.brokers == 1,
-        });
-
-        let (mut guide, model) = (self.guide("admin".to_owned()), self.model.clone());
-        sim.client("producers", async move {
-            for (topic, ..) in topics {
-                admin::create(&mut guide, &model, topic).await;
-            }
-            let reassigner = async {
-                if let Some(reassigner) = reassigner {
-                    reassigner.run().await;
-                }
-            };
-            let forker = async {
-                if let Some(forker) = forker {
-                    forker.run().await;
-                }
-            };
-            let transacting = async {
-                if !transactors.is_empty() {
-                    transactor::create(&mut guide, partitions).await;
-                    join_all(transactors.into_iter().map(Transactor::run)).await;
-                }
-            };
-            let keeping = async {
-                if let Some(keeper) = keeper {
-                    keeper.run().await;
-                }
-            };
-            let topic_churn = join_all(topic_churn.into_iter().map(TopicChurn::run));
-            let writing = join_all(writers.into_iter().map(Writer::run));
-            join!(writing, topic_churn, reassigner, forker, transacting, keeping);
-            model.borrow_mut().phase = Phase::Produced;
-            Ok(())
-        });
-        let model = self.model.clone();
-        sim.client("readers", async move {
-            created(&model).await;
-            join_all(readers.into_iter().map(Reader::run)).await;
-            Ok(())
-        });
-        let model = self.model.clone();
-        sim.client("committers", async move {
-            created(&model).await;
-            let audit = async {
-                if let Some(auditor) = auditor {
-                    auditor.run().await;
-                }
-            };
-            let kept = async {
-                if let Some(reader) = kept_reader {
-                    reader.run().await;
-                }
-            };
-            join!(join_all(committers.into_iter().map(Committer::run)), onlooker.run(), audit, kept);
-            Ok(())
-        });
-        let model = self.model.clone();
-        sim.client("members", async move {
-            created(&model).await;
-            join_all(members.into_iter().map(Member::run)).await;
-            Ok(())
-        });
-        ["producers", "readers", "committers", "members"].map(str::to_owned).to_vec()
-    }
-}
-
-impl Clients {
-    /// Starts the usual clients on topics whose factors change, and those of a topic that keeps factor 1; gives their hosts.
-    fn start_with_factors(
-        &self,
-        dice: &mut Dice,
-        sim: &mut turmoil::Sim<'_>,
-        history: &SharedHistory,
-        loses_disks: bool,
-    ) -> Vec<String> {
-        let mut hosts = self.start(dice, sim);
-        // The checker allows the usual topics no loss.
-        let factors: &'static [i16] = if loses_disks { &[5, 3] } else { &[1, 5, 3] };
-        let mut topics = Vec::new();
-        for (topic, factor) in self.model.borrow_mut().topics.iter_mut().zip(factors.iter().cycle()) {
-            topic.factor = (*factor).min(self.brokers as i16);
-            topics.push((topic.name.clone(), topic.factor));
-        }
-        let changer = FactorChanger {
-            guide: self.guide("factor changer".to_owned()),
-            model: self.model.clone(),
-            history: Rc::clone(history),
-            topics,
-            factors,
-            until_ms: self.until_ms,
-        };
-
-        let (topic, parts) = {
-            let mut model = self.model.borrow_mut();
-            let topic = model.add_topic(single::TOPIC.to_owned(), self.brokers as u32, Vec::new());
-            model.topics[topic].factor = 1;
-            (topic, model.topics[topic].parts.clone())
-        };
-        let mut singles = Vec::new();
-        for (index, part) in (0..).zip(parts) {
-            let (guide, model) = (self.guide(format!("single{index}")), self.model.clone());
-            singles.push(SingleClient { guide, model, history: Rc::clone(history), part, index });
-        }
-
-        let (mut guide, model) = (self.guide("single's admin".to_owned()), self.model.clone());
-        sim.client("factors", async move {
-            admin::create(&mut guide, &model, topic).await;
-            join!(changer.run(), join_all(singles.into_iter().map(SingleClient::run)));
-            Ok(())
-        });
-        hosts.push("factors".to_owned());
-        hosts
-    }
-
-    /// Starts a consumer group or a streams group on topics without records; gives its host.
-    fn start_group(
-        &self,
-        protocol: GroupProtocol,
-        dice: &mut Dice,
-        sim: &mut turmoil::Sim<'_>,
-    ) -> Vec<String> {
-        let topics = dice.within(1..4) as usize;
-        for number in 0..topics {
-            let partitions = dice.within(1..9) as u32;
-            self.model.borrow_mut().add_topic(format!("t{number}"), partitions, Vec::new());
-        }
-        let (mut guide, model) = (self.guide("consumers".to_owned()), self.model.clone());
-        let (log, until_ms) = (self.log.clone(), self.until_ms);
-        sim.client("consumers", async move {
-            for topic in 0..topics {
-                admin::create(&mut guide, &model, topic).await;
-            }
-            join!(protocol.run(guide, model.clone()), end_producing(&model, &log, until_ms));
-            Ok(())
-        });
-        vec!["consumers".to_owned()]
-    }
-
-    /// Starts a queue and its share group; gives their host.
-    fn start_share_group(&self, sim: &mut turmoil::Sim<'_>) -> Vec<String> {
-        let (guide, model) = (self.guide("workers".to_owned()), self.model.clone());
-        let (log, until_ms) = (self.log.clone(), self.until_ms);
-        sim.client("workers", async move {
-            join!(share_group::run(guide, model.clone()), end_producing(&model, &log, until_ms));
-            Ok(())
-        });
-        vec!["workers".to_owned()]
-    }
-
-    /// Starts the clients of the schema registry; gives their host.
-    fn start_registry(&self, sim: &mut turmoil::Sim<'_>) -> Vec<String> {
-        let (guide, model) = (self.guide("registrars".to_owned()), self.model.clone());
-        let (log, until_ms) = (self.log.clone(), self.until_ms);
-        sim.client("registrars", async move {
-            join!(registry::run(guide, model.clone()), end_producing(&model, &log, until_ms));
-            Ok(())
-        });
-        vec!["registrars".to_owned()]
-    }
-
-    /// The members of two groups, which read the first topic.
-    fn members(&self, dice: &mut Dice) -> Vec<Member> {
-        let kinds = [(); 2].map(|()| *dice.pick(&[Kind::Eager, Kind::Cooperative]));
-        let count = dice.within(0..6) as u32;
-        let member = |at: u32| {
-            let (name, group) = (format!("member{at}"), (at % 2) as usize);
-            let guide = self.guide(name.clone());
-            let net = SimNet::new(Dice::new(self.seed, &format!("{name}'s other net")), self.log.clone());
-            let place = Place {
-                name: name.clone(),
-                way: Way::Among(Box::new(guide)),
-                group: format!("m{group}"),
-                is_static: dice.one_in(3),
-                consumer: 10 + at,
-                kind: kinds[group],
-            };
-            let dice = Dice::new(self.seed, &format!("{name}'s moods"));
-            Member::new(place, self.model.clone(), net, self.log.clone(), dice)
-        };
-        (0..count).map(member).collect()
-    }
-}
-
-/// Asks for the last restart once that time has passed.
-async fn end_producing(model: &Shared, log: &Log, until_ms: u64) {
-    while log.millis() <= until_ms {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    model.borrow_mut().phase = Phase::Produced;
-}
-
-/// Waits until all topics are there.
-async fn created(model: &Shared) {
-    while model.borrow().topics.iter().any(|topic| topic.life != Life::Live) {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }

@@ -6,7 +6,7 @@ use crate::Dice;
 pub(super) const SECTOR_BYTES: usize = 512;
 
 /// A write that no sync has covered.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Unsynced {
     number: u64,
     position: usize,
@@ -21,7 +21,7 @@ pub(super) enum Fate {
     Torn,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Content {
     durable: Vec<u8>,
     seen: Vec<u8>,

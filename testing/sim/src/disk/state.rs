@@ -115,6 +115,8 @@ pub(super) struct State {
     pub(super) lacks_space: bool,
     /// A bit was flipped.
     pub(super) rotten: bool,
+    /// Whether the disk was rolled back, so that its cluster may refuse it.
+    pub(super) is_rolled_back: bool,
 }
 
 impl State {
@@ -142,6 +144,7 @@ impl State {
             spell_met: false,
             lacks_space: false,
             rotten: false,
+            is_rolled_back: false,
         }
     }
 
