@@ -7,6 +7,7 @@
 mod azure;
 mod http;
 mod moto;
+mod other_s3;
 mod pgbouncer;
 mod postgres;
 mod redis;

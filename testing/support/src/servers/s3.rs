@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use super::{PASSWORD, Program, Server, folder, http};
+use super::{PASSWORD, Program, Server, folder, http, other_s3::OtherS3};
 use crate::command;
 
 pub(super) const USER: &str = "klamm";
@@ -57,13 +57,16 @@ impl Program for Minio {
 }
 
 impl Server {
-    /// S3 with the bucket `klamm`.
+    /// S3 with the bucket `klamm`: MinIO, unless `testing/conformance/s3/run` selects another server.
     pub fn s3() -> Result<Self, String> {
         Self::s3_in(folder())
     }
 
     /// The same with its data in this folder.
     pub fn s3_in(folder: crate::TempDir) -> Result<Self, String> {
+        if let Some(program) = OtherS3::from_environment() {
+            return Self::start(Box::new(program), folder, Vec::new());
+        }
         let program = Minio(http::installed("minio", "minio")?);
         fs::create_dir_all(folder.file("data/klamm")).map_err(|error| error.to_string())?;
         Self::start(Box::new(program), folder, Vec::new())
