@@ -29,6 +29,8 @@ pub fn shard_config(shard: ShardId) -> ShardConfig {
         exits_when_replaced: false,
         recent_writes: klamm_shard::RecentWrites::default(),
         permit: klamm_shard::TakeoverPermit::default(),
+        evidence: Default::default(),
+        sweep_grace: Default::default(),
     }
 }
 

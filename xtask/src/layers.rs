@@ -48,6 +48,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-postgres",
             "klamm-sql",
             "klamm-recovery",
+            "klamm-partition",
             "klamm-member",
             "klamm-mirror",
             "klamm-iceberg",
@@ -88,10 +89,12 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-env",
         ],
     ),
-    // Offline repairs of a data folder: it needs all machines, and the two carriers that keep files.
+    // Offline repairs: they need all machines, and the carriers that define how segments are stored.
     (
         "klamm-recovery",
         &[
+            "klamm-member",
+            "klamm-store-blobs",
             "klamm-broker",
             "klamm-shard",
             "klamm-partition",
@@ -183,6 +186,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
         "klamm-member",
         &[
             "klamm-broker",
+            "klamm-client",
+            "klamm-protocol",
             "klamm-peer",
             "klamm-shard",
             "klamm-group",

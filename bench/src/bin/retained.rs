@@ -251,6 +251,8 @@ impl Running {
             exits_when_replaced: false,
             recent_writes: klamm_shard::RecentWrites::default(),
             permit: klamm_shard::TakeoverPermit::default(),
+            evidence: Default::default(),
+            sweep_grace: Default::default(),
         };
         let shard = Shard::<klamm_partition::Partitions>::start(Env::os(), store, config, publisher);
         shard.ready().await?;

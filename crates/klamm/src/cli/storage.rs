@@ -1,4 +1,4 @@
-//! `klamm storage`: checks the stores, measures their cost, and salvages a damaged data directory.
+//! `klamm storage`: checks the stores, measures their cost, and salvages damaged ones.
 
 mod cost;
 mod estimate;
@@ -22,20 +22,20 @@ Examples:
   klamm storage check --store s3://bucket/prefix
   klamm storage check --config klamm.toml -o json
 
-The stores are those that `klamm serve` would use. A broker may be running, unless its records are in a directory. MISSING are
-blobs that a checkpoint references and that are gone: their records are lost, and the exit code is 1. LEFT OVER are blobs that
-a broker did not finish before it was killed. A broker removes them about a minute after its start.")]
+The stores are those that `klamm serve` would use. A broker may be running, unless its records are in a directory. The exit code
+is 1 if a store, journal, snapshot, partition or segment that the metadata names is MISSING. LEFT OVER are blobs that a broker
+did not finish before it was killed. A broker removes them after klamm.sweep.grace.ms.")]
     Check(Box<CheckArgs>),
     /// Measure what records cost in an object store, or estimate a running cluster's monthly cost
     Cost(cost::CostArgs),
-    /// Let a single broker with a damaged data directory start again, by giving up the damaged data
+    /// Let brokers with a damaged data directory or remote store start again, by giving up the damaged data
     #[command(after_help = "\
-Stop the broker first, and give the flags that name its directories. The command verifies every file, prints what is lost, and asks before
-it changes anything. The damaged files are kept. See docs/operate/recovery.md.
+Stop all brokers first, and give the flags that name their stores. The command verifies all data, prints what is lost, and asks before
+it changes anything. It deletes nothing. See docs/operate/recovery.md.
 
 Examples:
   klamm storage salvage --data /data --dry-run      only show what is lost
-  klamm storage salvage --data /data --yes          do not ask")]
+  klamm storage salvage --store s3://b/p --yes      do not ask")]
     Salvage(Box<RepairArgs>),
 }
 
@@ -77,8 +77,8 @@ async fn check(args: CheckArgs) -> Result<(), CliError> {
     match missing.first() {
         None => Ok(()),
         Some(first) => Err(CliError::failed(format!(
-            "{} blobs are missing, the first is {first}; restore them from a backup or a version of the store, and find out what \
-             deletes from it",
+            "{first} is missing ({} in all); restore it from a backup or a version of the store, and find out what \
+             deletes from the store. docs/operate/recovery.md has the other ways",
             missing.len()
         ))),
     }

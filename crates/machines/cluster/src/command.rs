@@ -6,8 +6,8 @@ use klamm_model::{
 };
 
 use crate::{
-    BrokerStatus, ConfigOwner, IdTaken, MirrorChange, Pool, RaiseError, Registration, SecurityChange,
-    UnsupportedLevel,
+    BrokerStatus, ConfigOwner, IdTaken, JournalEnd, MirrorChange, Pool, RaiseError, Registration,
+    SecurityChange, UnsupportedLevel,
     topic_config::{Configs, InvalidConfigs},
 };
 
@@ -69,6 +69,9 @@ pub enum Command {
         /// The number of shards that consumer groups are spread over. It never changes afterwards.
         groups: usize,
     },
+    /// Records these ends of journals, and the epoch in which each shard is served. It must precede [`Command::Assign`], which resets
+    /// those epochs.
+    RecordJournalEnds(Vec<(ShardId, JournalEnd)>),
     /// Raises the format level, if all brokers support the new level.
     RaiseFormatLevel(FormatLevel),
     /// Adds one shard for this storage class, if the class has fewer than this number of shards.

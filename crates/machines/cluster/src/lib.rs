@@ -29,6 +29,7 @@ mod restore;
 mod security;
 mod snapshot;
 mod state;
+mod storage;
 #[cfg(test)]
 mod tests;
 pub mod topic_config;
@@ -47,3 +48,4 @@ pub use pools::Pool;
 pub use record::{ClusterRecord, decode_replicas, encode_replicas};
 pub use security::SecurityChange;
 pub use state::{Cluster, Effect, EffectKind, Shard, ShardRole, Topic, TopicPartition};
+pub use storage::{JournalEnd, StoreBinding, StoreBindings};

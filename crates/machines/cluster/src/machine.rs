@@ -214,6 +214,7 @@ impl Machine for Cluster {
                 _ => Decision::reply(Reply::Done),
             },
             Command::Unregister(id) => self.decide_unregister(id),
+            Command::RecordJournalEnds(ends) => self.decide_journal_ends(&ends),
             Command::Assign(owners) => Decision::record(ClusterRecord::Assigned(owners), Reply::Done),
             Command::Serving { shard, owner, epoch, handovers } => match self.shards.get(&shard) {
                 Some(existing)
@@ -291,7 +292,10 @@ impl Machine for Cluster {
             Command::DeleteTopic(_) | Command::EffectDone { .. } => None,
             Command::StartMoveAttempt(_) | Command::Moved { .. } => None,
             // Brokers must be able to start, register and take shards over even when the disk is full.
-            Command::Register(_) | Command::Assign(_) | Command::Unregister(_) => None,
+            Command::Register(_)
+            | Command::RecordJournalEnds(_)
+            | Command::Assign(_)
+            | Command::Unregister(_) => None,
             Command::SetBrokerStatus { .. } | Command::SetController { .. } => None,
             Command::SetReplicas(_) | Command::RemoveLapsedPins | Command::RemoveShard { .. } => None,
             Command::PinShards(pins) => Some(64 + 8 * pins.len() as u64),

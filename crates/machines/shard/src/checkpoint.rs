@@ -18,7 +18,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join, stream};
 use klamm_machine::{Corrupt, Machine, PayloadReader, PayloadWriter, SnapshotPair};
 use klamm_model::{Epoch, Slot};
-use klamm_store::{EntryHash, SnapshotError, Snapshots};
+use klamm_store::{EntryHash, Key, SnapshotError, Snapshots};
 
 use self::manifest::SaveTarget;
 pub(crate) use self::{
@@ -100,6 +100,13 @@ fn parse_chunk_epoch(name: &str) -> Option<Epoch> {
     }
 }
 
+/// Returns the epoch and the slot of the checkpoint for which a chunk was saved. The names of early versions lack them.
+pub fn chunk_position(name: &str) -> Option<Key> {
+    let (_, rest) = name.split_once('-')?;
+    let slot = u64::from_str_radix(rest.split_once('-')?.0, 16).ok()?;
+    Some(Key { epoch: parse_chunk_epoch(name)?, slot: Slot(slot) })
+}
+
 fn hash(bytes: &[u8]) -> u128 {
     twox_hash::XxHash3_128::oneshot(bytes)
 }
@@ -113,6 +120,11 @@ pub fn is_chunk_intact(name: &str, chunk: &[u8]) -> bool {
 fn pairs(chunk: Bytes) -> impl Iterator<Item = Result<SnapshotPair, Corrupt>> {
     let mut input = PayloadReader::new(chunk);
     std::iter::from_fn(move || (input.remaining() > 0).then(|| Ok((input.bytes()?, input.bytes()?))))
+}
+
+/// Decodes all key-value pairs of a snapshot chunk.
+pub fn chunk_pairs(chunk: Bytes) -> Result<Vec<SnapshotPair>, Corrupt> {
+    pairs(chunk).collect()
 }
 
 /// Restores the key-value pairs of a snapshot chunk into a state machine.
@@ -219,7 +231,7 @@ impl Checkpoint {
     }
 
     /// Returns the names under which the checkpoint's chunks are stored.
-    pub(crate) fn names(&self) -> impl Iterator<Item = String> {
+    pub fn names(&self) -> impl Iterator<Item = String> {
         self.all_chunks().map(|chunk| name(self.epoch, chunk))
     }
 

@@ -2,7 +2,7 @@
 //! remote shard. With nothing else to do, it sorts a segment by partition on request. It runs one job at a time, concurrently with sealing,
 //! which it never delays. A failed job is retried after a backoff.
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{future::pending, pin::Pin, sync::Arc, time::Duration};
 
 use futures_util::{
     FutureExt as _,
@@ -12,7 +12,10 @@ use klamm_env::{Backoff, LogLimit};
 use klamm_machine::Machine;
 use klamm_model::{ShardId, Slot};
 use klamm_store::{Merge, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::{
+    sync::{Semaphore, oneshot},
+    time::Sleep,
+};
 
 use crate::{ShardProgress, View};
 
@@ -29,10 +32,11 @@ pub(crate) enum CleanerOutcome {
     BackoffElapsed,
 }
 
-/// The state of the sweep that deletes the unfinished files of earlier owners. It runs once, after this owner's first checkpoint.
-#[derive(PartialEq, Eq)]
+/// The state of the sweep that deletes the unfinished files of earlier owners. It runs once, a grace period after this owner's first
+/// checkpoint.
 enum SweepState {
     AwaitingCheckpoint,
+    Waiting(Pin<Box<Sleep>>),
     Due,
     Done,
 }
@@ -105,7 +109,7 @@ impl SegmentCleaner {
                 result
             };
             self.job = Some(delete.map(CleanerOutcome::Deleted).boxed());
-        } else if self.sweep_state == SweepState::Due {
+        } else if matches!(self.sweep_state, SweepState::Due) {
             self.job = Some(async move { CleanerOutcome::Swept(segments.sweep().await) }.boxed());
         } else if self.is_remote && self.has_merged && pressure.is_some() {
             // Request a checkpoint to free the last merge's inputs, because the next merge needs their space.
@@ -161,16 +165,24 @@ impl SegmentCleaner {
     }
 
     /// Notifies the cleaner that a checkpoint of this owner has become the journal's head.
-    pub(crate) fn head_moved(&mut self) {
+    pub(crate) fn head_moved(&mut self, sweep_grace: Duration) {
         self.may_have_replaced = true;
-        if self.sweep_state == SweepState::AwaitingCheckpoint {
-            self.sweep_state = SweepState::Due;
+        if matches!(self.sweep_state, SweepState::AwaitingCheckpoint) {
+            self.sweep_state = match sweep_grace {
+                Duration::ZERO => SweepState::Due,
+                grace => SweepState::Waiting(Box::pin(tokio::time::sleep(grace))),
+            };
         }
     }
 
-    /// Waits for the running job to finish. Stays pending if no job is running.
+    /// Waits for the running job to finish. If none is running, waits for the end of the sweep's grace period.
     pub(crate) async fn wait_for_job(&mut self) -> CleanerOutcome {
-        let Some(job) = &mut self.job else { return pending().await };
+        let Some(job) = &mut self.job else {
+            let SweepState::Waiting(grace) = &mut self.sweep_state else { return pending().await };
+            grace.await;
+            self.sweep_state = SweepState::Due;
+            return CleanerOutcome::BackoffElapsed;
+        };
         let outcome = job.await;
         self.job = None;
         outcome

@@ -2,9 +2,10 @@
 
 use klamm_machine::{Machine, PayloadReader, Record, ReplayContext};
 use klamm_model::{Bug, Epoch, Slot, planted};
-use klamm_store::{Entry, EntryKind, Head, ReadError, ShardStore, Tail, entry::HEADER_BYTES, flatten};
+use klamm_store::{Entry, EntryKind, Fault, Head, ReadError, ShardStore, Tail, entry::HEADER_BYTES, flatten};
 
 use crate::{
+    Evidence,
     checkpoint::{Checkpoint, LoadError},
     recovery::{JOURNAL_READ_BYTES, RecoverError},
 };
@@ -21,20 +22,19 @@ pub struct Follower<M> {
 #[error("{error}")]
 pub struct FollowError {
     error: RecoverError,
-    /// True if a retry can succeed.
-    pub is_transient: bool,
-    is_newer: bool,
+    /// The class of the error.
+    pub fault: Fault,
 }
 
 impl FollowError {
     /// Classifies an error that reading from `store` returned.
     pub(crate) fn new(error: RecoverError, store: &ShardStore) -> Self {
-        Self { is_transient: error.is_transient(), is_newer: error.is_newer(store), error }
+        Self { fault: error.fault(store), error }
     }
 
     /// Returns true if a later release wrote the shard. In that case, the state that was read so far can never catch up.
     pub fn is_newer(&self) -> bool {
-        self.is_newer
+        self.fault == Fault::TooNew
     }
 }
 
@@ -47,6 +47,15 @@ impl<M: Machine> Follower<M> {
         let mut follower = Self { store, machine: M::default(), next: Slot(0) };
         follower.reload().await.map_err(|error| FollowError::new(error, &follower.store))?;
         Ok(follower)
+    }
+
+    /// Like [`Self::load`], but first compares the journal with the evidence.
+    ///
+    /// # Errors
+    /// As [`Self::load`], or if the journal has lost entries.
+    pub async fn load_checked(store: ShardStore, evidence: Evidence) -> Result<Self, FollowError> {
+        evidence.checked_tail(&store).await.map_err(|error| FollowError::new(error, &store))?;
+        Self::load(store).await
     }
 
     /// Returns the state as of the last replayed entry.
@@ -128,6 +137,9 @@ impl<M: Machine> Follower<M> {
             new.next = head.slot;
         }
         while new.next < end && new.replay_next_entries(JOURNAL_READ_BYTES).await?.is_some() {}
+        if new.next < self.next {
+            return Err(RecoverError::EntriesLost(new.next));
+        }
         *self = new;
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! The shard runtime: queue -> decide -> replay -> append (pipelined) -> release once durable.
 //!
 //! Code map: [`Shard`] is the handle that requests go through, and `runtime` is the task behind it. Its `background` module seals files and
-//! trims the journal. `pipeline` tracks the entries in flight, `room` limits writes to a full disk, and `recovery` loads a shard.
+//! trims the journal. `pipeline` tracks the entries in flight, `room` limits writes to a full disk, and `recovery` loads a shard
+//! if its journal agrees with the [`Evidence`].
 //! `following` and `read_replica` read a shard that another broker owns, `checkpoint` saves snapshots and manifests, and `cleaning` deletes
 //! and merges old segments. A [`View`] is the state that readers see, and contains only durable data. The cluster's view is an [`Image`].
 //! The view of partitions is [`Partitions`], which fetches read without entering the queue. A [`Reorderer`] chooses the
@@ -29,9 +30,9 @@ mod takeover_permit;
 mod tests;
 mod view;
 
-pub use checkpoint::{Checkpoint, is_chunk_intact, restore_chunk};
+pub use checkpoint::{Checkpoint, chunk_pairs, chunk_position, is_chunk_intact, restore_chunk};
 pub use following::{FollowError, Follower};
-pub use halt::{Halt, HaltCause};
+pub use halt::Halt;
 pub use handle::{Ack, ReadyError, Shard, ShardError, ShardProgress, ShardState};
 pub use image::{Image, ImageView, Observer};
 pub use inspection::{ShardInspection, inspect, inspect_partitions};
@@ -39,12 +40,13 @@ pub use klamm_store::{
     Admission, BlobError, Keep, Replication, ShardStore, StagedLocation, Staging, StagingWriter,
 };
 pub use partitions::{
-    ChangeTracker, Compacted, CompactionPlan, DamageCheckStep, DirtyStats, EraseError, Fetched,
+    ChangeTracker, Compacted, CompactionPlan, DamageCheckStep, DirtyStats, EraseError, Fetched, LiveOffsets,
     PartitionRead, PartitionView, Partitions, PartitionsView, ReadError, ReadLimits, RecordsMemory,
     SegmentMetrics, TimestampQuery, Waiter, Watermarks, are_batches_intact, grown_file_bytes,
     read_partitions,
 };
 pub use read_replica::ReadReplica;
+pub use recovery::Evidence;
 pub use reordering::Reorderer;
 pub use runtime::{RecentWrites, ShardConfig};
 pub use takeover_permit::TakeoverPermit;

@@ -28,7 +28,7 @@ use parking_lot::{Mutex, RwLock};
 pub use check::DamageCheckStep;
 pub use compacting::{Compacted, CompactionPlan, DirtyStats};
 pub use erasure::EraseError;
-pub(crate) use erasure::LiveOffsets;
+pub use erasure::LiveOffsets;
 pub use fetch::read_partitions;
 pub use fetch_plan::PartitionRead;
 pub use file_size::grown_file_bytes;

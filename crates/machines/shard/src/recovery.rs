@@ -3,15 +3,18 @@
 //! Invariant: the snapshot plus the rest of the journal equals the whole journal. A replayed Checkpoint entry must match the state that the
 //! replay has reached at the checkpoint's slot.
 
+mod evidence;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_machine::{Corrupt, Machine, PayloadReader, Record, ReplayContext};
 use klamm_model::{Bug, Epoch, Slot, planted};
 use klamm_store::{
-    AcquireError, Claim, CompressedSegment, Entry, EntryKind, Journal, Key, Ownership, SegmentError,
-    ShardStore, SnapshotError, acquire_when, flatten,
+    AcquireError, Claim, CompressedSegment, Entry, EntryKind, Fault, Journal, Key, Ownership, SegmentError,
+    ShardStore, SnapshotError, Tail, acquire_checked, flatten,
 };
 
+pub use self::evidence::Evidence;
 use crate::{
     PositionedRecord, PublishedEntry, ServedBytes, TakeoverPermit, View,
     checkpoint::{Checkpoint, LoadError, RollPoint},
@@ -62,36 +65,27 @@ pub(crate) enum RecoverError {
     /// A read replica found a durable entry gone or replaced, because the owner has trimmed the journal.
     #[error("slot {0} was trimmed before it was read")]
     Trimmed(Slot),
+    /// The journal contradicts the [`Evidence`].
+    #[error(
+        "its journal is missing from slot {0} on, although the metadata or a snapshot shows that it was longer"
+    )]
+    EntriesLost(Slot),
 }
 
 impl RecoverError {
-    /// Returns true if a retry can succeed.
-    pub(crate) fn is_transient(&self) -> bool {
-        use klamm_store::ReadError;
+    /// Classifies an error that loading from `store` returned.
+    pub(crate) fn fault(&self, store: &ShardStore) -> Fault {
         match self {
-            Self::Acquire(AcquireError::Read(error)) | Self::Read(error) => {
-                matches!(error, ReadError::Io(_) | ReadError::Trimmed { .. })
+            Self::Acquire(error) => Fault::of_takeover(error, &*store.journal),
+            Self::Read(error) => Fault::of_read(error, &*store.journal),
+            Self::Segment(error) => Fault::of_segment(error, &*store.segments),
+            Self::Snapshot(LoadError::Store(error)) => Fault::of_snapshot(error, &*store.snapshots),
+            Self::Snapshot(LoadError::Corrupt(corrupt)) | Self::Record(_, corrupt) => {
+                Fault::undecodable(corrupt.is_newer())
             }
-            Self::HeadReplaced(_) | Self::Replaced(_) | Self::Trimmed(_) => true,
-            Self::Acquire(AcquireError::Append(_) | AcquireError::Overtaken) => true,
-            Self::Segment(error) => matches!(error, SegmentError::Io(_) | SegmentError::Full(_)),
-            Self::Snapshot(LoadError::Store(error)) => matches!(error, SnapshotError::Io { .. }),
-            Self::Snapshot(LoadError::Corrupt(_)) | Self::Record(..) | Self::Diverged(_) => false,
-        }
-    }
-
-    /// True if a later release wrote the data that could not be read from `store`.
-    pub(crate) fn is_newer(&self, store: &ShardStore) -> bool {
-        use klamm_store::ReadError;
-        match self {
-            Self::Acquire(AcquireError::Read(ReadError::Damaged { slot, .. }))
-            | Self::Read(ReadError::Damaged { slot, .. }) => store.journal.is_newer(*slot),
-            Self::Segment(SegmentError::Damaged { id, .. }) => store.segments.is_newer(*id),
-            Self::Snapshot(LoadError::Store(SnapshotError::Damaged { name, .. })) => {
-                store.snapshots.is_newer(name)
-            }
-            Self::Snapshot(LoadError::Corrupt(corrupt)) | Self::Record(_, corrupt) => corrupt.is_newer(),
-            _ => false,
+            Self::HeadReplaced(_) | Self::Replaced(_) | Self::Trimmed(_) => Fault::Unavailable,
+            Self::Diverged(_) => Fault::Damaged,
+            Self::EntriesLost(_) => Fault::Absent,
         }
     }
 }
@@ -101,9 +95,19 @@ pub(crate) async fn recover<M: Machine, V: View<M>>(
     store: &ShardStore,
     claim: Claim,
     permit: &TakeoverPermit,
+    evidence: Evidence,
     view: &mut V,
 ) -> Result<Loaded<M>, RecoverError> {
-    let ownership = acquire_when(&*store.journal, claim, || permit.wait_until_granted()).await?;
+    let evidence = evidence.with_snapshots(store).await?;
+    let check = |tail: Tail| async move {
+        evidence.check(&*store.journal, &tail).await?;
+        if Some(tail.next.slot) < claim.only_at {
+            return Err(RecoverError::EntriesLost(tail.next.slot));
+        }
+        permit.wait_until_granted().await;
+        Ok(())
+    };
+    let ownership = acquire_checked(&*store.journal, claim, check).await?;
     let mut start = None;
     if let Some(head) = &ownership.head {
         let checkpoint = Checkpoint::decode(head.checkpoint.clone()).map_err(LoadError::from)?;
@@ -189,6 +193,7 @@ async fn load<M: Machine, V: View<M>>(
         }
         // Entries after this owner's Takeover belong to a successor. This owner notices that it was replaced when it appends.
         for entry in entries.into_iter().take_while(|entry| entry.header.key.slot <= ownership.takeover) {
+            assert_eq!(entry.header.key.slot, slot, "entries are replayed without a gap");
             if file_starts.contains(&entry.header.key.slot) {
                 states.insert(entry.header.key.slot, machine.clone());
             }

@@ -37,7 +37,7 @@ use self::{
     write_interval::WriteInterval,
 };
 use crate::{
-    PartitionsView, Shard, ShardState, TakeoverPermit, View,
+    Evidence, PartitionsView, Shard, ShardState, TakeoverPermit, View,
     checkpoint::{Checkpoint, ChunkHashCache, ListingCache, RollPoint},
     cleaning::SegmentCleaner,
     halt::Halt,
@@ -80,6 +80,10 @@ pub struct ShardConfig {
     pub recent_writes: RecentWrites,
     /// Decides when the shard may be taken over: the first time, and again after each failed append.
     pub permit: TakeoverPermit,
+    /// The shard halts if its journal is shorter than this evidence shows.
+    pub evidence: Evidence,
+    /// The time from an owner's first checkpoint until it deletes the segments that no checkpoint refers to.
+    pub sweep_grace: Duration,
 }
 
 impl<M: Machine> Shard<M> {
@@ -159,7 +163,9 @@ async fn run<M: Machine, V: View<M>>(
                 tracing::error!(shard = shard.0, %error, "the shard lost its journal; dropping its state and loading again");
                 // The state changes before the requests fail, so that their callers wait for the reload before they retry.
                 context.state.send_replace(ShardState::Loading);
+                let end = Key { epoch: owner.epoch, slot: owner.durable };
                 drop(owner);
+                context.config.evidence = context.config.evidence.reaching(end);
                 pending.clear();
                 while requests.try_recv().is_ok() {}
             }
@@ -187,7 +193,7 @@ async fn take_over<M: Machine, V: View<M>>(
         };
         let started = context.env.clock.monotonic();
         let result = tokio::select! { biased;
-            result = recovery::recover(&context.store, claim, &context.config.permit, view) => result,
+            result = recovery::recover(&context.store, claim, &context.config.permit, context.config.evidence, view) => result,
             // A shared store may never respond, so a stop cancels the load. A local load runs to its end.
             () = stop_requested_or_handles_dropped(&mut context.stop_signal), if context.store.is_shared => {
                 return Err(ShardState::Stopped);
@@ -206,7 +212,7 @@ async fn take_over<M: Machine, V: View<M>>(
                 );
                 return Ok(loaded);
             }
-            Err(error) if !error.is_transient() => {
+            Err(error) if !error.fault(&context.store).is_transient() => {
                 tracing::error!(shard = shard.0, %error, "the shard is halted and serves nothing");
                 return Err(ShardState::Halted(Halt::load_failed(error, &context.store)));
             }

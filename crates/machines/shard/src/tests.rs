@@ -57,6 +57,8 @@ fn config(file_bytes: u64) -> ShardConfig {
         exits_when_replaced: false,
         recent_writes: crate::RecentWrites::default(),
         permit: crate::TakeoverPermit::default(),
+        evidence: Default::default(),
+        sweep_grace: Default::default(),
     }
 }
 

@@ -63,6 +63,8 @@ impl Stores {
             exits_when_replaced: false,
             recent_writes: klamm_shard::RecentWrites::default(),
             permit: klamm_shard::TakeoverPermit::default(),
+            evidence: Default::default(),
+            sweep_grace: Default::default(),
         };
         let (image, view) = Image::<Cluster>::new();
         let cluster_config = config(ShardId::CLUSTER, Epoch(0));

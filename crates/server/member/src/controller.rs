@@ -338,7 +338,9 @@ impl Controller {
         }
         self.prepare(common, &image, &changes).await;
         self.release(common, &image, &changes).await;
-        self.cluster.submit_one(Command::Assign(changes)).await?;
+        self.cluster
+            .submit(vec![Command::RecordJournalEnds(Vec::new()), Command::Assign(changes)], Ack::Durable)
+            .await?;
         Ok(())
     }
 

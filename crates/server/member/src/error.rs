@@ -4,7 +4,8 @@ use klamm_cluster::UnsupportedLevel;
 use klamm_machine::Corrupt;
 use klamm_model::BrokerId;
 use klamm_peer::{PeerError, UnknownKind};
-use klamm_shard::{FollowError, Halt, HaltCause, ShardError};
+use klamm_shard::{FollowError, Halt, ShardError};
+use klamm_store::Fault;
 
 use crate::OpenError;
 
@@ -28,28 +29,16 @@ pub enum LoadError {
     BadResponse(Corrupt),
 }
 
-/// The class of a [`LoadError`], which decides the advice for the operator.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LoadCause {
-    /// A later release wrote the data.
-    NewerFormat,
-    /// The disk is full.
-    DiskFull,
-    /// The data is damaged, or unusable for another reason.
-    Damaged,
-}
-
 impl LoadError {
-    /// Classifies the error.
-    pub fn cause(&self) -> LoadCause {
-        let is_newer = match self {
-            Self::DiskFull => return LoadCause::DiskFull,
-            Self::Halted(halt) => matches!(halt.cause(), HaltCause::NewerFormat),
-            Self::Unreadable(error) => error.is_newer(),
-            Self::Unsupported(error) => error.level > *error.supported.end(),
-            Self::BadResponse(corrupt) => corrupt.is_newer(),
-        };
-        if is_newer { LoadCause::NewerFormat } else { LoadCause::Damaged }
+    /// Classifies the error, which decides the advice for the operator. Data that is unusable for any other reason counts as damaged.
+    pub fn fault(&self) -> Fault {
+        match self {
+            Self::DiskFull => Fault::Full,
+            Self::Halted(halt) => halt.fault().unwrap_or(Fault::Damaged),
+            Self::Unreadable(error) => error.fault,
+            Self::Unsupported(error) => Fault::undecodable(error.level > *error.supported.end()),
+            Self::BadResponse(corrupt) => Fault::undecodable(corrupt.is_newer()),
+        }
     }
 }
 
@@ -113,9 +102,9 @@ fn load_errors_are_classified() {
     use klamm_model::FormatLevel;
 
     let unsupported =
-        |level, supported| LoadError::Unsupported(UnsupportedLevel { level, supported }).cause();
+        |level, supported| LoadError::Unsupported(UnsupportedLevel { level, supported }).fault();
     let (first, second) = (FormatLevel::FIRST, FormatLevel::CALL_FIELDS);
-    assert_eq!(unsupported(second, first..=first), LoadCause::NewerFormat);
-    assert_eq!(unsupported(first, second..=second), LoadCause::Damaged);
-    assert_eq!(LoadError::DiskFull.cause(), LoadCause::DiskFull);
+    assert_eq!(unsupported(second, first..=first), Fault::TooNew);
+    assert_eq!(unsupported(first, second..=second), Fault::Damaged);
+    assert_eq!(LoadError::DiskFull.fault(), Fault::Full);
 }

@@ -4,14 +4,16 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use klamm_broker::{GroupShard, LocalShards, PartitionShard};
-use klamm_cluster::{Cluster, ShardRole};
+use klamm_cluster::{Cluster, JournalEnd, ShardRole};
 use klamm_env::{Backoff, Env};
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, StorageClass, planted};
-use klamm_shard::{Halt, Image, Partitions, RecentWrites, Shard, ShardConfig, ShardState, TakeoverPermit};
-use klamm_store::ShardStore;
+use klamm_shard::{
+    Evidence, Halt, Image, Partitions, RecentWrites, Shard, ShardConfig, ShardState, TakeoverPermit,
+};
+use klamm_store::{Key, ShardStore};
 use tokio::sync::Mutex;
 
-use crate::{OpenError, Settings, Stores, calls::ServedShard};
+use crate::{JournalEnds, OpenError, Settings, Stores, calls::ServedShard, with_mark};
 
 /// The delay before this broker tries to restart a shard that it released or that another broker took over. The metadata with the new owner
 /// may still be in flight.
@@ -62,6 +64,8 @@ pub(crate) struct ShardHost {
     prepared: parking_lot::Mutex<BTreeMap<ShardId, (Duration, ShardStore)>>,
     /// The tracker of recent writes that all partition shards share.
     recent_writes: RecentWrites,
+    /// Where the journals in remote stores ended when this broker stopped serving them.
+    ends: parking_lot::Mutex<JournalEnds>,
 }
 
 #[derive(Default)]
@@ -79,8 +83,10 @@ struct RunningShard {
     handle: ShardHandle,
     /// The value of [`klamm_cluster::Shard::handovers`] when the shard was started.
     handovers: u32,
-    /// Whether the shard has been made available to clients.
-    is_served: bool,
+    /// The epoch in which the shard was last seen serving; None until it has been made available to clients.
+    served_in: Option<Epoch>,
+    /// Whether the journal is in a remote store, and not on the brokers' disks.
+    is_remote: bool,
     /// The last time at which no other broker could have served the shard either. Only waiting for the store after this time counts against
     /// this broker.
     excused_at: Option<Duration>,
@@ -102,7 +108,24 @@ pub(crate) struct HostStatus {
     pub(crate) failed: Vec<(ShardId, HostError)>,
 }
 
+impl ShardHandle {
+    fn is_shared(&self) -> bool {
+        match self {
+            Self::Partitions(shard) => shard.shard.is_remote(),
+            Self::Groups(groups) => groups.shard.is_remote(),
+        }
+    }
+}
+
 impl RunningShard {
+    fn remote_journal_end(&self) -> Option<JournalEnd> {
+        let durable = match &self.handle {
+            ShardHandle::Partitions(shard) => shard.shard.durable(),
+            ShardHandle::Groups(groups) => groups.shard.durable(),
+        };
+        self.served_in.filter(|_| self.is_remote).map(|epoch| (epoch, durable))
+    }
+
     fn state(&self) -> ShardState {
         match &self.handle {
             ShardHandle::Partitions(shard) => shard.shard.state(),
@@ -134,8 +157,8 @@ impl ShardHost {
         settings: Settings,
         local_shards: LocalShards,
     ) -> Self {
-        let (state, waits_since, prepared, recent_writes) = Default::default();
-        Self { id, env, stores, settings, local_shards, state, waits_since, prepared, recent_writes }
+        let (state, waits_since, prepared, recent_writes, ends) = Default::default();
+        Self { id, env, stores, settings, local_shards, state, waits_since, prepared, recent_writes, ends }
     }
 
     /// Returns the start time of the longest current wait of a shard for its store.
@@ -153,6 +176,8 @@ impl ShardHost {
             exits_when_replaced: true,
             recent_writes: RecentWrites::default(),
             permit: TakeoverPermit::default(),
+            evidence: Default::default(),
+            sweep_grace: self.settings.sweep_grace,
         }
     }
 
@@ -228,9 +253,10 @@ impl ShardHost {
             match self.open(id, shard, image).await {
                 Ok(handle) => {
                     let running = RunningShard {
-                        handle,
                         handovers: shard.handovers,
-                        is_served: false,
+                        served_in: None,
+                        is_remote: handle.is_shared() && self.stores.replication(id, shard.role).is_none(),
+                        handle,
                         excused_at: None,
                     };
                     state.running.insert(id, running);
@@ -253,8 +279,7 @@ impl ShardHost {
             match running.state() {
                 ShardState::Serving(epoch) => {
                     state.halts.remove(id);
-                    if !running.is_served {
-                        running.is_served = true;
+                    if running.served_in.replace(epoch).is_none() {
                         match &running.handle {
                             ShardHandle::Partitions(shard) => self.local_shards.set_shard(*id, Some(shard)),
                             ShardHandle::Groups(groups) => {
@@ -314,6 +339,29 @@ impl ShardHost {
             }
         }
         join_all(running.iter().map(|(_, running)| running.stop())).await;
+        self.ends
+            .lock()
+            .extend(running.iter().filter_map(|(id, running)| Some((*id, running.remote_journal_end()?))));
+    }
+
+    /// Notes the end of a journal that this broker has stopped serving.
+    pub(crate) fn note_end(&self, id: ShardId, end: JournalEnd) {
+        self.ends.lock().insert(id, end);
+    }
+
+    /// Returns the ends of the journals that this broker has stopped serving.
+    pub(crate) fn journal_ends(&self) -> JournalEnds {
+        self.ends.lock().clone()
+    }
+
+    /// Returns a number that changes when this broker writes to a remote journal.
+    pub(crate) async fn durable_slots(&self) -> u64 {
+        let state = self.state.lock().await;
+        state.running.values().filter_map(RunningShard::remote_journal_end).map(|(_, slot)| slot.0).sum()
+    }
+
+    fn evidence(&self, image: &Cluster, id: ShardId) -> Evidence {
+        with_mark(journal_evidence(image, id), &self.ends.lock(), id)
     }
 
     async fn open(
@@ -334,7 +382,9 @@ impl ShardHost {
             (ShardRole::Partitions(class), None) => {
                 Err(HostError::NoStore { class: class.name(), partitions: shard.partitions })
             }
-            (ShardRole::Groups, store) => Ok(self.start_group_shard(id, store.expect("groups have a store"))),
+            (ShardRole::Groups, store) => {
+                Ok(self.start_group_shard(id, store.expect("groups have a store"), self.evidence(image, id)))
+            }
         }
     }
 
@@ -352,26 +402,44 @@ impl ShardHost {
             .with_memory(&self.settings.records_memory);
         // An in-memory journal loses its epochs on a restart, but the shard's epoch must increase with every start.
         let last = image.shards().find(|(other, _)| *other == id).map_or(Epoch(0), |(_, shard)| shard.epoch);
+        let evidence = self.evidence(image, id);
         let above = match (class, self.local_shards.cluster().map(|cluster| cluster.state())) {
             (StorageClass::Memory, Ok(ShardState::Serving(epoch))) => {
                 epoch.max(image.memory_epoch()).max(last)
             }
             (StorageClass::Memory, _) => image.memory_epoch().max(last),
             _ if id.is_single() => image.epoch_floor(),
-            _ => Epoch(0),
+            _ => evidence.end.epoch,
         };
         let replication = store.replication.clone();
         let (recent_writes, permit) = (self.recent_writes.clone(), self.takeover_permit(&store));
-        let config = ShardConfig { recent_writes, permit, ..self.shard_config(id, above) };
+        let config = ShardConfig { recent_writes, permit, evidence, ..self.shard_config(id, above) };
         let shard = Shard::start_partitions(self.env.clone(), store, config, filler);
         ShardHandle::Partitions(PartitionShard { shard, view, replication })
     }
 
-    fn start_group_shard(&self, id: ShardId, store: ShardStore) -> ShardHandle {
+    fn start_group_shard(&self, id: ShardId, store: ShardStore, evidence: Evidence) -> ShardHandle {
         let (image, view) = Image::new();
-        let config = ShardConfig { permit: self.takeover_permit(&store), ..self.shard_config(id, Epoch(0)) };
+        let config =
+            ShardConfig { permit: self.takeover_permit(&store), evidence, ..self.shard_config(id, Epoch(0)) };
         let shard = Shard::start(self.env.clone(), store, config, view);
         let config = self.settings.groups.clone();
         ShardHandle::Groups(GroupShard::start(self.env.clone(), shard, image, config, &self.local_shards))
     }
+}
+
+/// Returns the metadata's evidence about a shard's journal.
+pub fn journal_evidence(cluster: &Cluster, id: ShardId) -> Evidence {
+    let (epoch, slot) = cluster.journal_end(id);
+    let shard = cluster.shard(id);
+    let has_records =
+        shard.is_some_and(|shard| shard.partitions > 0) && cluster.confirmed_partitions(id).next().is_some();
+    let is_disposable = match shard.map(|shard| shard.role) {
+        Some(ShardRole::Partitions(StorageClass::Memory)) => true,
+        // A separate directory for records may be replaced once it has no partitions.
+        Some(ShardRole::Partitions(StorageClass::Disk)) => !has_records,
+        // The disks record the loss of a single replica themselves (`docs/adr/0040`).
+        _ => id.is_single(),
+    };
+    Evidence { end: Key { epoch, slot }, has_records, is_disposable }
 }

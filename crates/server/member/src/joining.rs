@@ -2,17 +2,22 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
 use klamm_broker::LocalShards;
+use klamm_client::{Client, Options};
 use klamm_cluster::{BrokerStatus, Cluster, Command, IdTaken, Registration, Reply};
 use klamm_env::{Backoff, Env, Listener};
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
-use klamm_peer::{Limits, Member as Peer, PeerAddress, PeerError, Peers, Secret};
+use klamm_peer::{Member as Peer, PeerAddress, PeerError, Peers, Secret};
+use klamm_protocol::Uuid;
 use klamm_shard::{Ack, FollowError, Follower, Image, Shard, ShardConfig, ShardError, ShardState};
+use klamm_store::{Fault, ShardStore};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    LoadError, OpenError, Settings, Stores,
+    LoadError, OpenError, Settings, Stores, VerifyError,
     calls::{Heartbeat, Register, SendHeartbeat},
+    storage::{bind_stores, check_metadata_end},
 };
 
 /// The timeout of a registration call to the controller.
@@ -32,7 +37,13 @@ const BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 /// The timeout of a connection attempt that only checks whether the last controller still listens.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of shards that groups are spread over when the store is shared.
-const GROUP_SHARD_COUNT: usize = 4;
+pub const GROUP_SHARD_COUNT: usize = 4;
+/// The most times that refused stores are verified again, because the metadata changed during the check.
+const REVERIFICATIONS_MAX: u32 = 4;
+const METADATA_IS_COPY: &str = "the cluster's controller writes to another store than this broker's store.meta, which is a copy of it; \
+    give this broker the same stores, or stop all brokers before you start any on the copy";
+const STORES_NOT_SHARED: &str =
+    "this broker has a store on its own machine, which the cluster's other brokers lack";
 
 /// The reason why a broker can't join its cluster.
 #[derive(Debug, thiserror::Error)]
@@ -142,9 +153,10 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
     };
     let (image, _) = Image::new();
     let mut election_at = env.clock.monotonic() + ELECTION_STAGGER * settings.turn;
+    let mut store = stores.meta(ShardId::CLUSTER).await?;
     let role = loop {
         registration.id = settings.id.unwrap_or(-1);
-        let previous = match find_controller(&env, &*stores, &registration).await? {
+        let previous = match find_controller(&env, &*stores, &store, &registration).await? {
             ControllerSearch::Controller(id, follower) => {
                 registration.id = id;
                 image.publish(Arc::new(follower.machine().clone()));
@@ -157,17 +169,21 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
             ControllerSearch::NotFound { last: previous } => previous,
         };
         let began = env.clock.monotonic();
-        match become_controller(&env, &*stores, &settings, &image, &mut registration, previous).await {
+        match become_controller(&env, &*stores, store.clone(), &settings, &image, &mut registration, previous)
+            .await
+        {
             Ok(cluster) => break Role::Controller(cluster),
             Err(JoinFailure::Other(JoinError::Unserved(_))) if listener.is_some() => {
                 tracing::info!("another broker may be the controller by now; looking for it");
                 election_at = next_election_time(&env, began);
+                store = stores.meta(ShardId::CLUSTER).await?;
             }
             Err(error) => return Err(error),
         }
     };
+    // The secret is random for each cluster, so it also keeps the brokers of other clusters out.
     let secret = image.load().secret().unwrap_or_default();
-    let me = Peer { id: registration.id, secret: Secret::new(secret), limits: Limits::default() };
+    let me = Peer::new(registration.id, Secret::new(secret));
     let (id, local_shards) = (registration.id, LocalShards::new(image));
     Ok(Joined { id, local_shards, env, stores, settings, registration, listener, me, role })
 }
@@ -213,22 +229,109 @@ struct PreviousController {
     seen: Option<Slot>,
 }
 
+/// Reads the metadata, and checks that this broker's stores are the cluster's. It writes nothing.
+async fn load_and_verify(
+    env: &Env,
+    stores: &dyn Stores,
+    store: &ShardStore,
+    registration: &Registration,
+) -> Result<Follower<Cluster>, JoinFailure> {
+    let mut follower = loop {
+        let error = match Follower::<Cluster>::load(store.clone()).await {
+            Ok(follower) => break follower,
+            Err(error) => error,
+        };
+        // With a wrong store.index, the metadata's snapshot seems to be missing.
+        if error.fault == Fault::Absent
+            && let Err(VerifyError::Refused(difference)) = stores.verify_without_metadata().await
+        {
+            return Err(difference.into());
+        }
+        back_off_or_fail(error).await?;
+    };
+    let mut retries = 0;
+    loop {
+        let (seen, cluster) = (follower.next(), follower.machine());
+        cluster.check_level_support(registration).map_err(LoadError::Unsupported)?;
+        let verified = async {
+            let comparison = stores.verify(cluster).await?;
+            check_metadata_end(store, &stores.marked_ends(cluster).await?).await.map(|()| comparison)
+        };
+        let refusal = match verified.await {
+            Ok(comparison) => {
+                if stores.has_remote()
+                    && let Some(address) = find_lone_broker(env, cluster, registration).await
+                {
+                    return Err(OpenError(format!(
+                        "store.meta is a copy of the data directory of the broker at {address}, which is running; stop that broker first"
+                    ))
+                    .into());
+                }
+                let unshared = (!stores.are_shared()).then(|| OpenError(STORES_NOT_SHARED.to_owned()));
+                let Some(difference) = comparison.moved.or(unshared) else { return Ok(follower) };
+                let Some(id) = find_running_broker(env, cluster, &registration.peer).await else {
+                    return Ok(follower);
+                };
+                OpenError(format!(
+                    "{difference}, and broker {id} is running; give this broker the same stores, or stop all brokers first"
+                ))
+            }
+            Err(VerifyError::Refused(refusal)) => refusal,
+            Err(unavailable) => {
+                wait_for_store(&unavailable).await;
+                replay_metadata(&mut follower).await?;
+                continue;
+            }
+        };
+        // Another broker may have founded the cluster or bound its stores meanwhile.
+        replay_metadata(&mut follower).await?;
+        if follower.next() == seen || retries == REVERIFICATIONS_MAX {
+            return Err(refusal.into());
+        }
+        retries += 1;
+    }
+}
+
+async fn wait_for_store(error: &VerifyError) {
+    tracing::warn!(%error, "the store does not answer; waiting for it");
+    sleep(BACKOFF.initial()).await;
+}
+
+/// Returns a registered broker that responds. `own_peer` is the caller's peer address, at which no other broker can listen.
+pub async fn find_running_broker(env: &Env, cluster: &Cluster, own_peer: &str) -> Option<BrokerId> {
+    let others = cluster.brokers().map(|broker| &broker.registration);
+    let probes =
+        others.filter(|other| !other.peer.is_empty() && other.peer != own_peer).map(|other| async move {
+            let stranger = Registration { id: -1, incarnation: [0; 16], ..other.clone() };
+            is_reachable(env, &stranger, other, cluster).await.then_some(other.id)
+        });
+    join_all(Vec::from_iter(probes)).await.into_iter().flatten().next()
+}
+
+/// Returns the address of the cluster's broker, if it has no peers and responds to clients.
+async fn find_lone_broker(env: &Env, cluster: &Cluster, own: &Registration) -> Option<String> {
+    let other = &cluster.broker(cluster.controller()?)?.registration;
+    if !other.peer.is_empty() || (&other.host, other.port) == (&own.host, own.port) {
+        return None;
+    }
+    let address = format!("{}:{}", other.host, other.port);
+    timeout(PROBE_TIMEOUT, env.net.connect(&address)).await.ok()?.ok()?;
+    let client = Client::new(env.clone(), Options { bootstrap: vec![address.clone()], ..Options::default() });
+    let metadata = timeout(PROBE_TIMEOUT, Box::pin(client.refresh(Some(&[]), false))).await.ok()?.ok()?;
+    (metadata.cluster_id == Some(Uuid(cluster.id()?).to_string())).then_some(address)
+}
+
 /// Registers with the controller, if there is one.
 async fn find_controller(
     env: &Env,
     stores: &dyn Stores,
+    store: &ShardStore,
     registration: &Registration,
 ) -> Result<ControllerSearch, JoinFailure> {
+    let mut follower = load_and_verify(env, stores, store, registration).await?;
     if !stores.are_shared() {
         return Ok(ControllerSearch::NotFound { last: PreviousController::default() });
     }
-    let store = stores.meta(ShardId::CLUSTER).await?;
-    let mut follower = loop {
-        match Follower::<Cluster>::load(store.clone()).await {
-            Ok(follower) => break follower,
-            Err(error) => back_off_or_fail(error).await?,
-        }
-    };
     let began = env.clock.monotonic();
     let (configured, mut registration) = (registration.id, registration.clone());
     if configured < 0 {
@@ -250,7 +353,7 @@ async fn find_controller(
         if current.peer.is_empty() || current.peer == registration.peer {
             return nobody(incarnation);
         }
-        let me = Peer { id: registration.id, secret: Secret::new(secret), limits: Limits::default() };
+        let me = Peer::new(registration.id, Secret::new(secret));
         let peers = Peers::new(env.clone(), me);
         match peers.request(Register, &address, &registration, REGISTER_TIMEOUT).await {
             Ok(Ok(id)) => {
@@ -300,10 +403,16 @@ async fn replay_to_own_registration(
     id: BrokerId,
     incarnation: [u8; 16],
 ) -> Result<(), JoinFailure> {
+    let start = follower.next();
     while follower.machine().broker(id).is_none_or(|own| own.registration.incarnation != incarnation) {
         let before = follower.next();
         match follower.advance_to(before.next()).await {
-            Ok(()) if follower.next() == before => break,
+            Ok(())
+                if follower.next() == before && follower.machine().broker(id).is_some() && before > start =>
+            {
+                break;
+            }
+            Ok(()) if follower.next() == before => return Err(OpenError(METADATA_IS_COPY.to_owned()).into()),
             Ok(()) => {}
             Err(error) => back_off_or_fail(error).await?,
         }
@@ -320,7 +429,7 @@ async fn replay_metadata(follower: &mut Follower<Cluster>) -> Result<(), JoinFai
 
 /// Logs a transient metadata error and sleeps before the retry. A permanent error is returned.
 async fn back_off_or_fail(error: FollowError) -> Result<(), JoinFailure> {
-    if !error.is_transient {
+    if !error.fault.is_transient() {
         return Err(LoadError::Unreadable(error).into());
     }
     tracing::warn!(%error, "the cluster's metadata can't be read; trying again");
@@ -332,12 +441,12 @@ async fn back_off_or_fail(error: FollowError) -> Result<(), JoinFailure> {
 async fn become_controller(
     env: &Env,
     stores: &dyn Stores,
+    store: ShardStore,
     settings: &Settings,
     image: &Arc<Image<Cluster>>,
     registration: &mut Registration,
     last: PreviousController,
 ) -> Result<Shard<Cluster>, JoinFailure> {
-    let store = stores.meta(ShardId::CLUSTER).await?;
     let config = ShardConfig {
         shard: ShardId::CLUSTER,
         broker: registration.id,
@@ -347,6 +456,8 @@ async fn become_controller(
         exits_when_replaced: true,
         recent_writes: klamm_shard::RecentWrites::default(),
         permit: klamm_shard::TakeoverPermit::default(),
+        evidence: Default::default(),
+        sweep_grace: settings.sweep_grace,
     };
     let cluster = Shard::start(env.clone(), store, config, image.view());
     cluster.ready().await.map_err(|_| match cluster.state() {
@@ -357,10 +468,6 @@ async fn become_controller(
     if let Err(unsupported) = known.check_level_support(registration) {
         cluster.stop().await;
         return Err(LoadError::Unsupported(unsupported).into());
-    }
-    if let Err(error) = stores.verify(&known).await {
-        cluster.stop().await;
-        return Err(error.into());
     }
     let groups = if stores.are_shared() { GROUP_SHARD_COUNT } else { 1 };
     let mut commands = Vec::from_iter(known.initial_features());
@@ -386,6 +493,20 @@ async fn become_controller(
         }
     }
     cluster.submit(commands, Ack::Durable).await?;
+    while let Err(error) = bind_stores(stores, &cluster, &image.load()).await {
+        if let VerifyError::Refused(error) = error {
+            cluster.stop().await;
+            return Err(error.into());
+        }
+        cluster.wait_until_durable().await?;
+        wait_for_store(&error).await;
+    }
+    let marks = loop {
+        match stores.marked_ends(&known).await {
+            Ok(marks) => break Vec::from_iter(marks),
+            Err(error) => wait_for_store(&error).await,
+        }
+    };
     let configured = registration.id;
     if configured < 0 {
         registration.id = image.load().id_at_address(registration).unwrap_or(configured);
@@ -415,7 +536,7 @@ async fn become_controller(
     };
     // Add the shards before the first topic is created, which would otherwise stay in one shard.
     let mut commands = settings.missing_shards(&image.load(), stores);
-    commands.push(set_controller_command(env, registration.id));
+    commands.extend([Command::RecordJournalEnds(marks), set_controller_command(env, registration.id)]);
     cluster.submit(commands, Ack::Durable).await?;
     let image = image.load();
     let alone = image.brokers().filter(|broker| broker.is_live()).count() == 1;
@@ -431,7 +552,7 @@ async fn become_controller(
 /// Returns whether a broker can be reached, by sending it a heartbeat.
 async fn is_reachable(env: &Env, from: &Registration, to: &Registration, image: &Cluster) -> bool {
     let secret = Secret::new(image.secret().unwrap_or_default());
-    let peers = Peers::new(env.clone(), Peer { id: from.id, secret, limits: Limits::default() });
+    let peers = Peers::new(env.clone(), Peer::new(from.id, secret));
     let address = PeerAddress { id: to.id, address: to.peer.clone() };
     let heartbeat = Heartbeat {
         incarnation: from.incarnation,

@@ -7,7 +7,8 @@
 //! Code map: [`join`] finds the controller or becomes it. `host` starts and stops shards according to the metadata. `controller` and
 //! `follower` are the two roles, and `member` switches between them. `common` is the state that both use. `calls` defines the calls between
 //! brokers, and `timing` decides when the controller wakes. `removal` removes shards whose only disk is leaving or lost.
-//! `failover` detects that another broker's process has ended, and `crashes` holds that evidence.
+//! `failover` detects that another broker's process has ended, and `crashes` holds that evidence. `storage` records the stores in
+//! the metadata.
 
 mod calls;
 mod clocks;
@@ -23,11 +24,13 @@ mod joining;
 mod member;
 mod removal;
 mod settings;
+mod storage;
 mod timing;
 
-pub use error::{LoadCause, LoadError};
+pub use error::LoadError;
 pub use failover::Failover;
-pub use host::HostError;
-pub use joining::{JoinError, JoinFailure, Joined, join};
+pub use host::{HostError, journal_evidence};
+pub use joining::{GROUP_SHARD_COUNT, JoinError, JoinFailure, Joined, find_running_broker, join};
 pub use member::{Member, StartError};
-pub use settings::{OpenError, Settings, Stores};
+pub use settings::{JournalEnds, MarkScope, OpenError, Settings, StoreComparison, Stores, VerifyError};
+pub use storage::{check_metadata_end, with_mark};

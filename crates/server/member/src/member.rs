@@ -29,7 +29,7 @@ use tokio::{
 };
 
 use crate::{
-    Joined,
+    Joined, MarkScope,
     calls::{
         CheckStores, CheckStoresResponse, Heartbeat, HeartbeatResponse, Kind, Leave, Prepare, Register,
         Release, ReportReplicas, ReportServing, SendHeartbeat, ServedShard, Succeed,
@@ -42,6 +42,7 @@ use crate::{
     follower,
     host::{HostError, ShardHost},
     joining::Role,
+    storage::{guard_remote_stores, mark_ends, metadata_end, watch_stores},
     timing::KEEPALIVE_INTERVAL,
 };
 
@@ -105,6 +106,14 @@ impl State {
         *self.leading.lock() = None;
         self.common.local_shards.set_metadata_shard(None);
         self.common.broker.stop_controller_tasks();
+    }
+
+    /// Stops shard 0, and notes where its journal ends.
+    async fn stop_metadata(&self, cluster: &Shard<Cluster>) {
+        if let Some(end) = metadata_end(cluster).filter(|_| self.metadata.is_none()) {
+            self.common.host.note_end(ShardId::CLUSTER, end);
+        }
+        cluster.stop().await;
     }
 
     /// Stops serving permanently. Without current metadata, the ACLs and the shard owners would become stale.
@@ -273,7 +282,17 @@ impl Member {
         if state.metadata.is_some() || state.common.settings.classes.iter().any(has_replicas) {
             tasks.push(tokio::spawn(report_replicas(Arc::clone(&state))));
         }
+        if state.common.stores.has_remote() {
+            let state = Arc::clone(&state);
+            tasks.push(tokio::spawn(async move {
+                state.fail(guard_remote_stores(&state.common, state.metadata.is_none()).await.into()).await;
+            }));
+        }
         if server.is_some() {
+            let watched = Arc::clone(&state);
+            tasks.push(tokio::spawn(async move {
+                watched.fail(watch_stores(&watched.common).await.into()).await
+            }));
             let state = Arc::clone(&state);
             tasks.push(tokio::spawn(async move { failover::detect_crashes(&state.common, me).await }));
         }
@@ -329,7 +348,7 @@ impl Member {
         if let Some(controller) = state.controller() {
             let _ = controller.leave(common, common.id).await;
             state.resign_as_controller();
-            controller.cluster.stop().await;
+            state.stop_metadata(&controller.cluster).await;
             for (_, next) in others {
                 if common.call(Succeed, next, &(), CALL_TIMEOUT).await.is_ok() {
                     return;
@@ -379,11 +398,12 @@ impl Member {
         self.state.common.host.close().await;
         if let Some(controller) = self.state.controller() {
             self.state.common.broker.stop_controller_tasks();
-            controller.cluster.stop().await;
+            self.state.stop_metadata(&controller.cluster).await;
         }
         if let Some(server) = self.server.take() {
             server.stop().await;
         }
+        mark_ends(&self.state.common, &self.state.common.host.journal_ends(), MarkScope::AllStores).await;
     }
 }
 

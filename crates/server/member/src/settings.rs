@@ -1,9 +1,9 @@
 //! A member's settings, and the trait through which it opens stores.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use klamm_cluster::{Cluster, Command, Endpoint, ShardRole};
+use klamm_cluster::{Cluster, Command, Endpoint, JournalEnd, ShardRole, StoreBindings};
 use klamm_env::SteadyClock;
 use klamm_group::GroupConfig;
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
@@ -41,6 +41,8 @@ pub struct Settings {
     pub shards_per_broker: BTreeMap<StorageClass, usize>,
     /// The size at which a journal file is complete, in bytes.
     pub file_bytes: u64,
+    /// How long segments that no checkpoint refers to are kept (`klamm.sweep.grace.ms`).
+    pub sweep_grace: Duration,
     /// The size of each shard's in-memory tail of newest records, in bytes.
     pub tail_bytes: usize,
     /// The memory budget that all shards share for their newest records.
@@ -80,6 +82,40 @@ impl Settings {
 #[error("{0}")]
 pub struct OpenError(pub String);
 
+/// The reason why the stores were not accepted as the cluster's.
+#[derive(Debug, thiserror::Error)]
+pub enum VerifyError {
+    /// A store did not respond, so nothing is known.
+    #[error(transparent)]
+    Unavailable(OpenError),
+    /// The stores differ from the cluster's, or have lost a part.
+    #[error(transparent)]
+    Refused(OpenError),
+}
+
+/// The acceptable differences between a broker's stores and those that the metadata records.
+#[derive(Debug, Default)]
+pub struct StoreComparison {
+    /// The stores that the controller has to record.
+    pub unrecorded: StoreBindings,
+    /// Describes a store that is a copy or a replacement of the recorded one. No broker may still use that one.
+    pub moved: Option<OpenError>,
+    /// True if the object store of the class `tiered` did not respond, and was left out.
+    pub is_partial: bool,
+}
+
+/// Positions that the journals are known to have reached.
+pub type JournalEnds = BTreeMap<ShardId, JournalEnd>;
+
+/// The remote stores that get an end mark.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MarkScope {
+    /// All of them.
+    AllStores,
+    /// All but the store of the metadata.
+    OtherStores,
+}
+
 /// Opens the stores of shards, and reports on their state.
 #[async_trait]
 pub trait Stores: Send + Sync + 'static {
@@ -91,11 +127,27 @@ pub trait Stores: Send + Sync + 'static {
     fn are_shared(&self) -> bool;
     /// Probes all remote stores, and returns whether they respond to this broker. Waits a few seconds at most.
     async fn are_reachable(&self) -> bool;
-    /// Checks that the stores still have the shards that the metadata lists. It is called before shards are assigned, which resets their
-    /// epochs.
-    async fn verify(&self, _cluster: &Cluster) -> Result<(), OpenError> {
-        Ok(())
-    }
+    /// Checks that a starting broker's stores are the cluster's, and have its shards. It is called before anything is written.
+    async fn verify(&self, cluster: &Cluster) -> Result<StoreComparison, VerifyError>;
+    /// Checks the stores' labels against each other, because the metadata can't be read. Returns their cluster's id.
+    async fn verify_without_metadata(&self) -> Result<Option<[u8; 16]>, VerifyError>;
+    /// Compares the stores' labels with the metadata.
+    async fn compare(&self, cluster: &Cluster) -> Result<StoreComparison, VerifyError>;
+    /// Like [`Self::compare`], and labels the stores that have no label.
+    async fn label(&self, cluster: &Cluster) -> Result<StoreComparison, VerifyError>;
+    /// Checks that the remote stores of a running broker still have its cluster's labels.
+    async fn recheck_labels(&self, cluster: &Cluster) -> Result<(), VerifyError>;
+    /// Returns the highest end marks in the remote stores.
+    async fn marked_ends(&self, cluster: &Cluster) -> Result<JournalEnds, VerifyError>;
+    /// Writes end marks, and deletes those that they pass.
+    async fn mark_ends(
+        &self,
+        cluster: &Cluster,
+        ends: &JournalEnds,
+        scope: MarkScope,
+    ) -> Result<(), VerifyError>;
+    /// Returns whether the broker depends on an object store or a database.
+    fn has_remote(&self) -> bool;
     /// Returns the number of shards that a storage class needs so that each of its directories gets its share of `wanted`.
     fn shards_needed(&self, _class: StorageClass, wanted: usize) -> usize {
         wanted

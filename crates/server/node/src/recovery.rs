@@ -1,5 +1,7 @@
-//! Offline repairs of the data directories in a configuration (`docs/operate/recovery.md`). Each function only reads, and returns a
+//! Offline repairs of the stores in a configuration (`docs/operate/recovery.md`). Each function only reads, and returns a
 //! [`Repair`] that the caller can inspect and apply.
+
+use std::sync::Arc;
 
 use klamm_env::Env;
 use klamm_model::StorageClass;
@@ -8,30 +10,37 @@ pub use klamm_recovery::{RecoveryError, Repair, Report};
 
 use crate::{
     Config,
-    stores::{StoreLocation, StorePlan},
+    stores::{OnUnreachable, StoreLocation, StorePlan, Stores, connect},
 };
 
 fn plan_of(config: &Config) -> Result<StorePlan, RecoveryError> {
     StorePlan::of(config).map_err(|error| RecoveryError::Stores(error.to_string()))
 }
 
-/// Plans the salvage of a single broker's damaged data directories. Returns `None` if nothing is damaged.
+/// Plans the salvage of a single broker's data directories, or of a cluster's remote stores. Returns `None` if nothing is damaged.
 ///
 /// # Errors
-/// If a directory is in use, belongs to a cluster or was written by a later release, or if a store is not a directory.
+/// If a store is in use, is on a cluster's own disks or was written by a later release, or if the stores are not those of one cluster.
 pub async fn salvage(config: &Config, env: &Env) -> Result<Option<Repair>, RecoveryError> {
     let plan = plan_of(config)?;
     if let Some(cluster) = &plan.cluster {
         return Err(RecoveryError::Replicated(cluster.folder.clone()));
     }
+    if plan.logs.iter().chain([&plan.meta]).any(|store| matches!(store, StoreLocation::Remote(..))) {
+        let stores = Stores::open(env, plan, config, OnUnreachable::GiveUp, &connect).await;
+        let stores = stores.map_err(|error| RecoveryError::Stores(error.to_string()))?;
+        let peer_env = crate::certificates::between_brokers(env, config)
+            .await
+            .map_err(|error| RecoveryError::Stores(error.to_string()))?;
+        return klamm_recovery::salvage_remote(&peer_env, Arc::new(stores)).await;
+    }
     let unsupported = || {
         RecoveryError::Stores(format!(
-            "{plan} can't be salvaged: only folders can, with their snapshots in them; use the store's own tools, or restore a backup"
+            "{plan} can't be salvaged: a data directory must have its snapshots in it; restore a backup"
         ))
     };
     let StoreLocation::Folder(meta) = &plan.meta else { return Err(unsupported()) };
-    let has_remote = plan.logs.iter().any(|log| matches!(log, StoreLocation::Remote(..)));
-    if has_remote || (plan.index != plan.meta && !plan.logs.contains(&plan.index)) {
+    if plan.index != plan.meta && !plan.logs.contains(&plan.index) {
         return Err(unsupported());
     }
     let layout = Layout { meta: meta.clone(), logs: plan.log_folders(), classes: plan.classes() };

@@ -1,18 +1,16 @@
 //! Inspects the stores from outside a broker. A broker may be running at the same time, unless it uses a local data directory. `cost`
 //! measures what records cost in an object store, using the price lists in `prices`.
 
+mod check;
 pub mod cost;
 pub mod prices;
 
 use std::{path::PathBuf, time::Duration};
 
-use klamm_broker::Coordinators;
-use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::Env;
 #[doc(hidden)]
 pub use klamm_http::cost::estimate_cost;
-use klamm_model::{ShardId, StorageClass};
-use klamm_shard::{FollowError, ShardInspection, inspect, inspect_partitions};
+use klamm_model::StorageClass;
 use klamm_store::StorageCheck;
 use tokio::time::timeout;
 
@@ -91,40 +89,14 @@ pub fn has_object_store(config: &Config) -> bool {
     StorePlan::of(config).is_ok_and(|plan| plan.classes().contains(&StorageClass::Object))
 }
 
-/// Inspects every durable shard.
+/// Inspects every durable shard, and compares it with the metadata.
 ///
 /// # Errors
-/// If a store can't be opened, or a shard can't be read.
+/// If a store can't be opened or is not the cluster's, or a shard can't be read.
 pub async fn check(config: &Config, env: &Env) -> Result<Vec<ShardReport>, StoreError> {
     let plan = StorePlan::of(config)?;
     let stores = Stores::open(env, plan, config, OnUnreachable::GiveUp, &connect).await?;
-    let unreadable = |shard: ShardId| {
-        move |error: FollowError| StoreError::Refused(format!("shard {shard} can't be read: {error}"))
-    };
-    fn report<M>(shard: ShardId, holds: String, found: ShardInspection<M>) -> ShardReport {
-        ShardReport { shard: shard.0, holds, entries: found.entries, storage: found.storage }
-    }
-    let id = ShardId::CLUSTER;
-    let found = inspect::<Cluster>(&stores.meta(id).await?).await.map_err(unreadable(id))?;
-    klamm_member::Stores::verify(&stores, &found.machine)
-        .await
-        .map_err(|error| StoreError::Refused(error.0))?;
-    let shards: Vec<_> = found.machine.shards().collect();
-    let mut reports = vec![report(id, "metadata".to_owned(), found)];
-    for (id, shard) in shards {
-        reports.push(match shard.role {
-            ShardRole::Groups => {
-                let found = inspect::<Coordinators>(&stores.meta(id).await?).await.map_err(unreadable(id))?;
-                report(id, "groups".to_owned(), found)
-            }
-            ShardRole::Partitions(class) if class.is_durable() => {
-                let Some(store) = stores.log(id, class).await? else { continue };
-                let found = inspect_partitions(&store).await.map_err(unreadable(id))?;
-                report(id, format!("partitions ({})", class.name()), found)
-            }
-            ShardRole::Partitions(_) => continue,
-        });
-    }
+    let reports = Box::pin(check::check_shards(&stores)).await;
     stores.close().await;
-    Ok(reports)
+    reports
 }

@@ -1,13 +1,18 @@
 //! Opens the concrete storage backends. No other module names them.
 
+mod adoption;
 mod bundling;
+mod labels;
 mod layout;
+mod marks;
 mod optional;
 mod plan;
 mod read_only;
 mod replication;
+mod roles;
 pub(crate) mod shard_count;
 mod shard_folders;
+mod shards;
 mod verify;
 
 use std::{
@@ -17,13 +22,11 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
-use futures_util::future::join_all;
 use klamm_cluster::ShardRole;
 use klamm_env::{Backoff, Env};
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
-use klamm_store::{Backend, Blobs, ConnectError, ShardStore, Usage, memory::MemoryStore};
-use klamm_store_blobs::{BlobSnapshots, BlockCache};
+use klamm_store::{Backend, Blobs, ConnectError, Driver, ShardStore, Usage, memory::MemoryStore};
+use klamm_store_blobs::{BlobSnapshots, BlockCache, RemoteShard, shard_store};
 use klamm_store_bundles::BundlingBackend;
 use klamm_store_file::{
     DataFolder, DiskSpace, FatalHandler, FileStore, FolderError, OpenError, Options, SpaceMonitor,
@@ -39,6 +42,7 @@ use crate::{
     memory::MemoryBudget,
 };
 
+use labels::LabelState;
 pub use plan::PlanError;
 pub(crate) use plan::{StoreLocation, StorePlan, without_secrets};
 pub(crate) use read_only::ReadOnlyStores;
@@ -90,6 +94,8 @@ pub(crate) struct Stores {
     bundling: BTreeMap<String, Arc<BundlingBackend>>,
     pub(crate) cache: Arc<BlockCache>,
     file_bytes: u64,
+    sweep_percent_max: u64,
+    labels: LabelState,
     opened: Mutex<Vec<Arc<FileStore>>>,
     /// The reason for the first fatal store failure, after which in-memory state can't be trusted. `None` while the stores are healthy.
     failure: watch::Sender<Option<String>>,
@@ -328,7 +334,7 @@ impl Stores {
             }
         }
         let replicas_of = |cluster: &RaftClusterConfig| StoreLocation::replicated(&cluster.folder);
-        let replicated = plan.cluster.as_ref().map(replicas_of);
+        let (replicated, mut tier_failed_at) = (plan.cluster.as_ref().map(replicas_of), None);
         for location in plan.logs.iter().chain([&plan.meta, &plan.index]).chain(&replicated) {
             // A directory that holds only indexes is used like an object store.
             let url = match location {
@@ -361,6 +367,7 @@ impl Stores {
                         Err(_) => Some("no response".to_owned()),
                     } {
                         tracing::warn!("the object store behind the disks can't be used now: {reason}");
+                        tier_failed_at = Some(env.clock.monotonic());
                     }
                     vacant.insert(backend);
                     continue;
@@ -392,6 +399,8 @@ impl Stores {
             bundling,
             cache,
             file_bytes,
+            sweep_percent_max: config.klamm_sweep_max_percent,
+            labels: LabelState::new(&config.store_replace, tier_failed_at),
             opened,
             failure,
             replicas: own_replicas,
@@ -495,6 +504,13 @@ impl Stores {
         }
     }
 
+    async fn of_role(&self, shard: ShardId, role: ShardRole) -> Result<Option<ShardStore>, StoreError> {
+        match role {
+            ShardRole::Groups => self.meta(shard).await.map(Some),
+            ShardRole::Partitions(class) => self.log(shard, class).await,
+        }
+    }
+
     fn shard_folders(&self) -> MutexGuard<'_, ShardFolders> {
         self.shard_folders.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -516,27 +532,17 @@ impl Stores {
             StoreLocation::Memory => Ok(MemoryStore::open(shard)),
             StoreLocation::Remote(StorageClass::Tiered, url) => {
                 let replicas = self.replicas.as_ref().expect("its journals are on the disks of a cluster");
-                let index = self.index_blobs().unwrap_or_else(|| replicas.blobs());
-                let (cache, remote_blobs) = (Arc::clone(&self.cache), self.backends[url].blobs());
-                let (driver, local_blobs, pace) = (replicas.driver(shard), replicas.blobs(), replicas.pace());
-                let store = klamm_store_blobs::open_tiered(
-                    shard,
-                    driver,
-                    local_blobs,
-                    remote_blobs,
-                    index,
-                    cache,
-                    pace,
-                );
+                let remote = self.remote_shard(shard, replicas.driver(shard), &**replicas);
+                let store =
+                    shard_store(Arc::new(remote.with_far_store(self.backends[url].blobs())), replicas.pace());
                 Ok(ShardStore { replication: replicas.replication(shard), ..store })
             }
             StoreLocation::Remote(_, url) => {
-                let backend = &self.backends[url];
-                let (driver, log) = (backend.driver(shard), backend.blobs());
-                // A locked data directory holds only local shards. If `store.index` names one, the journal's backend stores the indexes.
-                let index = self.index_blobs().unwrap_or_else(|| backend.blobs());
-                let (cache, pace) = (Arc::clone(&self.cache), backend.pace());
-                let store = klamm_store_blobs::open(shard, driver, log, index, cache, pace);
+                let backend = &*self.backends[url];
+                let store = shard_store(
+                    Arc::new(self.remote_shard(shard, backend.driver(shard), backend)),
+                    backend.pace(),
+                );
                 Ok(ShardStore { replication: backend.replication(shard), ..store })
             }
             StoreLocation::Folder(path) => {
@@ -552,14 +558,25 @@ impl Stores {
         }
     }
 
+    fn remote_shard(&self, shard: ShardId, driver: Arc<dyn Driver>, backend: &dyn Backend) -> RemoteShard {
+        // A locked data directory holds only local shards. If `store.index` names one, the journal's backend stores the indexes.
+        let index = self.index_blobs().unwrap_or_else(|| backend.blobs());
+        RemoteShard::new(shard, driver, backend.blobs(), index, Arc::clone(&self.cache))
+            .with_sweep_percent_max(self.sweep_percent_max)
+    }
+
     /// Returns the blob store for indexes and snapshots, or `None` if `store.index` is memory or a locked data directory.
     fn index_blobs(&self) -> Option<Arc<dyn Blobs>> {
+        self.index_url().map(|url| self.backends[&url].blobs())
+    }
+
+    fn index_url(&self) -> Option<String> {
         let url = match &self.plan.index {
             StoreLocation::Remote(_, url) => url.clone(),
             StoreLocation::Folder(path) => plan::folder_url(path),
             StoreLocation::Memory => return None,
         };
-        self.backends.get(&url).map(|backend| backend.blobs())
+        self.backends.contains_key(&url).then_some(url)
     }
 
     async fn open_file_store(&self, shard: ShardId, folder: &DataFolder) -> Result<ShardStore, StoreError> {
@@ -583,81 +600,5 @@ impl Stores {
         for files in opened {
             files.close().await;
         }
-    }
-}
-
-#[async_trait]
-impl klamm_member::Stores for Stores {
-    async fn meta(&self, shard: ShardId) -> Result<ShardStore, klamm_member::OpenError> {
-        Self::meta(self, shard).await.map_err(|error| klamm_member::OpenError(error.to_string()))
-    }
-
-    async fn log(
-        &self,
-        shard: ShardId,
-        class: StorageClass,
-    ) -> Result<Option<ShardStore>, klamm_member::OpenError> {
-        Self::log(self, shard, class).await.map_err(|error| klamm_member::OpenError(error.to_string()))
-    }
-
-    async fn verify(&self, cluster: &klamm_cluster::Cluster) -> Result<(), klamm_member::OpenError> {
-        let open_error = |error: StoreError| klamm_member::OpenError(error.to_string());
-        let level = if cluster.id().is_some() { cluster.format_level() } else { self.initial_level };
-        self.plan.check_format_level(level).map_err(|error| open_error(error.into()))?;
-        let found = layout::find_shards(&*self.env.disk, &self.plan, cluster).await.map_err(open_error)?;
-        layout::check_shards_match_metadata(&*self.env.disk, &self.plan, cluster, &found)
-            .await
-            .map_err(open_error)?;
-        *self.shard_folders() = found;
-        layout::end_first_start(&*self.env.disk, &self.plan).await.map_err(open_error)
-    }
-
-    fn shards_needed(&self, class: StorageClass, wanted: usize) -> usize {
-        if class == StorageClass::Disk && self.plan.log_folders().len() > 1 {
-            return self.shard_folders().shards_needed_for_balance(wanted);
-        }
-        wanted
-    }
-
-    fn are_shared(&self) -> bool {
-        self.plan.is_shared()
-    }
-
-    fn replication(&self, shard: ShardId, role: ShardRole) -> Option<Arc<dyn klamm_store::Replication>> {
-        self.replicas_for(role)?.replication(shard)
-    }
-
-    fn placement(&self, shard: ShardId, role: ShardRole) -> Vec<BrokerId> {
-        self.replicas_for(role).map(|replicas| replicas.placement(shard)).unwrap_or_default()
-    }
-
-    fn was_removed(&self, broker: BrokerId) -> bool {
-        self.replicas.as_ref().is_some_and(|replicas| replicas.lacks_broker(broker))
-    }
-
-    fn is_leaving(&self, broker: BrokerId) -> bool {
-        self.replicas.as_ref().is_some_and(|replicas| replicas.is_leaving(broker))
-    }
-
-    fn is_given_up(&self, shard: ShardId) -> bool {
-        self.replicas.as_ref().is_some_and(|replicas| replicas.is_given_up(shard))
-    }
-
-    async fn give_up(&self, shard: ShardId) {
-        if let Some(replicas) = &self.replicas {
-            replicas.give_up(shard).await;
-        }
-    }
-
-    async fn are_reachable(&self) -> bool {
-        let is_reachable = |backend: &Arc<dyn Backend>| {
-            let backend = Arc::clone(backend);
-            async move { matches!(timeout(STORE_CHECK_TIMEOUT, backend.check()).await, Ok(Ok(()))) }
-        };
-        let needed = self.backends.iter().filter(|(url, _)| !plan::is_tiered(url));
-        join_all(needed.map(|(_, backend)| is_reachable(backend)))
-            .await
-            .into_iter()
-            .all(|reachable| reachable)
     }
 }

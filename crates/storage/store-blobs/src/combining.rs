@@ -259,7 +259,7 @@ impl RemoteShard {
         Ok(Some(sink))
     }
 
-    async fn put_copied_batches(&self, output: &mut SegmentBuilder) -> Result<(), SegmentError> {
+    pub(crate) async fn put_copied_batches(&self, output: &mut SegmentBuilder) -> Result<(), SegmentError> {
         let (batches, values) = output.take_copied_batches();
         if batches.is_empty() {
             return Ok(());
@@ -273,7 +273,7 @@ impl RemoteShard {
     }
 
     /// Writes the index, and registers the new segment in place of those in `replaces`.
-    async fn finish(
+    pub(crate) async fn finish(
         &self,
         output: &mut SegmentBuilder,
         replaces: &[SegmentId],

@@ -15,7 +15,8 @@
 //! - `retained` keeps large journal entries as parts, so that their batches are not uploaded again.
 //! - `blocks` is the read cache, which `prefetch` fills. `local` bypasses it for replicas on this broker's disk.
 //! - `tiers` moves segments from a near store to a far one.
-//! - [`BlobSnapshots`] stores snapshots.
+//! - `sweep` deletes the blobs that no segment refers to, and `salvage` recovers segments from damaged stores.
+//! - [`BlobSnapshots`] stores snapshots, and a [`Label`] binds a store to its cluster.
 //!
 //! **Valid segments.** A segment is valid only if the newest checkpoint on the journal's chain refers to it, or if this owner sealed it. An
 //! owner that is fenced but has not noticed yet can still write blobs. No broker reads them, and the next owner's sweep deletes them. Such
@@ -27,14 +28,17 @@ mod blocks;
 mod check;
 mod combining;
 mod entries;
+mod label;
 mod local;
 mod part_stores;
 mod parts;
 mod prefetch;
 mod retained;
+mod salvage;
 mod segments;
 mod shard;
 mod snapshots;
+mod sweep;
 mod table;
 mod tiers;
 
@@ -44,13 +48,14 @@ use klamm_model::ShardId;
 use klamm_store::{Blobs, Carrier, Driver, Pace, ShardStore};
 
 pub use blocks::BlockCache;
+pub use label::Label;
+pub use salvage::{BatchParser, SegmentScan, is_manifest_pair};
 pub use shard::RemoteShard;
 pub use snapshots::BlobSnapshots;
-
-use crate::tiers::Tiers;
+pub use tiers::MARKER_BLOB_NAME as FAR_STORE_MARKER;
 
 /// Returns the folder that holds a shard's blobs.
-fn folder(shard: ShardId) -> String {
+pub fn folder(shard: ShardId) -> String {
     format!("shard-{:04}", shard.0)
 }
 
@@ -64,9 +69,7 @@ pub fn open_tiered(
     cache: Arc<BlockCache>,
     pace: Pace,
 ) -> ShardStore {
-    let tiers = Arc::new(Tiers::new(log, far));
-    let remote = RemoteShard::new(shard, driver, Arc::clone(&tiers) as _, Arc::clone(&index), cache);
-    build_shard_store(shard, RemoteShard { tiers: Some(tiers), ..remote }, index, pace)
+    shard_store(Arc::new(RemoteShard::new(shard, driver, log, index, cache).with_far_store(far)), pace)
 }
 
 /// Opens a shard's storage, with its journal in `driver`, its segments in `log`, and its indexes and snapshots in `index`.
@@ -78,15 +81,15 @@ pub fn open(
     cache: Arc<BlockCache>,
     pace: Pace,
 ) -> ShardStore {
-    build_shard_store(shard, RemoteShard::new(shard, driver, log, Arc::clone(&index), cache), index, pace)
+    shard_store(Arc::new(RemoteShard::new(shard, driver, log, index, cache)), pace)
 }
 
-fn build_shard_store(shard: ShardId, remote: RemoteShard, index: Arc<dyn Blobs>, pace: Pace) -> ShardStore {
-    let remote = Arc::new(remote);
+/// Returns the journal, the segments and the snapshots of a remote shard.
+pub fn shard_store(remote: Arc<RemoteShard>, pace: Pace) -> ShardStore {
     ShardStore {
-        journal: Arc::new(Carrier::new(Arc::clone(&remote), shard)),
+        journal: Arc::new(Carrier::new(Arc::clone(&remote), remote.shard)),
+        snapshots: Arc::new(BlobSnapshots::new(remote.shard, Arc::clone(&remote.index))),
         segments: remote,
-        snapshots: Arc::new(BlobSnapshots::new(shard, index)),
         pace,
         is_shared: true,
         replication: None,

@@ -48,6 +48,11 @@ impl BlobName {
         is_entry.then_some(Key { epoch: self.epoch, slot: Slot(self.first) })
     }
 
+    /// Parses the last component of a blob's full name.
+    pub(crate) fn parse_path(path: &str) -> Option<Self> {
+        Self::parse(path.rsplit('/').next()?)
+    }
+
     /// Parses a name. Returns `None` if it does not have the exact format.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let mut parts = name.split('-').map(|part| u64::from_str_radix(part, 16).ok());

@@ -102,11 +102,7 @@ impl RemoteShard {
         if self.table.lock().retained_count() == 0 {
             return Ok(Vec::new());
         }
-        let names = self.driver.list(Listing::EntriesBelow(Slot(u64::MAX))).await.map_err(io)?;
-        Ok(names
-            .into_iter()
-            .filter_map(|name| if let Name::Entry(key) = name { Some(key) } else { None })
-            .collect())
+        self.list_entries().await
     }
 
     /// Deletes the unused entries that earlier owners have left where trims no longer look.

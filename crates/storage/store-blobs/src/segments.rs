@@ -73,6 +73,7 @@ impl RemoteShard {
     fn start_epoch(&self, epoch: Epoch, head: Slot) {
         self.tiers.iter().for_each(|tiers| tiers.invalidate());
         self.entries.evict_below(head);
+        *self.leftovers.lock() = None;
         self.epoch.store(epoch.0, Ordering::Relaxed);
         self.head.store(head.0, Ordering::Relaxed);
         self.active_bytes.store(0, Ordering::Relaxed);
@@ -108,6 +109,31 @@ impl RemoteShard {
     fn merge_inputs(&self, merge: &Merge) -> Result<Vec<Arc<StoredSegment>>, SegmentError> {
         let table = self.table.lock();
         merge.inputs.iter().map(|id| table.get(*id)).collect()
+    }
+
+    async fn merge_stored(
+        &self,
+        merge: &Merge,
+        inputs: &[Arc<StoredSegment>],
+    ) -> Result<Option<SegmentInfo>, SegmentError> {
+        if inputs.iter().any(|stored| stored.is_multipart()) {
+            return self.merge_by_parts(merge, inputs).await;
+        }
+        let inputs: Vec<SegmentInfo> = inputs.iter().map(|stored| stored.info.decompress()).collect();
+        merge.check_inputs(&inputs, self.head())?;
+        let (id, mut sink) = (merge.output()?, MergeBuffer::default());
+        match merge.copy(self, &inputs, &mut sink).await {
+            Err(SegmentError::Damaged { id, .. }) if !self.is_newer(id) && self.heal(id).await? => {
+                sink = MergeBuffer::default();
+                merge.copy(self, &inputs, &mut sink).await?;
+            }
+            copied => copied?,
+        }
+        if sink.batches.is_empty() {
+            return Ok(None);
+        }
+        let slots = inputs[0].slots.start..inputs[inputs.len() - 1].slots.end;
+        self.write(id, slots, &sink.batches, sink.values, &merge.inputs).await.map(Some)
     }
 
     /// Deletes parts that will never belong to a segment. A failed deletion is retried before the next merge or segment deletion.
@@ -475,24 +501,11 @@ impl Segments for RemoteShard {
     async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
         self.delete_abandoned_parts().await?;
         let inputs = self.merge_inputs(merge)?;
-        if inputs.iter().any(|stored| stored.is_multipart()) {
-            return self.merge_by_parts(merge, &inputs).await;
+        let merged = self.merge_stored(merge, &inputs).await?;
+        if let Some((first, last)) = inputs.first().zip(inputs.last()).filter(|_| !merge.rewrite.is_empty()) {
+            self.erase_leftovers(&(first.info.slots.start..last.info.slots.end)).await;
         }
-        let inputs: Vec<SegmentInfo> = inputs.iter().map(|stored| stored.info.decompress()).collect();
-        merge.check_inputs(&inputs, self.head())?;
-        let (id, mut sink) = (merge.output()?, MergeBuffer::default());
-        match merge.copy(self, &inputs, &mut sink).await {
-            Err(SegmentError::Damaged { id, .. }) if !self.is_newer(id) && self.heal(id).await? => {
-                sink = MergeBuffer::default();
-                merge.copy(self, &inputs, &mut sink).await?;
-            }
-            copied => copied?,
-        }
-        if sink.batches.is_empty() {
-            return Ok(None);
-        }
-        let slots = inputs[0].slots.start..inputs[inputs.len() - 1].slots.end;
-        self.write(id, slots, &sink.batches, sink.values, &merge.inputs).await.map(Some)
+        Ok(merged)
     }
 
     fn replaced(&self) -> Vec<SegmentId> {
@@ -533,20 +546,11 @@ impl Segments for RemoteShard {
     }
 
     async fn check_except(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentError> {
-        self.compare_with_stores(dead, &self.list_entries_if_any_is_retained().await?).await
+        Ok(self.compare_with_stores(dead, &self.list_entries_if_any_is_retained().await?).await?.0)
     }
 
     async fn sweep(&self) -> Result<(), SegmentError> {
-        self.sweep_entries().await?;
-        let left_over = self.compare_with_stores(&[], &[]).await?.left_over;
-        if left_over.is_empty() {
-            return Ok(());
-        }
-        tracing::info!(folder = %self.folder, values = left_over.len(), "removing what earlier owners left unfinished");
-        let (indexes, segments): (Vec<_>, Vec<_>) =
-            left_over.into_iter().partition(|name| name.starts_with(&format!("{}/indexes/", self.folder)));
-        self.index.delete(&indexes).await.map_err(io)?;
-        self.log.delete(&segments).await.map_err(io)
+        self.sweep_leftovers().await
     }
 }
 

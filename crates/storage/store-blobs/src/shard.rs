@@ -11,12 +11,15 @@ use std::{
 use async_trait::async_trait;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
-    Blobs, Driver, DriverError, Listing, Name, NewerSet, PutError, SegmentId, Small, Value, WriteGate,
-    Written, value_bytes,
+    BlobInfo, Blobs, Driver, DriverError, Listing, Name, NewerSet, PutError, SegmentId, Small, Value,
+    WriteGate, Written, value_bytes,
 };
 use parking_lot::Mutex;
 
 use crate::{BlockCache, entries::EntryCache, part_stores::PartStores, table::SegmentTable, tiers::Tiers};
+
+/// The default for the largest share of a shard's bytes that a sweep deletes.
+const SWEEP_PERCENT_MAX: u64 = 50;
 
 /// The journal driver and segments of a shard on remote stores. The crate's documentation describes the layout.
 pub struct RemoteShard {
@@ -41,6 +44,10 @@ pub struct RemoteShard {
     pub(crate) tiers: Option<Arc<Tiers>>,
     /// The segments in whose index a read has found a format of a later release.
     pub(crate) newer: NewerSet<SegmentId>,
+    /// The blobs of batches that earlier owners left behind; None until this owner has listed them.
+    pub(crate) leftovers: Mutex<Option<Vec<BlobInfo>>>,
+    pub(crate) sweep_percent_max: u64,
+    pub(crate) shard: ShardId,
 }
 
 impl RemoteShard {
@@ -72,7 +79,22 @@ impl RemoteShard {
             serial,
             abandoned,
             tiers,
+            leftovers: Mutex::default(),
+            sweep_percent_max: SWEEP_PERCENT_MAX,
+            shard,
         }
+    }
+
+    /// Makes the shard tiered: its sealed segments move from its log store to `far`.
+    pub fn with_far_store(self, far: Arc<dyn Blobs>) -> Self {
+        let tiers = Arc::new(Tiers::new(self.log, far));
+        let log: Arc<dyn Blobs> = Arc::clone(&tiers) as _;
+        Self { part_stores: PartStores::new(self.shard, &log, &self.driver), log, tiers: Some(tiers), ..self }
+    }
+
+    /// Sets the largest share of the shard's bytes that a sweep deletes.
+    pub fn with_sweep_percent_max(self, sweep_percent_max: u64) -> Self {
+        Self { sweep_percent_max, ..self }
     }
 
     pub(crate) fn epoch(&self) -> Epoch {

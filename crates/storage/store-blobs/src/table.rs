@@ -140,7 +140,7 @@ impl StoredSegment {
         self.info.extents.span_at(range.start).unwrap_or(end..self.data_bytes.max(end))
     }
 
-    fn decode((mut key, mut value): ManifestPair) -> Result<Self, ManifestEntryError> {
+    pub(crate) fn decode((mut key, mut value): ManifestPair) -> Result<Self, ManifestEntryError> {
         if key.len() != MANIFEST_KEY_BYTES || value.len() < MANIFEST_VALUE_FIXED_BYTES {
             return Err(ManifestEntryError::Truncated);
         }

@@ -17,11 +17,11 @@ use klamm_store::{
 };
 use parking_lot::Mutex;
 
-use crate::{RemoteShard, combining::PartBatches, segments::io, table::StoredSegment};
+use crate::{Label, RemoteShard, combining::PartBatches, segments::io, table::StoredSegment};
 
 /// The name of the marker blob. In the far store, it holds the cluster's id. The near store gets a blob of the same name once the far
 /// store's marker exists.
-const MARKER_BLOB_NAME: &str = "far-store";
+pub const MARKER_BLOB_NAME: &str = "far-store";
 
 /// A blob store with two tiers: a near store for recent segments, and a far store for all segments.
 pub(crate) struct Tiers {
@@ -86,8 +86,10 @@ impl Tiers {
     async fn check_far_store_marker(&self, cluster: [u8; 16]) -> Result<(), BlobError> {
         let (found, is_marked) =
             (self.far.get(MARKER_BLOB_NAME).await?, self.near.get(MARKER_BLOB_NAME).await?.is_some());
+        let label = self.far.get(Label::NAME).await?.map(|label| Label::decode(&label));
+        let is_foreign = label.is_some_and(|label| !label.is_ok_and(|label| label.cluster == cluster));
         match found {
-            Some(found) if found[..] != cluster => {
+            _ if is_foreign || found.as_ref().is_some_and(|found| found[..] != cluster) => {
                 return Err(BlobError(
                     "it has another cluster's records; give each cluster its own prefix".to_owned(),
                 ));

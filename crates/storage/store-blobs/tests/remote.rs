@@ -134,3 +134,28 @@ async fn missing_segment_is_damage_unless_a_successor_took_over() {
     let removed = first.index(segment.id, &segment.extents[0]).await;
     assert_eq!(removed, Err(SegmentError::Gone(segment.id)));
 }
+
+#[tokio::test]
+async fn a_sweep_of_an_implausible_share_stops() {
+    use klamm_model::{Epoch, Slot};
+    use klamm_store::Segments as _;
+    let blobs: Arc<dyn Blobs> = Arc::new(MemoryBlobs::default());
+    for first in 0..5 {
+        let name = format!("shard-0007/segments/{first:016x}-{:016x}-00000001-00000000", first + 1);
+        blobs.put(&name, vec!["x".into()]).await.unwrap();
+    }
+    for (percent, left) in [(50, 5), (100, 0)] {
+        let journal = Arc::new(klamm_store::memory::MemoryStore::default());
+        let shard = RemoteShard::new(
+            ShardId(7),
+            journal,
+            Arc::clone(&blobs),
+            Arc::clone(&blobs),
+            BlockCache::new(1 << 20),
+        )
+        .with_sweep_percent_max(percent);
+        shard.begin(Epoch(2), Slot(9), Vec::new()).await.unwrap();
+        shard.sweep().await.unwrap();
+        assert_eq!(blobs.list("shard-0007").await.unwrap().len(), left);
+    }
+}

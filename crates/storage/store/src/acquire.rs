@@ -1,10 +1,11 @@
 //! Shard takeover (rules 5, 8 and 9 of `docs/adr/0002`). Safety comes from the put-if-absent on the journal's next slot, never from a
 //! lease.
 
+use futures_util::FutureExt as _;
 use klamm_model::{BrokerId, Epoch, ShardId, Slot};
 
 use crate::{
-    AppendError, Entry, EntryHash, EntryKind, Head, Header, Journal, Key, Nonce, ReadError, Written,
+    AppendError, Entry, EntryHash, EntryKind, Head, Header, Journal, Key, Nonce, ReadError, Tail, Written,
     entry::crc32c,
 };
 
@@ -73,13 +74,24 @@ pub async fn acquire_when<F: Future<Output = ()>>(
     claim: Claim,
     permitted: impl Fn() -> F,
 ) -> Result<Ownership, AcquireError> {
+    acquire_checked(journal, claim, move |_| permitted().map(Ok)).await
+}
+
+/// Like [`acquire_when`], but `check` sees each tail, and can refuse it before anything is written. Not a stable interface.
+#[doc(hidden)]
+pub async fn acquire_checked<E: From<AcquireError>, F: Future<Output = Result<(), E>>>(
+    journal: &dyn Journal,
+    claim: Claim,
+    check: impl Fn(Tail) -> F,
+) -> Result<Ownership, E> {
     for attempt in 0..TAKEOVER_ATTEMPTS_MAX {
-        let tail = journal.tail().await?;
+        let tail = journal.tail().await.map_err(AcquireError::Read)?;
         if claim.only_at.is_some_and(|at| tail.next.slot > at) {
-            return Err(AcquireError::Overtaken);
+            return Err(AcquireError::Overtaken.into());
         }
-        permitted().await;
+        check(tail.clone()).await?;
         let epoch = tail.next.epoch.max(claim.epoch_above).next();
+        assert!(epoch > tail.next.epoch, "a takeover raises the epoch");
         let mut nonce = claim.nonce;
         nonce.0[0] ^= u8::try_from(attempt).expect("few tries"); // a fresh nonce for every Takeover (rule 5)
         let header = Header {
@@ -98,18 +110,18 @@ pub async fn acquire_when<F: Future<Output = ()>>(
         match journal.append(Entry { header, payload: Vec::new() }, Written::ignore()).await {
             Ok(()) => {}
             Err(AppendError::Occupied(_)) => continue,
-            Err(error) => return Err(AcquireError::Append(error)),
+            Err(error) => return Err(AcquireError::Append(error).into()),
         }
         // Rule 9: a concurrent trim may have freed the slot that the Takeover was written to, so check that it is part of the chain.
         let (next, hash) = (Key { epoch, slot: tail.next.slot.next() }, header.hash());
-        let head = journal.head().await?;
+        let head = journal.head().await.map_err(AcquireError::Read)?;
         if head != tail.head {
-            let current_tail = journal.tail().await?;
+            let current_tail = journal.tail().await.map_err(AcquireError::Read)?;
             if current_tail.next != next || current_tail.hash != hash {
                 continue;
             }
         }
         return Ok(Ownership { epoch, nonce, takeover: tail.next.slot, next, hash, head });
     }
-    Err(AcquireError::Overtaken)
+    Err(AcquireError::Overtaken.into())
 }

@@ -197,11 +197,18 @@ impl<D: Driver> Carrier<D> {
 
     /// Looks for proof that the entry at `next` was lost (rule 10), and returns the proof's slot. The proof is a later entry, under the
     /// same key-epoch or a later one, whose writer knew that the slot of `next` was durable. Entries under earlier key-epochs are leftovers
-    /// of fenced owners.
-    async fn find_proof_of_lost_entry(&self, next: Key) -> Result<Option<Slot>, ReadError> {
-        let names = self.driver.list(Listing::EntriesFrom(next)).await.map_err(io_error)?;
+    /// of fenced owners. The listing counts only if it contains `known`, an entry that was just read.
+    async fn find_proof_of_lost_entry(
+        &self,
+        next: Key,
+        known: Option<Key>,
+    ) -> Result<Option<Slot>, ReadError> {
+        let names = self.driver.list(Listing::EntriesFrom(known.unwrap_or(next))).await.map_err(io_error)?;
+        if known.is_some_and(|key| !names.contains(&Name::Entry(key))) && !planted(Bug::TrustShortListing) {
+            return Err(ReadError::Io("its listing omits an entry that exists".to_owned()));
+        }
         let beyond = |name: &Name| match *name {
-            Name::Entry(key) if key.slot > next.slot => Some(key),
+            Name::Entry(key) if key.epoch >= next.epoch && key.slot > next.slot => Some(key),
             _ => None,
         };
         let keys: Vec<Key> = names.iter().rev().filter_map(beyond).collect();
@@ -315,6 +322,9 @@ impl<D: Driver> Carrier<D> {
                 names.push(Name::Entry(*key));
             }
         }
+        let is_below =
+            |name: &Name| matches!(*name, Name::Head(at) | Name::Entry(Key { slot: at, .. }) if at < slot);
+        assert!(names.iter().all(is_below), "a trim deletes nothing from its head on");
         self.driver.delete(&names).await
     }
 }
@@ -395,7 +405,9 @@ impl<D: Driver> Journal for Carrier<D> {
                 let what = "the entry that the head marker names is gone".to_owned();
                 return Err(ReadError::Damaged { slot: next.slot, what });
             }
-            if let Some(beyond) = self.find_proof_of_lost_entry(next).await? {
+            // A trim leaves the Takeovers. So a journal whose head marker is not listed looks like a new one.
+            let known = chain.final_takeover().filter(|_| current_head.is_none());
+            if let Some(beyond) = self.find_proof_of_lost_entry(next, known).await? {
                 // The later entry proves no loss if the slot has since been written, or written and trimmed.
                 if self.get_entry(next).await?.is_none() {
                     if self.head().await? != current_head {
@@ -405,6 +417,7 @@ impl<D: Driver> Journal for Carrier<D> {
                     return Err(ReadError::Damaged { slot: next.slot, what });
                 }
             }
+            assert!(head.as_ref().is_none_or(|head| head.slot < next.slot), "the chain contains its head");
             let mut cached_chain = self.chain.lock();
             // If a concurrent takeover through this carrier has changed the cached chain, that chain is newer than the walked one.
             if cached_chain.epoch() == epoch_before {

@@ -41,6 +41,12 @@ impl Chain {
         self.spans.last().expect("never empty").0
     }
 
+    /// Returns the key of the last known entry, if that is a Takeover.
+    pub(crate) fn final_takeover(&self) -> Option<Key> {
+        let [.., (epoch, _), (_, first)] = self.spans[..] else { return None };
+        (first == self.end).then(|| Key { epoch, slot: Slot(first.0 - 1) })
+    }
+
     /// Records an entry and returns the key of the next one. The entry is either part of the chain, or a pipelined put of the owner that
     /// completed before earlier ones.
     pub(crate) fn step(&mut self, header: &Header) -> Key {

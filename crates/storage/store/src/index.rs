@@ -128,15 +128,23 @@ pub fn are_blocks_intact(blocks: &[u8]) -> bool {
 
 /// Returns the position and base offset of each batch in these index blocks, or `None` if the blocks are damaged.
 pub fn base_offsets(blocks: &Bytes) -> Option<Vec<(u64, Offset)>> {
-    let any_segment = SegmentId::sealed(Slot(0));
-    let batches = split_blocks(blocks)?
-        .into_iter()
-        .flat_map(|block| decode_block(any_segment, &blocks.slice_ref(block)));
-    let placed = batches.filter_map(|batch| match batch.place {
+    let batches = decode_blocks(SegmentId::sealed(Slot(0)), blocks)?;
+    let placed = batches.into_iter().filter_map(|(_, batch)| match batch.place {
         Place::Segment { position, .. } => Some((position, batch.base_offset)),
         _ => None,
     });
     Some(placed.collect())
+}
+
+/// Returns all batches of these index blocks, or `None` if the blocks are damaged. Not a stable interface.
+#[doc(hidden)]
+pub fn decode_blocks(id: SegmentId, blocks: &Bytes) -> Option<Vec<(PartitionId, BatchAt)>> {
+    let mut all = Vec::new();
+    for block in split_blocks(blocks)? {
+        let partition = PartitionId::from_bytes(*block[4..].first_chunk()?);
+        all.extend(decode_block(id, &blocks.slice_ref(block)).into_iter().map(|batch| (partition, batch)));
+    }
+    Some(all)
 }
 
 /// Decodes the batches of a block that has passed `check_block`.

@@ -21,6 +21,7 @@ mod chain;
 mod driver;
 pub mod entry;
 mod extent_list;
+mod fault;
 mod gate;
 mod head;
 pub mod index;
@@ -38,6 +39,8 @@ pub mod suite;
 mod unconfirmed;
 mod usage;
 
+#[doc(hidden)]
+pub use acquire::acquire_checked;
 pub use acquire::{AcquireError, Claim, Ownership, acquire, acquire_when};
 pub use backend::{Backend, ConnectError};
 pub use batch_time::BatchTime;
@@ -49,6 +52,8 @@ pub use driver::{
 };
 pub use entry::{Entry, EntryHash, EntryKind, Header, Key, Nonce};
 pub use extent_list::{ExtentIter, ExtentList};
+#[doc(hidden)]
+pub use fault::Fault;
 pub use gate::{
     Admission, Bundled, LARGE_PUT_BYTES, Staged, StagedLocation, Staging, StagingWriter, WriteGate,
 };

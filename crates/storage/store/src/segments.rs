@@ -205,7 +205,7 @@ pub struct StorageCheck {
     pub bytes: u64,
     /// Blobs that the shard refers to, but that are missing from the store. Their records are lost.
     pub missing: Vec<String>,
-    /// Orphaned blobs, which an earlier owner left unfinished. They are removed after the next checkpoint of a new owner.
+    /// Orphaned blobs, which an earlier owner left unfinished. A new owner removes them after a grace period.
     pub left_over: Vec<String>,
 }
 

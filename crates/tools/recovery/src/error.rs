@@ -44,7 +44,7 @@ pub enum RecoveryError {
     #[error(
         "{} belongs to a broker of a cluster, and is not salvaged. If the other brokers run, they have its data: move this folder away, \
          start the broker with an empty one, and run `klamm cluster replace-disk`. If most disks are lost, run `klamm cluster recover` on \
-         an undamaged one. If there is none, restore a backup",
+         an undamaged one. If there is none, restore a backup. Lost objects of the class tiered must be restored in their bucket",
         .0.display()
     )]
     Replicated(PathBuf),
@@ -54,6 +54,12 @@ pub enum RecoveryError {
     /// The configured stores are not supported, or differ from those that the data was written with.
     #[error("{0}")]
     Stores(String),
+    /// A remote store failed.
+    #[error("{0}; remove the cause, and run the command again")]
+    Remote(String),
+    /// A broker still uses the stores.
+    #[error("broker {0} is running; stop all brokers of the cluster first")]
+    Running(i32),
     /// A cluster can't be recovered from this surviving disk.
     #[error("no cluster can be made of {}: {why}; use another disk of the cluster, or restore a backup", path.display())]
     Survivor {
@@ -75,6 +81,10 @@ impl RecoveryError {
 
     pub(crate) fn unreadable(place: impl Display, corrupt: Corrupt) -> Self {
         Self::Unreadable { place: place.to_string(), why: corrupt.detail() }
+    }
+
+    pub(crate) fn remote(error: impl Display) -> Self {
+        Self::Remote(error.to_string())
     }
 
     pub(crate) fn survivor(path: &Path, reason: impl Display) -> Self {

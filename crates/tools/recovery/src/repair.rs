@@ -16,6 +16,7 @@ use klamm_env::{Disk, Env, OpenMode};
 use crate::{
     RecoveryError, Report,
     folder::{DataDirectory, RepairKind, list},
+    rebuild::RemoteRepair,
     report,
     segment::SalvagedSegment,
 };
@@ -87,6 +88,16 @@ impl PlannedRenames {
 
 /// A planned repair. It holds the locks of its data directories. Dropping it without applying it changes nothing.
 pub struct Repair {
+    report: Report,
+    target: Target,
+}
+
+enum Target {
+    Files(FileRepair),
+    Remote(RemoteRepair),
+}
+
+struct FileRepair {
     disk: Arc<dyn Disk>,
     /// The data directories. The first one gets the marker and the report.
     folders: Vec<DataDirectory>,
@@ -94,7 +105,6 @@ pub struct Repair {
     steps: PlannedRenames,
     /// The contents of the new files; None if an earlier run has written them and the marker.
     contents: Option<Vec<FileContents>>,
-    report: Report,
 }
 
 impl Repair {
@@ -115,7 +125,9 @@ impl Repair {
             folders[0].path.join(kind.marker_file_name()),
             PlannedRenames { backup_directory, move_aside: exchange.move_aside, install },
         );
-        Ok(Self { disk: Arc::clone(&env.disk), folders, marker, steps, contents: Some(contents), report })
+        let files =
+            FileRepair { disk: Arc::clone(&env.disk), folders, marker, steps, contents: Some(contents) };
+        Ok(Self { report, target: Target::Files(files) })
     }
 
     /// Loads an interrupted repair from its marker file, so that it can be finished.
@@ -134,7 +146,12 @@ impl Repair {
             changes: vec!["that run is finished".to_owned()],
             ..Report::default()
         };
-        Ok(Self { disk: Arc::clone(&env.disk), folders, marker, steps, contents: None, report })
+        let files = FileRepair { disk: Arc::clone(&env.disk), folders, marker, steps, contents: None };
+        Ok(Self { report, target: Target::Files(files) })
+    }
+
+    pub(crate) fn remote(repair: RemoteRepair, report: Report) -> Self {
+        Self { report, target: Target::Remote(repair) }
     }
 
     /// Returns the report: the damage that was found, the data that is lost, and the changes that [`Self::apply`] makes.
@@ -142,11 +159,20 @@ impl Repair {
         &self.report
     }
 
-    /// Applies the repair to the data directories. Returns the directory that holds the report and the old files.
+    /// Applies the repair. Returns the directory that holds the report and the old files, or the location of the report in a remote store.
     ///
     /// # Errors
-    /// If a disk operation fails. A repair of the same kind can then be planned and applied again.
-    pub async fn apply(mut self) -> Result<PathBuf, RecoveryError> {
+    /// If a disk or a store fails. A repair of the same kind can then be planned and applied again.
+    pub async fn apply(self) -> Result<PathBuf, RecoveryError> {
+        match self.target {
+            Target::Files(files) => files.apply(&self.report).await,
+            Target::Remote(remote) => remote.apply(&self.report).await,
+        }
+    }
+}
+
+impl FileRepair {
+    async fn apply(mut self, report: &Report) -> Result<PathBuf, RecoveryError> {
         let backup_path = self.folders[0].path.join(&self.steps.backup_directory);
         if let Some(contents) = self.contents.take() {
             for (location, content) in self.steps.install.iter().zip(contents) {
@@ -156,7 +182,7 @@ impl Repair {
                 };
                 self.write(&self.staged_path(location), &bytes).await?;
             }
-            self.write(&backup_path.join(REPORT_FILE), self.report.to_string().as_bytes()).await?;
+            self.write(&backup_path.join(REPORT_FILE), report.to_string().as_bytes()).await?;
             self.write(&self.marker, self.steps.encode().as_bytes()).await?;
         }
         for location in &self.steps.move_aside {

@@ -50,6 +50,14 @@ pub(crate) trait LenientReplay: Machine {
         None
     }
 
+    /// Maps each id under which segments store batches to its partition, and to the offset from which the state lacks them.
+    fn partitions_by_stored_id(&self) -> BTreeMap<PartitionId, (PartitionId, Offset)> {
+        BTreeMap::new()
+    }
+
+    /// Aborts a partition's open transactions if offsets before `next` are lost, because their abort markers may be among those.
+    fn abort_before_gap(&mut self, _id: PartitionId, _next: Offset, _trace: &mut LenientReplayFindings) {}
+
     /// Replays a batch from a merged segment, to rebuild the state of a lost snapshot.
     fn replay_merged_batch(&mut self, _stored: PartitionId, _batch: &ValidBatch, _at: ReplayContext) {}
 }
@@ -173,6 +181,27 @@ impl LenientReplay for Partitions {
         Some((all.last().map_or(id, |layer| layer.stored_id), header))
     }
 
+    fn partitions_by_stored_id(&self) -> BTreeMap<PartitionId, (PartitionId, Offset)> {
+        let (mut closed, mut last) = (BTreeMap::new(), Vec::new());
+        for (id, partition) in self.iter() {
+            let all = layers::all(&partition.layers, id);
+            closed.extend(
+                all.iter().map(|layer| layer.stored_id).chain([id]).map(|stored| (stored, (id, Offset::MAX))),
+            );
+            last.extend(all.last().map(|layer| (layer.stored_id, (id, partition.next_offset))));
+        }
+        closed.into_iter().chain(last).collect()
+    }
+
+    fn abort_before_gap(&mut self, id: PartitionId, next: Offset, trace: &mut LenientReplayFindings) {
+        let Some(known) = self.get(id) else { return };
+        let open = known.transactions.all_open().map(|(producer, open)| (producer, open.first_offset));
+        for ((producer, first_offset), offset) in Vec::from_iter(open.zip(known.next_offset..next)) {
+            self.abort_without_marker(id, producer, offset);
+            trace.aborted.push((id, producer, first_offset));
+        }
+    }
+
     fn replay_merged_batch(&mut self, stored: PartitionId, batch: &ValidBatch, context: ReplayContext) {
         let header = batch.header();
         let is_empty = header.record_count == 0;
@@ -214,9 +243,7 @@ fn end_transaction_with_lost_marker(
     }
     let producer = header.producer_id;
     let Some(open) = partition.transactions.open(producer) else { return };
-    if open.number == UNKNOWN_TRANSACTION_NUMBER
-        || batch.transaction.is_some_and(|number| number == open.number || number == ANY_TRANSACTION_NUMBER)
-    {
+    if batch.transaction.is_some_and(|number| number == open.number || number == ANY_TRANSACTION_NUMBER) {
         return;
     }
     let fits_marker = |gap: &&mut Range<Offset>| gap.start < gap.end && open.first_offset < gap.start;
@@ -230,4 +257,30 @@ fn end_transaction_with_lost_marker(
         partitions.abort_without_marker(id, producer, gap.end);
         trace.aborted.push((id, producer, open.first_offset));
     }
+}
+
+#[test]
+fn transaction_that_is_open_before_lost_offsets_is_aborted() {
+    use klamm_model::{Epoch, Slot, TopicId};
+    use klamm_records::{BatchBuilder, Compression};
+
+    let id = PartitionId { topic: TopicId([1; 16]), index: 0 };
+    let (mut partitions, mut trace) = (Partitions::default(), LenientReplayFindings::default());
+    for (offset, producer) in [(0, 7), (1, 7), (9, 8)] {
+        let mut builder = BatchBuilder::new(Compression::default())
+            .base_offset(offset)
+            .leader_epoch(0)
+            .producer(producer, 0, offset as i32)
+            .transactional();
+        builder.push(0, None, None, &[]);
+        let batch = crate::segment::first_valid_batch(&builder.build().unwrap()).unwrap();
+        partitions.abort_before_gap(id, offset, &mut trace);
+        partitions.replay_merged_batch(
+            id,
+            &batch,
+            ReplayContext { slot: Slot(0), epoch: Epoch(0), time_ms: 0 },
+        );
+    }
+    assert_eq!(trace.aborted, [(id, 7, 0)]);
+    assert_eq!(partitions.get(id).unwrap().transactions.aborted(0, 10)[0].last_offset, 2);
 }

@@ -5,6 +5,7 @@
 //! segments.
 
 mod gaps;
+pub(crate) mod remote;
 mod sealed;
 mod shard;
 mod start;
@@ -19,8 +20,9 @@ use klamm_broker::Coordinators;
 use klamm_cluster::{Cluster, ClusterRecord, Command, Shard, ShardRole};
 use klamm_env::Env;
 use klamm_machine::{DecideContext, Machine as _, ReplayContext};
-use klamm_model::{Epoch, FormatLevel, PartitionId, ShardId, Slot, StorageClass};
+use klamm_model::{Epoch, FormatLevel, ShardId, Slot, StorageClass};
 use klamm_partition::Partitions;
+use klamm_store_blobs::Label;
 
 use self::{gaps::LostOffsetRange, shard::ShardFiles};
 use crate::{
@@ -74,7 +76,7 @@ pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, Recov
     if folders.iter().all(|folder| folder.shards().is_empty()) {
         return Err(RecoveryError::NoData(layout.meta.clone()));
     }
-    let mut report = Report::default();
+    let (labelled, mut report) = (labelled_cluster(env, &folders).await?, Report::default());
     for folder in
         folders.iter().filter(|folder| !folder.has_intact_format_file() && !folder.shards().is_empty())
     {
@@ -93,8 +95,12 @@ pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, Recov
         .iter()
         .map(DataDirectory::level)
         .fold(survey.shards.metadata.machine.format_level(), FormatLevel::max);
+    let has_new_id = labelled != survey.shards.metadata.machine.id();
     let mut exchange = survey.plan(env, level, &mut report);
     for (number, folder) in folders.iter().enumerate() {
+        exchange
+            .move_aside
+            .extend((has_new_id && folder.has(Label::NAME)).then(|| (number, Label::NAME.to_owned())));
         exchange.replace_startup_file(
             (number, FORMAT_FILE.to_owned()),
             folder.has(FORMAT_FILE),
@@ -189,7 +195,7 @@ impl SurveyedShards {
                 &mut self.shards.commits,
             )
             .await?;
-            let recorded = known[&id].epoch;
+            let recorded = cluster.journal_end(id).0;
             files.check_against_metadata(
                 &mut state,
                 recorded,
@@ -206,7 +212,7 @@ impl SurveyedShards {
                 && !is_configured(class)
             {
                 return Err(RecoveryError::Stores(format!(
-                    "the metadata has topics of the storage class {}; only folders are salvaged, and each must be named as for `klamm serve`",
+                    "the metadata has topics of the storage class {}; each store must be named as for `klamm serve`",
                     class.name()
                 )));
             }
@@ -246,7 +252,7 @@ impl SurveyedShards {
                 // Users may replace a single, separate log directory once it has no partitions, so its shard need not exist then.
                 let is_fixed = number == 0 || logs.len() > 1;
                 let is_needed = is_behind || shard.partitions > 0 || (is_fixed && shard.epoch > Epoch(0));
-                files.check_against_metadata(&mut state, shard.epoch, is_needed);
+                files.check_against_metadata(&mut state, cluster.journal_end(id).0, is_needed);
             }
             if state.loss.is_none() && !is_behind && lacks_confirmed_partition(&cluster, id, &state) {
                 files.add_finding("it lacks partitions that the metadata says it has");
@@ -269,26 +275,7 @@ impl SurveyedShards {
         if shards.metadata.machine.format_level() < level {
             shards.metadata.apply_repair_record(&ClusterRecord::FormatLevelRaised(level), &owner);
         }
-        let cluster = &shards.metadata.machine;
-        let mut lost = Vec::new();
-        for (shard, gap) in gaps {
-            if cluster.partition(gap.partition).is_some_and(|placement| placement.shard == shard) {
-                let caveat =
-                    if gap.is_certain { "" } else { ", unless retention or compaction had removed them" };
-                lost.push(format!(
-                    "{}: {}{caveat}",
-                    partition_name(cluster, gap.partition),
-                    report::format_offset_range(&gap.offsets)
-                ));
-            }
-        }
-        if !lost.is_empty() {
-            report.changes.push(
-                "consumers skip the lost offsets within a log; those are not assigned again".to_owned(),
-            );
-        }
-        lost.append(&mut report.lost);
-        report.lost = lost;
+        report_gaps(&shards.metadata.machine, gaps, report);
 
         let (mut exchange, mut rewritten) = (FileReplacementPlan::default(), Vec::new());
         for (shard, files) in files {
@@ -315,12 +302,48 @@ impl SurveyedShards {
     }
 }
 
+/// Puts the lost offsets at the start of the report.
+fn report_gaps(cluster: &Cluster, gaps: Vec<(ShardId, LostOffsetRange)>, report: &mut Report) {
+    let mut lost = Vec::new();
+    for (shard, gap) in gaps {
+        if cluster.partition(gap.partition).is_some_and(|placement| placement.shard == shard) {
+            let caveat =
+                if gap.is_certain { "" } else { ", unless retention or compaction had removed them" };
+            lost.push(format!(
+                "{}: {}{caveat}",
+                partition_name(cluster, gap.partition),
+                report::format_offset_range(&gap.offsets)
+            ));
+        }
+    }
+    if !lost.is_empty() {
+        report
+            .changes
+            .push("consumers skip the lost offsets within a log; those are not assigned again".to_owned());
+    }
+    lost.append(&mut report.lost);
+    report.lost = lost;
+}
+
 /// Returns true if a shard lacks a partition whose creation it had confirmed to the metadata.
 fn lacks_confirmed_partition(cluster: &Cluster, shard: ShardId, state: &ShardState<Partitions>) -> bool {
-    let mut settled =
-        cluster.topics().filter(|topic| cluster.outbox().all(|(_, effect)| effect.topic != topic.id));
-    settled.any(|topic| {
-        let is_lacking = |index: i32| state.machine.get(PartitionId { topic: topic.id, index }).is_none();
-        (0..).zip(&topic.partitions).any(|(index, placement)| placement.shard == shard && is_lacking(index))
-    })
+    cluster.confirmed_partitions(shard).any(|id| state.machine.get(id).is_none())
+}
+
+/// Returns the id of the cluster whose labels the data directories have, and refuses directories of different clusters.
+async fn labelled_cluster(env: &Env, folders: &[DataDirectory]) -> Result<Option<[u8; 16]>, RecoveryError> {
+    let mut first = None;
+    for folder in folders.iter().filter(|folder| folder.has(Label::NAME) && !folder.shards().is_empty()) {
+        let path = folder.path.join(Label::NAME);
+        let bytes = env.disk.read(&path).await.map_err(RecoveryError::io("read", &path))?;
+        let Ok(label) = Label::decode(&bytes) else { continue };
+        let (cluster, other) = first.get_or_insert((label.cluster, &folder.path));
+        if *cluster != label.cluster {
+            let (one, other) = (folder.path.display(), other.display());
+            return Err(RecoveryError::Stores(format!(
+                "{one} and {other} belong to different clusters; name the directories of one"
+            )));
+        }
+    }
+    Ok(first.map(|(cluster, _)| cluster))
 }

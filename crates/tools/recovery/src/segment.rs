@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range};
 use bytes::Bytes;
 use klamm_env::Disk;
 use klamm_model::{Offset, PartitionId, ShardId, Slot};
-use klamm_records::BatchHeader;
+use klamm_records::{BatchHeader, Limits, ValidBatch, batches, validate};
 use klamm_store::{BatchAt, BatchTime, Place, SegmentId};
 use klamm_store_file::offline::{ListedFile, RawFile, encode_segment};
 
@@ -14,7 +14,7 @@ use crate::RecoveryError;
 /// One file of a journal, with the batches that a salvage keeps from it or adds to it.
 pub(crate) struct SalvagedSegment {
     pub(crate) shard: ShardId,
-    /// The existing file. None for the extra segment after the last file, which can only take filler batches.
+    /// The existing file. None for the extra segment after the last file, which can only take filler batches, and in remote stores.
     pub(crate) listed: Option<ListedFile>,
     pub(crate) slots: Range<Slot>,
     /// True if this file, or the journal just before it, may have lost batches.
@@ -57,20 +57,35 @@ impl SalvagedSegment {
                 batches.into_iter().map(|(stored_id, batch)| (stored_id, batch, batch_bytes(&raw, &batch))),
             );
         }
-        for ((stored_id, offset), bytes) in &self.fillers {
+        all.extend(self.filler_batches());
+        all.sort_by_key(|(stored_id, batch, _)| (*stored_id, batch.base_offset));
+        Ok(encode_segment(self.shard, id, self.slots.clone(), &all))
+    }
+
+    /// Returns the fillers with their index entries.
+    pub(crate) fn filler_batches(&self) -> impl Iterator<Item = (PartitionId, BatchAt, Bytes)> {
+        self.fillers.iter().map(|((stored_id, offset), bytes)| {
             let batch = BatchAt {
                 base_offset: *offset,
                 last_offset: *offset,
                 // With time 0, no search by timestamp finds the filler, and it does not delay retention.
                 time: BatchTime::Appended(0),
-                place: Place::Segment { id, position: 0 },
+                place: Place::Segment { id: self.replacement_id(), position: 0 },
                 bytes: bytes.len() as u32,
             };
-            all.push((*stored_id, batch, bytes.clone()));
-        }
-        all.sort_by_key(|(stored_id, batch, _)| (*stored_id, batch.base_offset));
-        Ok(encode_segment(self.shard, id, self.slots.clone(), &all))
+            (*stored_id, batch, bytes.clone())
+        })
     }
+}
+
+/// Returns the batch with which these bytes start, unless it is damaged.
+pub(crate) fn first_valid_batch(bytes: &Bytes) -> Option<ValidBatch> {
+    validate(batches(bytes).next()?.ok()?, &Limits::broker()).ok()
+}
+
+/// See [`klamm_store_blobs::BatchParser`].
+pub(crate) fn parse_batch(bytes: &Bytes) -> Option<BatchAt> {
+    first_valid_batch(bytes).map(|batch| index_entry_for(batch.header(), SegmentId::sealed(Slot(0)), 0, 0))
 }
 
 /// Builds the index entry for a batch at `position` in the file `id`.

@@ -138,7 +138,7 @@ impl RecoveredShards {
     pub(crate) fn next_owner(&self, env: &Env) -> RepairOwner {
         let cluster = &self.metadata.machine;
         let mut epochs = vec![self.metadata.epoch, cluster.memory_epoch()];
-        epochs.extend(cluster.shards().map(|(_, shard)| shard.epoch));
+        epochs.extend(cluster.shards().map(|(id, shard)| shard.epoch.max(cluster.journal_end(id).0)));
         epochs.extend(self.groups.values().map(|state| state.epoch));
         let mut lead = 0;
         for state in self.partitions.values() {

@@ -1,10 +1,11 @@
-//! Builds and reads checkpoints chunk by chunk, without a store, for the offline repair of a data directory.
+//! Builds and reads checkpoints for offline repairs.
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, Machine, SnapshotPair};
 use klamm_model::{Epoch, Slot};
+use klamm_store::{Key, ShardStore, SnapshotError};
 
-use super::{Checkpoint, Chunk, chunks, hash, name, pairs};
+use super::{Checkpoint, Chunk, ChunkHashCache, Manifest, chunk_pairs, chunks, hash, name};
 
 impl Checkpoint {
     /// Builds a checkpoint of a machine's state as of `slot`, and returns it with the name and bytes of each chunk. Neither `slot` nor
@@ -16,6 +17,24 @@ impl Checkpoint {
         let checkpoint = Self { slot, epoch, chunks: named, segments: Vec::new() };
         let files = checkpoint.state_chunk_names().into_iter().zip(state).collect();
         (checkpoint, files)
+    }
+
+    /// Saves a machine's state and the store's list of segments, as of the epoch and slot of `at`.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn save_at<M: Machine>(
+        machine: &M,
+        at: Key,
+        store: &ShardStore,
+    ) -> Result<Self, SnapshotError> {
+        let manifest = Manifest::new(store.segments.manifest_entries(at.slot), ChunkHashCache::default());
+        Self::save(machine, manifest, at.slot, at.epoch, None, &*store.snapshots).await
+    }
+
+    /// Returns the epoch of the owner that saved the checkpoint, and [`Self::end_slot`].
+    pub fn position(&self) -> Key {
+        Key { epoch: self.epoch, slot: self.slot }
     }
 
     /// Returns the exclusive end of the slots that the snapshot covers.
@@ -36,6 +55,6 @@ impl Checkpoint {
         if self.chunks.get(index).is_none_or(|expected| expected.hash != hash(&chunk)) {
             return Ok(None);
         }
-        pairs(chunk).collect::<Result<Vec<_>, _>>().map(Some)
+        chunk_pairs(chunk).map(Some)
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use klamm_model::{Offset, PartitionId, Slot, TopicId};
-use klamm_partition::{Layer, Partitions as Machine};
+use klamm_partition::{Layer, Partitions as Machine, layers};
 use klamm_store::{BatchAt, CompressedSegment, Place, SegmentError, SegmentId};
 use tokio::sync::oneshot;
 
@@ -35,10 +35,19 @@ pub enum EraseError {
 
 /// The offset ranges that partitions and their forks still need, keyed by the partition id under which segments store them.
 #[derive(Default)]
-pub(crate) struct LiveOffsets(BTreeMap<PartitionId, Vec<Range<Offset>>>);
+pub struct LiveOffsets(BTreeMap<PartitionId, Vec<Range<Offset>>>);
 
 impl LiveOffsets {
-    pub(crate) fn add(&mut self, layers: &[Layer], log_start: Offset) {
+    /// Returns the offsets that the partitions of a shard need.
+    pub fn of(machine: &Machine) -> Self {
+        let mut live = Self::default();
+        for (id, partition) in machine.iter() {
+            live.add(&layers::all(&partition.layers, id), partition.log_start_offset);
+        }
+        live
+    }
+
+    fn add(&mut self, layers: &[Layer], log_start: Offset) {
         let mut start = log_start;
         for layer in layers {
             self.0.entry(layer.stored_id).or_default().push(start..layer.end);
@@ -54,7 +63,8 @@ impl LiveOffsets {
         self.0.get(&stored).into_iter().flatten().any(|live| live.start <= first && last < live.end)
     }
 
-    pub(crate) fn needs(&self, segment: &CompressedSegment) -> bool {
+    /// Returns true if a segment has any of these offsets.
+    pub fn needs(&self, segment: &CompressedSegment) -> bool {
         let mut extents = segment.extents.iter();
         extents.any(|(_, extent)| self.overlaps(extent.partition, extent.base_offset, extent.last_offset))
     }

@@ -252,6 +252,10 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     pub(super) fn start_trim(&mut self, checkpoint: Checkpoint) {
         let boundary = self.boundaries.pop_front().expect("each checkpoint has a boundary");
         assert_eq!(boundary.slots.end, checkpoint.slot, "checkpoints are made in order");
+        assert!(
+            (self.trimmed..self.durable).contains(&checkpoint.slot),
+            "the head advances, to a durable entry"
+        );
         let (key_epoch, hash) = boundary.entry.expect("a boundary is sealed only after an entry follows it");
         self.checkpoint = Some(checkpoint.clone());
         let store = self.checkpoint_store();
@@ -293,7 +297,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             Ok(JobOutput::Trimmed(slot)) => {
                 self.trimmed = slot;
                 self.context.store.segments.head_moved(slot);
-                self.cleaner.head_moved();
+                self.cleaner.head_moved(self.context.config.sweep_grace);
                 self.context.progress.set_last_checkpoint_time(self.now());
                 for (_, waiter) in self.checkpoint_waiters.extract_if(.., |(end, _)| *end <= slot) {
                     let _ = waiter.send(());

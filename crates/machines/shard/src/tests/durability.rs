@@ -145,7 +145,7 @@ async fn halts_and_reports_damage_found_on_reload() {
     assert_eq!(running.send(0, batch("lost", 0, None)).await, Err(ShardError::NotServing));
     let halt = timeout(Duration::from_secs(30), running.shard.halted()).await.expect("the shard halts");
     assert!(halt.to_string().contains("a flipped bit"), "{halt}");
-    assert_eq!(halt.cause(), crate::HaltCause::Damaged);
+    assert_eq!(halt.fault(), Some(klamm_store::Fault::Damaged));
     assert_eq!(running.send(0, batch("later", 0, None)).await, Err(ShardError::NotServing));
     running.shard.stop().await;
 }

@@ -134,7 +134,10 @@ async fn combining_copies_no_record() {
 
     let lost = [parts.iter().nth(3).unwrap().clone()];
     remote.blobs.delete(&lost).await.unwrap();
-    assert_eq!(inspect_partitions(&remote.open()).await.unwrap().storage.missing, lost);
+    assert_eq!(
+        inspect_partitions(&remote.open(), crate::Evidence::default()).await.unwrap().storage.missing,
+        lost
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -283,4 +286,76 @@ async fn a_read_replica_follows_a_combination() {
     let follower = reader(&replica);
     assert_eq!(follower.values(1, 0).await, values(0));
     assert_eq!(follower.view(1).bytes(), owner.view(1).bytes());
+}
+
+fn parse_batch(bytes: &Bytes) -> Option<klamm_store::BatchAt> {
+    let batch = validate(klamm_records::batches(bytes).next()?.ok()?, &Limits::broker()).ok()?;
+    let header = batch.header();
+    Some(klamm_store::BatchAt {
+        base_offset: header.base_offset,
+        last_offset: header.last_offset(),
+        time: klamm_store::BatchTime::of(header.max_timestamp, 0),
+        place: klamm_store::Place::Journal { key: crate::Evidence::default().end, at: 0 },
+        bytes: header.batch_bytes() as u32,
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn parts_are_found_and_repaired_without_a_manifest() {
+    use klamm_store::Segments as _;
+    let remote = RemoteStores::default();
+    remote.fill(|round| round.to_string()).await;
+    remote.combine().await.shard.stop().await;
+    let lost = remote.names("segments").await.into_iter().nth(5).unwrap();
+    remote.blobs.delete(&[lost]).await.unwrap();
+    let (journal, blobs) = (Arc::new(MemoryStore::default()), Arc::clone(&remote.blobs) as Arc<dyn Blobs>);
+    let shard = klamm_store_blobs::RemoteShard::new(
+        SHARD,
+        journal,
+        Arc::clone(&blobs),
+        blobs,
+        BlockCache::new(1 << 20),
+    );
+    assert!(shard.load_remaining_segments(Vec::new(), &|_| true, parse_batch).await.unwrap().1.is_empty());
+    for expected_faults in [1, 0] {
+        let (mut batches, mut faults) = (0, 0);
+        for info in shard.list().await.unwrap() {
+            let scan = shard.scan_segment(info.id, parse_batch).await.unwrap();
+            batches += scan.runs.iter().map(|(_, run)| run.len()).sum::<usize>();
+            faults += scan.faults.len();
+            if !scan.faults.is_empty() {
+                shard
+                    .rewrite_segment((Some(info.id), info.slots), Vec::new(), Epoch(99), parse_batch)
+                    .await
+                    .unwrap();
+            }
+        }
+        assert_eq!((batches, faults), (1 + 2 * (ROUNDS - 1), expected_faults));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leftovers_stay_for_the_grace_period_unless_their_records_are_compacted() {
+    let (remote, sweep_grace) = (RemoteStores::default(), Duration::from_secs(3600));
+    remote.fill(|_| "key".to_owned()).await;
+    let copy_of = |name: &String| format!("{}fffff", &name[..name.len() - 5]);
+    let names = Vec::from_iter(remote.names("segments").await);
+    let leftovers = [copy_of(&names[0]), copy_of(&names[5])];
+    for name in &leftovers {
+        remote.blobs.put(name, vec!["x".into()]).await.unwrap();
+    }
+    let are_left = async || {
+        let names = remote.names("segments").await;
+        leftovers.each_ref().map(|name| names.contains(name))
+    };
+    let store = remote.open();
+    let (partitions, view) = Partitions::new(Arc::clone(&store.segments), 0);
+    let shard = Shard::start(Env::os(), store, ShardConfig { sweep_grace, ..config(FILE_BYTES) }, view);
+    let running = RunningShard { epoch: shard.ready().await.unwrap(), shard, partitions };
+    settle(&running).await;
+    assert_eq!(are_left().await, [true, true]);
+    assert_eq!(compact(&running).await, ROUNDS as i64);
+    assert_eq!(are_left().await, [true, false]);
+    tokio::time::sleep(sweep_grace).await;
+    assert_eq!(are_left().await, [false, false]);
 }

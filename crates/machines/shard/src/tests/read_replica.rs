@@ -113,7 +113,7 @@ async fn fails_when_a_trim_overtakes_it() {
     owner.write(0, "trimmed").await;
     assert!(owner.shard.checkpoint().await);
     owner.write(0, "open").await;
-    assert!(replica.advance_to(owner.shard.durable()).await.unwrap_err().is_transient);
+    assert!(replica.advance_to(owner.shard.durable()).await.unwrap_err().fault.is_transient());
     assert_eq!(reader(&replica).view(0).watermarks().high_watermark, 0);
     let names = async || remote.blobs.list("shard-0001").await.unwrap();
     let before = (names().await, remote.open().journal.tail().await.unwrap());

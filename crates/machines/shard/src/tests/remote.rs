@@ -125,7 +125,9 @@ async fn only_segments_with_live_records_are_reported_missing() {
     }
     running.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(1) }).await.unwrap();
     eventually(async || remote.segments().await == 1).await;
-    let missing = async || inspect_partitions(&remote.open()).await.unwrap().storage.missing;
+    let missing = async || {
+        inspect_partitions(&remote.open(), crate::Evidence::default()).await.unwrap().storage.missing
+    };
     assert_eq!(missing().await, Vec::<String>::new());
     let lost = [remote.blobs.list("shard-0001/segments").await.unwrap().remove(0).name];
     remote.blobs.delete(&lost).await.unwrap();

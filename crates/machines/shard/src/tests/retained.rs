@@ -136,7 +136,9 @@ async fn large_entries_are_stored_once_and_read_by_later_owners_and_replicas() {
     }
     assert_eq!(owner.partitions.read(&owner.view(0), 1, 8 * MIB, true).await.unwrap().end, 3);
 
-    let missing = async || inspect_partitions(&bucket.open()).await.unwrap().storage.missing;
+    let missing = async || {
+        inspect_partitions(&bucket.open(), crate::Evidence::default()).await.unwrap().storage.missing
+    };
     assert!(missing().await.is_empty());
     bucket.delete(&[bucket.large_entries().await[0].0]).await.unwrap();
     assert_eq!(missing().await, ["shard/1/entry/00000001/0000000000000003"]);

@@ -25,6 +25,8 @@ async fn restarted_coordinator_sees_in_flight_commits() {
         exits_when_replaced: false,
         recent_writes: klamm_shard::RecentWrites::default(),
         permit: klamm_shard::TakeoverPermit::default(),
+        evidence: Default::default(),
+        sweep_grace: Default::default(),
     };
     let shard = Shard::start(Env::os(), stores.of(id), config, view);
     shard.ready().await.unwrap();

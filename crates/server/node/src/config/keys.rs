@@ -261,6 +261,8 @@ keys! {
     store_log: String, "store.log" = "", Kind::Stores;
     /// The store for snapshots and indexes. Empty: the first of store.
     store_index: String, "store.index" = "", Kind::Stores;
+    /// Accepts the configured stores in place of the cluster's stores with these names, which a refused start prints.
+    store_replace: String, "store.replace" = "", Kind::Text;
     /// The peer addresses of all brokers of a cluster on local disks: a:9093,b:9093,c:9093.
     cluster_brokers: String, "cluster.brokers" = "", Kind::Text;
     /// The peer addresses of some brokers of a cluster on local disks; the others are discovered.
@@ -357,6 +359,10 @@ keys! {
         Kind::Millis { min: 1, max: i64::MAX };
     /// How often the bytes of deleted records are removed from the stores; 0 for never.
     klamm_erase_interval_ms: u64, "klamm.erase.interval.ms" = "86400000", Kind::Millis { min: 0, max: MILLIS_MAX };
+    /// How long segments that nothing refers to stay in a remote store; at most klamm.erase.interval.ms.
+    klamm_sweep_grace_ms: u64, "klamm.sweep.grace.ms" = "3600000", Kind::Millis { min: 0, max: MILLIS_MAX };
+    /// Segments that nothing refers to are not deleted if they exceed this share of their shard.
+    klamm_sweep_max_percent: u64, "klamm.sweep.max.percent" = "50", Kind::Int { min: 0, max: 100 };
     /// The age at which a file of small batches on an unreplicated disk is sorted by partition; 0 for never.
     klamm_reorder_after_ms: u64, "klamm.reorder.after.ms" = "3600000", Kind::Millis { min: 0, max: MILLIS_MAX };
     /// In the storage class tiered, how long records stay on the brokers' disks; -2 for their whole retention.

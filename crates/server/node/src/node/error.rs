@@ -2,8 +2,9 @@
 
 use std::io;
 
-use klamm_member::{JoinError, LoadCause, LoadError};
+use klamm_member::{JoinError, LoadError};
 use klamm_model::ShardId;
+use klamm_store::Fault;
 
 use crate::{
     certificates::CertificateError, config::ConfigError, listen_hint::with_listen_hint, stores::StoreError,
@@ -62,17 +63,20 @@ impl StartError {
     /// Creates the error for a shard that can't be loaded. The released variant has no field for a typed cause, so the remedy is chosen
     /// here.
     pub(super) fn shard(shard: ShardId, data: String, error: &LoadError) -> Self {
-        Self::Shard { shard, data, why: format!("{error}{}", remedy(error.cause())) }
+        Self::Shard { shard, data, why: format!("{error}{}", remedy(error.fault())) }
     }
 }
 
-fn remedy(cause: LoadCause) -> &'static str {
-    match cause {
+fn remedy(fault: Fault) -> &'static str {
+    match fault {
         // The data is intact, and the error already says what to do.
-        LoadCause::NewerFormat => "",
-        LoadCause::DiskFull => "; free some space and start again",
-        LoadCause::Damaged => {
-            "; restore it from a backup, run `klamm storage salvage` on a damaged folder, or start over with another directory or store"
+        Fault::TooNew | Fault::Unavailable => "",
+        Fault::Absent => {
+            "; put the missing data back, or restore all stores from a backup; to go on without it, run `klamm storage salvage`"
+        }
+        Fault::Full => "; free some space and start again",
+        Fault::Damaged => {
+            "; restore it from a backup, run `klamm storage salvage`, or start over with another directory or store"
         }
     }
 }
@@ -83,6 +87,6 @@ fn full_disk_is_not_reported_as_damage() {
         StartError::shard(ShardId::CLUSTER, "data".to_owned(), &LoadError::DiskFull).to_string(),
         "shard 0 of data can't be loaded: its disk has no storage space; free some space and start again"
     );
-    assert!(remedy(LoadCause::Damaged).contains("backup"));
-    assert_eq!(remedy(LoadCause::NewerFormat), "");
+    assert!(remedy(Fault::Damaged).contains("backup"));
+    assert_eq!(remedy(Fault::TooNew), "");
 }

@@ -82,6 +82,10 @@ impl StartContext<'_> {
             initial_format_level: self.stores.initial_level,
             classes,
             file_bytes: config.klamm_journal_file_bytes,
+            sweep_grace: Duration::from_millis(match config.klamm_erase_interval_ms {
+                0 => config.klamm_sweep_grace_ms,
+                erasure_ms => config.klamm_sweep_grace_ms.min(erasure_ms),
+            }),
             tail_bytes: config.klamm_tail_bytes,
             records_memory: self.stores.memory.records.clone(),
             clock,

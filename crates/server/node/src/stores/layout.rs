@@ -188,6 +188,13 @@ async fn has_metadata(disk: &dyn Disk, folder: &Path) -> bool {
     names.iter().any(|name| parse_shard_directory(name) == Some(ShardId::CLUSTER))
 }
 
+pub(super) async fn has_other_shards_than_metadata(
+    disk: &dyn Disk,
+    folder: &Path,
+) -> Result<bool, FolderError> {
+    Ok(list(disk, folder).await?.iter().any(|name| parse_shard_directory(name) > Some(ShardId::CLUSTER)))
+}
+
 /// Creates the first-start marker in a new metadata directory. Call it before the directory is opened.
 pub(super) async fn begin_first_start(disk: &dyn Disk, plan: &StorePlan) -> Result<(), StoreError> {
     let Some(folder) = folder_of(&plan.meta) else { return Ok(()) };

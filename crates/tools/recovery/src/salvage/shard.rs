@@ -7,7 +7,7 @@ use klamm_env::Env;
 use klamm_machine::Machine;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_partition::Partitions;
-use klamm_shard::Checkpoint;
+use klamm_shard::{Checkpoint, chunk_position};
 use klamm_store::{EntryHash, EntryKind, Head, Key, SegmentId};
 use klamm_store_file::offline::{
     ListedFile, RawFile, chunk_path, encode_chunk, encode_head, encode_journal, journal_path, list_chunks,
@@ -65,7 +65,8 @@ impl ShardFiles {
         let (replaced, files): (Vec<_>, Vec<_>) =
             all.iter().cloned().partition(|file| is_covered_by_merge(file, &all));
         let mut obsolete: Vec<_> = replaced.iter().map(|file| journal_path(file.id)).collect();
-        obsolete.extend(list_chunks(disk, &path).await?.iter().map(|name| chunk_path(name)));
+        let chunks = list_chunks(disk, &path).await?;
+        obsolete.extend(chunks.iter().map(|name| chunk_path(name)));
         obsolete.extend(list(disk, &path).await?.into_iter().filter(|name| name == HEAD_MARKER_FILE));
 
         let start = ReplayStart::read(disk, &path, &files).await?;
@@ -76,7 +77,12 @@ impl ShardFiles {
             walk.visit_file(&RawFile::read(disk, listed).await?, following, commits)?;
         }
         let (last, has_loss) = walk.finish(&path)?;
-        let JournalWalk { state, mut segments, coverage, found, .. } = walk;
+        let JournalWalk { mut state, mut segments, coverage, mut found, .. } = walk;
+        let snapshot_end = chunks.iter().filter_map(|name| chunk_position(name)).max();
+        if found.is_empty() && snapshot_end > Some(Key { epoch: state.epoch, slot: last }) {
+            found.push(format!("{}: its journal ends before its last snapshot", path.display()));
+            state.mark_entries_lost();
+        }
         let (end, batches) = (last.next(), Some(Vec::new()));
         segments.push(SalvagedSegment {
             shard,

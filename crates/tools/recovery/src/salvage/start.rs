@@ -29,6 +29,10 @@ pub(super) struct SalvagedSnapshot {
 }
 
 impl SalvagedSnapshot {
+    pub(super) fn of_pairs(slot: Slot, pairs: Vec<SnapshotPair>) -> Self {
+        Self { slot, pairs, faults: Vec::new() }
+    }
+
     async fn read(disk: &dyn Disk, folder: &Path, checkpoint: &Checkpoint) -> Result<Self, RecoveryError> {
         let mut snapshot = Self { slot: checkpoint.end_slot(), pairs: Vec::new(), faults: Vec::new() };
         for (number, name) in checkpoint.state_chunk_names().iter().enumerate() {

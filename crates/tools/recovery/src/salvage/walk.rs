@@ -42,6 +42,8 @@ pub(super) struct JournalWalk<M> {
     /// The slot that is expected next. `hash` is the hash of the entry before it, if that is known.
     next: Slot,
     hash: Option<EntryHash>,
+    /// True after a missing or damaged merged segment. Until then, a gap in the offsets is that of a compaction.
+    has_lost_batches: bool,
 }
 
 impl<M: LenientReplay> JournalWalk<M> {
@@ -68,6 +70,7 @@ impl<M: LenientReplay> JournalWalk<M> {
             replay_from,
             next: first_required_slot.min(replay_from),
             hash: None,
+            has_lost_batches: false,
         })
     }
 
@@ -252,8 +255,17 @@ impl<M: LenientReplay> JournalWalk<M> {
         if end > self.replay_from {
             let context = ReplayContext { slot: raw.listed.id.first, epoch: Epoch(0), time_ms: 0 };
             self.merge_partial_snapshot(context.slot, &raw.listed.path)?;
+            let follows_hole = self.segments.last().is_some_and(|last| last.slots.end < raw.listed.id.first);
+            self.has_lost_batches |= follows_hole || sealed.damaged_batches > 0;
             for (stored_id, run) in &sealed.runs {
                 for batch in run.iter().filter_map(|batch| read_valid_batch(raw, batch)) {
+                    if self.has_lost_batches {
+                        self.state.machine.abort_before_gap(
+                            *stored_id,
+                            batch.header().base_offset,
+                            &mut self.state.trace,
+                        );
+                    }
                     self.state.machine.replay_merged_batch(*stored_id, &batch, context);
                 }
             }

@@ -1,0 +1,216 @@
+//! Finds, verifies and rewrites the segments of a damaged shard (`docs/adr/0082`). It deletes nothing, and holds one part at a time in
+//! memory.
+
+mod unlisted;
+
+use std::{cmp::Reverse, collections::BTreeMap, ops::Range, sync::atomic::Ordering};
+
+use bytes::Bytes;
+use klamm_model::{Epoch, PartitionId, Slot};
+use klamm_store::{
+    BatchAt, BatchTime, Extent, Place, SegmentError, SegmentId,
+    index::{block_bytes, check_block, decode_block},
+};
+
+use crate::{
+    RemoteShard,
+    combining::{PartBatches, SegmentBuilder},
+    parts::{Part, byte_range},
+    segments::io,
+    table::{SegmentTable, StoredSegment},
+};
+
+/// Returns the index entry of the batch with which these bytes start, unless it is damaged. The entry's place is ignored.
+pub type BatchParser = fn(&Bytes) -> Option<BatchAt>;
+
+/// The remains of a segment.
+#[derive(Debug, Default)]
+pub struct SegmentScan {
+    /// Runs of intact batches between which nothing is lost, sorted by partition and offset.
+    pub runs: Vec<(PartitionId, Vec<BatchAt>)>,
+    /// One line for each blob that is damaged or missing.
+    pub faults: Vec<String>,
+}
+
+/// Returns true if a key-value pair of a snapshot describes a segment.
+pub fn is_manifest_pair(pair: &(Bytes, Bytes)) -> bool {
+    StoredSegment::decode(pair.clone()).is_ok()
+}
+
+/// Disjoint ranges of slots.
+#[derive(Default)]
+struct CoveredSlots(BTreeMap<Slot, Slot>);
+
+impl CoveredSlots {
+    fn overlaps(&self, slots: &Range<Slot>) -> bool {
+        self.0.range(..slots.end).next_back().is_some_and(|(_, end)| *end > slots.start)
+    }
+
+    fn insert(&mut self, slots: &Range<Slot>) {
+        self.0.insert(slots.start, slots.end);
+    }
+}
+
+/// Returns a range of `bytes`, truncated at their end.
+fn clamped(bytes: &Bytes, range: Range<u64>) -> Bytes {
+    let [start, end] = [range.start, range.end].map(|at| at.min(bytes.len() as u64) as usize);
+    bytes.slice(start..end)
+}
+
+/// Returns a batch's bytes if they are intact. `part` starts at the segment's position `start`.
+fn intact_bytes(part: &Bytes, start: u64, batch: &BatchAt, parse: BatchParser) -> Option<Bytes> {
+    let range = byte_range(batch);
+    let bytes = clamped(part, range.start - start..range.end - start);
+    let identity = |batch: &BatchAt| (batch.base_offset, batch.last_offset, batch.bytes);
+    (identity(&parse(&bytes)?) == identity(batch)).then_some(bytes)
+}
+
+/// Finds an extent's batches without their index block. In a segment of one part, they follow each other from `start` on.
+fn scan_extent(id: SegmentId, part: &Bytes, start: u64, extent: &Extent, parse: BatchParser) -> Vec<BatchAt> {
+    let (mut position, mut next, mut batches) = (start, extent.base_offset, Vec::new());
+    while let Some(batch) = parse(&clamped(part, position..start + extent.bytes))
+        && next <= batch.base_offset
+        && batch.last_offset <= extent.last_offset
+    {
+        let time = BatchTime::of(batch.time.max_timestamp(), extent.age_from_ms.unwrap_or_default());
+        batches.push(BatchAt { place: Place::Segment { id, position }, time, ..batch });
+        (position, next) = (position + u64::from(batch.bytes), batch.last_offset + 1);
+    }
+    batches
+}
+
+impl RemoteShard {
+    /// Loads the segments of `manifest`, which may mix several checkpoints. Adds the stores' other segments whose slots are free and
+    /// `is_wanted`. Returns the highest epoch of any blob, and the wanted blobs that no index explains.
+    ///
+    /// # Errors
+    /// If a store fails.
+    pub async fn load_remaining_segments(
+        &self,
+        manifest: Vec<(Bytes, Bytes)>,
+        is_wanted: &(dyn Fn(&Range<Slot>) -> bool + Sync),
+        parse: BatchParser,
+    ) -> Result<(Epoch, Vec<String>), SegmentError> {
+        let mut listed: Vec<_> =
+            manifest.into_iter().filter_map(|pair| StoredSegment::decode(pair).ok()).collect();
+        listed.sort_by_key(|stored| Reverse((stored.blob_name.epoch, stored.blob_name.serial)));
+        let (mut table, mut covered) = (SegmentTable::default(), CoveredSlots::default());
+        for stored in listed {
+            if stored.data_bytes > 0 && !covered.overlaps(&stored.info.slots) {
+                covered.insert(&stored.info.slots);
+                table.insert(stored, &[]);
+            }
+        }
+        *self.table.lock() = table;
+        self.add_unlisted_segments(covered, is_wanted, parse).await
+    }
+
+    /// Reads and verifies all batches of a segment.
+    ///
+    /// # Errors
+    /// If a store fails, or a later release wrote the index.
+    pub async fn scan_segment(&self, id: SegmentId, parse: BatchParser) -> Result<SegmentScan, SegmentError> {
+        let stored = self.table.lock().get(id)?;
+        let (mut scan, mut all) = (SegmentScan::default(), Vec::new());
+        for (part, batches) in
+            stored.parts.iter().zip(self.remaining_index(&stored, parse, &mut scan.faults).await?)
+        {
+            let (bytes, first) = (self.read_part(part).await?, all.len());
+            for (partition, batch) in batches {
+                all.push((partition, batch, intact_bytes(&bytes, part.start, &batch, parse).is_some()));
+            }
+            let (name, damaged) =
+                (self.segment_name(&part.blob_name), all[first..].iter().filter(|batch| !batch.2).count());
+            if bytes.is_empty() {
+                scan.faults.push(format!("{name}: it is missing"));
+            } else if damaged > 0 {
+                scan.faults.push(format!("{name}: damaged batches: {damaged}"));
+            }
+        }
+        all.sort_unstable_by_key(|(partition, batch, _)| (*partition, batch.base_offset));
+        let intact = all.chunk_by(|one, other| (one.0, one.2) == (other.0, other.2)).filter(|run| run[0].2);
+        scan.runs = intact.map(|run| (run[0].0, run.iter().map(|(_, batch, _)| *batch).collect())).collect();
+        Ok(scan)
+    }
+
+    /// Writes a segment for `slots` in an unused `epoch`. It replaces `old`, and has that segment's intact batches and the `added` ones.
+    ///
+    /// # Errors
+    /// If a store fails.
+    pub async fn rewrite_segment(
+        &self,
+        (old, slots): (Option<SegmentId>, Range<Slot>),
+        added: Vec<(PartitionId, BatchAt, Bytes)>,
+        epoch: Epoch,
+        parse: BatchParser,
+    ) -> Result<(), SegmentError> {
+        self.epoch.store(epoch.0, Ordering::Relaxed);
+        let id = SegmentId {
+            first: slots.start,
+            generation: old.map_or(0, |old| old.generation).saturating_add(1),
+        };
+        let mut output = SegmentBuilder::new(id, slots);
+        if let Some(old) = old {
+            let stored = self.table.lock().get(old)?;
+            for (part, batches) in
+                stored.parts.iter().zip(self.remaining_index(&stored, parse, &mut Vec::new()).await?)
+            {
+                self.put_copied_batches(&mut output).await?;
+                let bytes = self.read_part(part).await?;
+                let copy = |batch: &(_, BatchAt)| {
+                    Some((*batch, vec![intact_bytes(&bytes, part.start, &batch.1, parse)?]))
+                };
+                let intact: Vec<_> = batches.iter().filter_map(copy).collect();
+                if stored.is_multipart() && intact.len() == batches.len() && part.is_filled_by(&batches) {
+                    output.reuse(part, &batches);
+                } else {
+                    output.copied = intact;
+                }
+            }
+            self.table.lock().remove(old);
+        }
+        output
+            .copied
+            .extend(added.into_iter().map(|(partition, batch, bytes)| ((partition, batch), vec![bytes])));
+        self.finish(&mut output, &[]).await.map(drop)
+    }
+
+    /// Returns a part's bytes, which are empty if it is missing.
+    async fn read_part(&self, part: &Part) -> Result<Bytes, SegmentError> {
+        let (store, name) = (self.part_stores.store(&part.blob_name), self.segment_name(&part.blob_name));
+        Ok(store.get_range(&name, 0..part.bytes).await.map_err(io)?.unwrap_or_default())
+    }
+
+    /// Returns the batches that can still be located, by part.
+    async fn remaining_index(
+        &self,
+        stored: &StoredSegment,
+        parse: BatchParser,
+        faults: &mut Vec<String>,
+    ) -> Result<Vec<PartBatches>, SegmentError> {
+        let (id, name) = (stored.info.id, self.index_name(&stored.blob_name));
+        let index = self.index.get(&name).await.map_err(io)?.unwrap_or_default();
+        let (mut by_part, mut start, mut only_part) = (vec![Vec::new(); stored.parts.len()], 0, None);
+        for extent in stored.info.decompress().extents {
+            let block = clamped(&index, extent.index_at..extent.index_at + block_bytes(&extent));
+            let batches = match check_block(&extent, &block, stored.data_bytes) {
+                Ok(()) => decode_block(id, &block),
+                Err(error) if error.is_newer() => return Err(self.unreadable_index_error(id, &name, &error)),
+                Err(_) => {
+                    let part = match &mut only_part {
+                        Some(part) => part,
+                        None if stored.is_multipart() => only_part.insert(Bytes::new()),
+                        None => only_part.insert(self.read_part(&stored.parts[0]).await?),
+                    };
+                    scan_extent(id, part, start, &extent, parse)
+                }
+            };
+            for batch in batches {
+                by_part[stored.part_at(byte_range(&batch).start)?].push((extent.partition, batch));
+            }
+            start += extent.bytes;
+        }
+        faults.extend(only_part.map(|_| format!("{name}: it is damaged or missing")));
+        Ok(by_part)
+    }
+}
