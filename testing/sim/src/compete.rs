@@ -1,5 +1,5 @@
 //! `sim objects`, `sim cluster`, `sim disks`, `sim factors`, `sim machines`, `sim upgrades`, `sim consumer-groups`, `sim share-groups`,
-//! `sim streams-groups`, `sim registry` and `sim zones`: seeds of several brokers.
+//! `sim streams-groups`, `sim registry`, `sim rollbacks` and `sim zones`: seeds of several brokers.
 
 use std::ops::Range;
 
@@ -25,6 +25,8 @@ pub(crate) enum World {
     Factors,
     /// Whole brokers with full disks, damaged files or a wrong clock.
     Machines,
+    /// Whole brokers whose disks lose their last moments.
+    Rollbacks,
     /// Whole brokers of mixed format levels.
     Upgrades,
     /// Whole brokers with a consumer group or a streams group.
@@ -35,6 +37,8 @@ pub(crate) enum World {
     Registry,
     /// Whole brokers in three zones, with bundles and proxies.
     Zones,
+    /// A broker whose store lies or loses objects, and stray brokers.
+    Accidents,
 }
 
 impl World {
@@ -46,22 +50,26 @@ impl World {
             Self::Disks => "disks",
             Self::Factors => "factors",
             Self::Machines => "machines",
+            Self::Rollbacks => "rollbacks",
             Self::Upgrades => "upgrades",
             Self::Group(GroupProtocol::Consumer) => "consumer-groups",
             Self::Group(GroupProtocol::Streams) => "streams-groups",
             Self::ShareGroups => "share-groups",
             Self::Registry => "registry",
             Self::Zones => "zones",
+            Self::Accidents => "accidents",
         }
     }
 
     fn run(self, seed: u64) -> Outcome {
         match self {
             Self::Objects => objects::run(seed),
+            Self::Accidents => klamm_sim::accidents::run(seed),
             Self::Cluster => cluster::run(seed, Kept::InOneStore),
             Self::Disks => cluster::run(seed, Kept::OnTheirDisks),
             Self::Factors => cluster::run_factors(seed),
             Self::Machines => cluster::run_machines(seed),
+            Self::Rollbacks => cluster::run_rollbacks(seed),
             Self::Upgrades => cluster::run_upgrades(seed),
             Self::Zones => cluster::run_zones(seed),
             Self::Group(protocol) => match seed % 3 {

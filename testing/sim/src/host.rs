@@ -116,7 +116,7 @@ impl Host {
         async move {
             let clock = Arc::clone(&env.clock);
             let connect = move |url: &str| match &remote {
-                Some(remote) => Ok(remote.connect(&clock)),
+                Some(remote) => Ok(remote.connect(url, &clock)),
                 None => Err(ConnectError::Refused(format!("nobody is at {url}"))),
             };
             // A broker that is taken out of its cluster ends, and does not start again with the disk that it had.

@@ -17,10 +17,12 @@
 //! - `chaos` is the faults. `promises` is what must happen within a time. `klamm-checker` judges during the
 //!   run.
 //! - `days` simulates days of retention in accelerated time.
+//! - `accidents` restarts a broker on a store that lies or has lost objects, and starts stray brokers. It uses `library_client`.
 //! - `rot` flips bits on the disk.
 //! - `objects` runs shards in a simulated object store, and several owners compete for them.
 //! - `cluster` runs several whole brokers over one object store. `releases` gives them mixed format levels.
 
+pub mod accidents;
 mod batch;
 mod chaos;
 mod client;
@@ -34,6 +36,7 @@ mod group_base;
 mod group_protocol;
 mod guide;
 mod host;
+mod library_client;
 mod log;
 mod member;
 mod model;

@@ -94,6 +94,8 @@ enum Command {
     Factors(compete::Seeds),
     /// Runs three brokers whose machines fail them. Seeds take turns: all disks or one are full, one damages files, one clock is far off.
     Machines(compete::Seeds),
+    /// Runs brokers whose disks lose their last moments, one at a time. In odd seeds, all brokers crash at that moment.
+    Rollbacks(compete::Seeds),
     /// Runs several whole brokers that are upgraded and rolled back under faults, while a client tries to raise the format level.
     Upgrades(compete::Seeds),
     /// Runs a consumer group of KIP-848 under faults. Seeds take turns: one broker, a cluster over an object store, one on disks.
@@ -106,6 +108,8 @@ enum Command {
     Registry(compete::Seeds),
     /// Runs `cluster` in three zones, with lost zones and delayed calls. Seeds take turns: put intervals of 250, 20 and 0 ms.
     Zones(compete::Seeds),
+    /// Restarts a broker during accidents. Seeds take turns: false 404s, short listings, lost prefixes, stray brokers.
+    Accidents(compete::Seeds),
     /// Runs a seed twice, in two processes, and compares the logs: they must be equal.
     Meta {
         /// The seed; or how many seeds from 0 on.
@@ -146,12 +150,14 @@ fn main() -> ExitCode {
         (Some(Command::Disks(seeds)), _) => seeds.run(World::Disks),
         (Some(Command::Factors(seeds)), _) => seeds.run(World::Factors),
         (Some(Command::Machines(seeds)), _) => seeds.run(World::Machines),
+        (Some(Command::Rollbacks(seeds)), _) => seeds.run(World::Rollbacks),
         (Some(Command::Upgrades(seeds)), _) => seeds.run(World::Upgrades),
         (Some(Command::ConsumerGroups(seeds)), _) => seeds.run(World::Group(GroupProtocol::Consumer)),
         (Some(Command::StreamsGroups(seeds)), _) => seeds.run(World::Group(GroupProtocol::Streams)),
         (Some(Command::ShareGroups(seeds)), _) => seeds.run(World::ShareGroups),
         (Some(Command::Registry(seeds)), _) => seeds.run(World::Registry),
         (Some(Command::Zones(seeds)), _) => seeds.run(World::Zones),
+        (Some(Command::Accidents(seeds)), _) => seeds.run(World::Accidents),
         (Some(Command::Days { seed, hours }), _) => {
             days(seed, hours).map(|told| println!("{told}\ntest result: ok. 1 passed; 0 failed"))
         }

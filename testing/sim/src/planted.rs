@@ -11,16 +11,18 @@ use crate::{
 };
 
 const OBJECTS: [&str; 1] = [World::Objects.command()];
+const ACCIDENTS: [&str; 1] = [World::Accidents.command()];
 const CLUSTER: [&str; 1] = [World::Cluster.command()];
 const DISKS: [&str; 1] = [World::Disks.command()];
 const MACHINES: [&str; 1] = [World::Machines.command()];
+const ROLLBACKS: [&str; 1] = [World::Rollbacks.command()];
 const ZONES: [&str; 1] = [World::Zones.command()];
 const CONSUMER_GROUPS: [&str; 1] = [World::Group(GroupProtocol::Consumer).command()];
 const STREAMS_GROUPS: [&str; 1] = [World::Group(GroupProtocol::Streams).command()];
 const SHARE_GROUPS: [&str; 1] = [World::ShareGroups.command()];
 
 fn is_of_cluster(command: &[&str]) -> bool {
-    command == CLUSTER || command == DISKS || command == MACHINES || command == ZONES
+    command == CLUSTER || command == DISKS || command == MACHINES || command == ROLLBACKS || command == ZONES
 }
 
 /// Plants a bug in this process, by its name.
@@ -40,13 +42,15 @@ pub(crate) fn find(
     }
     let jobs = jobs.unwrap_or_else(|| available_parallelism().map_or(1, NonZero::get)).max(1) as u64;
     let mut missed = Vec::new();
-    let worlds: [(&[&str], &[Bug]); 10] = [
+    let worlds: [(&[&str], &[Bug]); _] = [
         (&[], &Bug::SINGLE_BROKER),
+        (&ACCIDENTS, &Bug::ACCIDENTS),
         (&OBJECTS, &Bug::OBJECTS),
         (&CLUSTER, &Bug::CLUSTER),
         (&CLUSTER, &Bug::TRANSACTIONS),
         (&DISKS, &Bug::DISKS),
         (&MACHINES, &Bug::MACHINES),
+        (&ROLLBACKS, &Bug::ROLLBACKS),
         (&ZONES, &Bug::ZONES),
         (&CONSUMER_GROUPS, &Bug::CONSUMER_GROUPS),
         (&STREAMS_GROUPS, &Bug::STREAMS_GROUPS),

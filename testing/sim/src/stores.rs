@@ -36,7 +36,7 @@ pub(crate) fn class_of(log_dir: &str) -> &'static str {
 /// The remote store that a broker has beside its disk.
 #[derive(Clone)]
 pub(crate) struct RemoteStore {
-    objects: Objects,
+    pub(crate) objects: Objects,
     pace: Pace,
     deadline: Duration,
     /// Whether calls that take long are sent a second time.
@@ -83,11 +83,12 @@ impl RemoteStore {
         config.klamm_cache_bytes = CACHE_BYTES;
     }
 
-    /// Returns the backend for one run of the broker's process.
-    pub(crate) fn connect(&self, clock: &Arc<dyn Clock>) -> Arc<dyn Backend> {
+    /// Returns the backend at `url` for one run of the broker's process.
+    pub(crate) fn connect(&self, url: &str, clock: &Arc<dyn Clock>) -> Arc<dyn Backend> {
         let life = self.lives.fetch_add(1, Ordering::Relaxed);
         let (store, clock) = (self.objects.client(life, self.way.clone()), Arc::clone(clock));
-        Arc::new(Connected { store, clock, remote: self.clone() })
+        let prefix = url.rsplit('/').next().unwrap_or_default().to_owned();
+        Arc::new(Connected { store, prefix, clock, remote: self.clone() })
     }
 
     /// After each step of the simulation.
@@ -112,6 +113,7 @@ impl RemoteStore {
 }
 
 struct Connected {
+    prefix: String,
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
     remote: RemoteStore,
@@ -132,7 +134,7 @@ impl Backend for Connected {
     }
 
     fn driver(&self, shard: ShardId) -> Arc<dyn Driver> {
-        let prefix = Path::from(format!("klamm/shard/{shard}"));
+        let prefix = Path::from(format!("{}/shard/{shard}", self.prefix));
         let driver = ObjectDriver::new(Arc::clone(&self.store), prefix)
             .with_deadline(self.remote.deadline)
             .with_retained_entries(true);
@@ -143,7 +145,7 @@ impl Backend for Connected {
     }
 
     fn blobs(&self) -> Arc<dyn Blobs> {
-        let blobs = ObjectBlobs::new(Arc::clone(&self.store), Path::from("klamm/blob"));
+        let blobs = ObjectBlobs::new(Arc::clone(&self.store), Path::from(format!("{}/blob", self.prefix)));
         let blobs = blobs.with_deadline(self.remote.deadline);
         match self.remote.sends_again {
             true => Arc::new(blobs.with_clock(Arc::clone(&self.clock))),

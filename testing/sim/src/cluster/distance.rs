@@ -1,36 +1,18 @@
 //! Three brokers on their own disks, far from each other or slow to sync: they start, stay a cluster, and outlive their controller.
 
-use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::Cell, rc::Rc, time::Duration};
 
-use klamm_client::{Client, Codec, Compression, NewTopic, Options, Record};
-use klamm_node::Env;
-use parking_lot::Mutex;
+use klamm_client::{Client, Codec, Compression, NewTopic, Record};
 use tokio::time::sleep;
 
 use crate::{
     Dice, Log, Time,
     disk::SimDisk,
-    env::{SimClock, SimEntropy, SimNet},
     guide,
     host::{Control, Host},
+    library_client::client,
     run::{Counts, network, watched},
 };
-
-/// A client of so many brokers.
-pub(super) fn client(seed: u64, brokers: usize, time: &Time, log: &Log) -> Client {
-    let env = Env {
-        clock: Arc::new(SimClock(time.clone())),
-        entropy: Arc::new(SimEntropy(Mutex::new(Dice::new(seed, "client")))),
-        disk: SimDisk::new("client", Dice::new(seed, "client"), log.clone()).mount(),
-        net: Arc::new(SimNet::new(Dice::new(seed, "client's net"), log.clone())),
-    };
-    let options = Options {
-        bootstrap: (0..brokers).map(guide::address).collect(),
-        timeout: Duration::from_secs(60),
-        ..Options::default()
-    };
-    Client::new(env, options)
-}
 
 /// Waits until so many brokers are live, and returns the controller.
 pub(super) async fn controller_of(client: &Client, brokers: usize) -> i32 {

@@ -14,9 +14,10 @@ use std::{
 use klamm_client::{Client, Codec, Compression, NewTopic, Record};
 use tokio::time::sleep;
 
-use super::distance::{client, controller_of, replicating_host};
+use super::distance::{controller_of, replicating_host};
 use crate::{
     Dice, Log, Time,
+    library_client::client,
     log::CONTROLLERS,
     run::{Counts, network, watched},
 };

@@ -5,12 +5,13 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 use klamm_client::{Client, Codec, Compression, NewTopic, Record};
 use tokio::time::sleep;
 
-use super::distance::{client, controller_of};
+use super::distance::controller_of;
 use crate::{
     Dice, Log, Time,
     disk::SimDisk,
     guide,
     host::{Control, Host},
+    library_client::client,
     objects::Way,
     run::{Counts, network, watched},
     stores::RemoteStore,

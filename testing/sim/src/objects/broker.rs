@@ -147,6 +147,8 @@ impl Broker {
                 exits_when_replaced: false,
                 recent_writes: klamm_shard::RecentWrites::default(),
                 permit: klamm_shard::TakeoverPermit::default(),
+                evidence: Default::default(),
+                sweep_grace: Default::default(),
             };
             let shard = Shard::start(env.clone(), shard_store, config, view);
             served.push(Served { shard, partitions });

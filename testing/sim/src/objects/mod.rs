@@ -19,7 +19,7 @@ mod store;
 mod witness;
 mod world;
 
-pub(crate) use store::{BUNDLE_DELETES, BUNDLE_PUTS, Objects, Way};
+pub(crate) use store::{BUNDLE_DELETES, BUNDLE_PUTS, Lie, Objects, Way};
 pub(crate) use world::pace;
 pub use world::run;
 

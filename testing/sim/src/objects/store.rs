@@ -56,6 +56,15 @@ const CONFLICT: &str =
 const RATE_LIMITED: &str =
     "Server returned non-2xx status code: 429 Too Many Requests: <Code>SlowDown</Code>";
 
+/// A way in which the store denies objects that it has. It concerns the names that contain the text.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Lie {
+    /// Gets report that the object does not exist.
+    NotFound(&'static str),
+    /// Listings end after this many names.
+    ShortListing(&'static str, usize),
+}
+
 /// A request to the store.
 #[derive(Debug, Clone)]
 enum Ask {
@@ -101,6 +110,7 @@ struct State {
     log: Log,
     fault_profile: FaultProfile,
     objects: BTreeMap<String, Bytes>,
+    lie: Option<Lie>,
     /// When each name was last written. None if the store has no rate limit.
     written_ms: Option<BTreeMap<String, u64>>,
     calls: BTreeMap<u64, Call>,
@@ -172,6 +182,7 @@ impl Objects {
             fault_profile,
             log,
             objects: BTreeMap::new(),
+            lie: None,
             written_ms: None,
             calls: BTreeMap::new(),
             agenda: BTreeMap::new(),
@@ -215,6 +226,15 @@ impl Objects {
     pub(crate) fn bundles(&self) -> Vec<String> {
         let objects = &self.0.lock().objects;
         objects.iter().filter(|(name, bytes)| is_bundle(name, bytes)).map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(crate) fn set_lie(&self, lie: Option<Lie>) {
+        self.0.lock().lie = lie;
+    }
+
+    /// Gives access to the objects, as an operator's tools have it.
+    pub(crate) fn edit<T>(&self, edit: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T) -> T {
+        edit(&mut self.0.lock().objects)
     }
 
     /// How many objects there are, and their bytes.
@@ -312,6 +332,10 @@ impl State {
             }
             Ask::Get { name, range } => match self.objects.get(name) {
                 None => Told::Missing,
+                Some(_) if matches!(self.lie, Some(Lie::NotFound(part)) if name.contains(part)) => {
+                    self.log.count("object get: false 404", 1);
+                    Told::Missing
+                }
                 Some(bytes) => {
                     let size = bytes.len() as u64;
                     let range = range.clone().unwrap_or(0..size);
@@ -322,7 +346,12 @@ impl State {
             Ask::List { prefix, after } => {
                 let from = after.max(prefix).clone();
                 let names = self.objects.range(from..).take_while(|(name, _)| name.starts_with(prefix));
-                let names = names.filter(|(name, _)| *name > after).take(PAGE);
+                let count = match self.lie {
+                    Some(Lie::ShortListing(part, count)) if prefix.contains(part) => count,
+                    _ => PAGE,
+                };
+                self.log.count("object list: cut short", u64::from(count < PAGE));
+                let names = names.filter(|(name, _)| *name > after).take(count);
                 Told::Names(names.map(|(name, bytes)| (name.clone(), bytes.len() as u64)).collect())
             }
             Ask::Delete { names } => {

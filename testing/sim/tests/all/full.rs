@@ -68,6 +68,8 @@ async fn serve() -> Served {
         exits_when_replaced: false,
         recent_writes: klamm_shard::RecentWrites::default(),
         permit: klamm_shard::TakeoverPermit::default(),
+        evidence: Default::default(),
+        sweep_grace: Default::default(),
     };
     let shard: PartitionShard = Shard::start(env, store.clone(), config, view);
     let epoch = shard.ready().await.unwrap();
