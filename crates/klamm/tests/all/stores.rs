@@ -1,11 +1,14 @@
 //! Tests every sensible combination of stores, using real storage servers. A broker is started, written to, killed and restarted, and a
 //! consumer group then resumes from its committed offsets.
 
+mod accidents;
 mod cluster;
 mod cost;
 mod disks;
 mod erasure;
 mod members;
+mod misconfigured;
+mod salvage;
 mod tiered;
 
 use klamm_testing::{TempDir, command, not_run};

@@ -87,10 +87,14 @@ pub(crate) struct Broker {
 
 impl Broker {
     pub(crate) fn start(stores: &[String; 3]) -> Result<Self, String> {
+        Self::start_with(stores, &[])
+    }
+
+    pub(crate) fn start_with(stores: &[String; 3], more: &[&str]) -> Result<Self, String> {
         let (mut serve, http) = (command(binary()), format!("127.0.0.1:{}", free_port()));
         serve.args(["serve", "--listen", "127.0.0.1:0", "--http", &http, "-c", "klamm.log=warn"]);
         serve.args(["-c", "group.initial.rebalance.delay.ms=0", "-c", "klamm.journal.file.bytes=1MiB"]);
-        serve.args(["-c", "klamm.put.interval.ms=5"]);
+        serve.args(["-c", "klamm.put.interval.ms=5"]).args(more);
         serve.args(["--meta", &stores[0], "--log", &stores[1], "--index", &stores[2]]).envs(environment());
         let mut process = Process::spawn(&mut serve).map_err(|error| error.to_string())?;
         let address = process.ready(LIMIT)?;
