@@ -67,9 +67,10 @@ fn upgrade(bench: &Bench, old: &Path, is_s3: bool, folder: &Folder, counts: &mut
     loads.measure("no restart", || Ok(()))?;
 
     let (new, first) = (bench.binary.as_path(), brokers[0].address().to_owned());
+    let has_new_level = format_levels(old)? != format_levels(new)?;
     for (pass, binary) in [("forward", new), ("back", old), ("forward again", new)] {
         for (number, broker) in (1..=BROKERS).zip(&mut brokers) {
-            if binary == new && number == BROKERS {
+            if has_new_level && binary == new && number == BROKERS {
                 loads.measure("early upgrade", || match raise_level(new, &first)? {
                     Ok(_) => Err(Stop::Broken("the level was raised beside an old broker".to_owned())),
                     Err(refusal) => {
@@ -84,6 +85,9 @@ fn upgrade(bench: &Bench, old: &Path, is_s3: bool, folder: &Folder, counts: &mut
             })?;
             loads.trial.counts.faults += 1;
         }
+    }
+    if !has_new_level {
+        return loads.finish();
     }
     loads.measure("cluster upgrade", || {
         let raised = raise_level(new, &first)?;
@@ -222,6 +226,13 @@ fn await_shards(broker: &mut Broker, class: &str) -> Result<(), Stop> {
         Some(()) => Ok(()),
         None => Err(broker.late(&format!("lacks shards of the class {class} after {LIMIT:?}"))),
     }
+}
+
+/// Returns the format levels in a binary's `--version`.
+fn format_levels(binary: &Path) -> Result<Option<String>, Stop> {
+    let output = command(binary).arg("--version").output().map_err(Stop::io("run", binary))?;
+    let version = String::from_utf8_lossy(&output.stdout);
+    Ok(version.split([';', ')']).find(|part| part.contains("level")).map(str::to_owned))
 }
 
 /// Runs `klamm cluster upgrade`: what it printed, or its refusal.
