@@ -35,7 +35,7 @@ it changes anything. It deletes nothing. See docs/operate/recovery.md.
 
 Examples:
   klamm storage salvage --data /data --dry-run      only show what is lost
-  klamm storage salvage --store s3://b/p --yes      do not ask")]
+  klamm storage salvage --data /data --yes          do not ask")]
     Salvage(Box<RepairArgs>),
 }
 

@@ -150,7 +150,7 @@ fn invalid_stores_are_rejected_at_startup() {
 }
 
 /// Two brokers share their metadata store, but not their record store. They can't form a cluster, and would take the metadata shard from
-/// each other forever, so the older one exits.
+/// each other forever, so the newer one is refused. If the older one does not respond, that one exits.
 #[test]
 fn replaced_broker_exits() {
     let (mut servers, folders) = (Servers::default(), [TempDir::new(), TempDir::new()]);
@@ -163,7 +163,11 @@ fn replaced_broker_exits() {
         Broker::start(&[url.clone(), log, url.clone()]).unwrap()
     };
     let mut old = start(&folders[0]);
+    let second = [url.clone(), format!("file:{}", folders[1].file("data").display()), url.clone()];
+    assert!(accidents::refusal(&second).contains("is running"));
+    old.process.freeze().unwrap();
     let new = start(&folders[1]);
+    old.process.signal(klamm_testing::Signal::CONT).unwrap();
     // The old broker discovers that it is fenced when it next writes.
     let mut late = command(KLAMM);
     late.args(["topic", "create", "late"]).env("KLAMM_BOOTSTRAP", &old.address);

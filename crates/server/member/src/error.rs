@@ -84,7 +84,7 @@ pub(crate) enum FatalError {
     #[error("another broker, at {peer}, has taken the id {id}")]
     IdTaken { id: BrokerId, peer: String },
     /// Shard 0 halted while this broker took it over.
-    #[error("{0}")]
+    #[error("shard 0 halted: {0}; see `klamm storage check`")]
     Halted(Halt),
 }
 

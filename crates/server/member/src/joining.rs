@@ -29,6 +29,10 @@ const ELECTION_STAGGER: Duration = Duration::from_millis(1500);
 const STAGGER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a broker waits for another broker with the same id to be fenced.
 const ID_TAKEN_WAIT_MAX: Duration = Duration::from_secs(8);
+/// The same limit, if that broker does not respond.
+const FENCING_WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long a broker that may have a copy of the metadata waits for a running broker to become the controller.
+const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(20);
 /// The shortest and longest wait after a lost race for shard 0. The wait grows with the attempt's duration, not with failures.
 const ELECTION_DELAY_MIN: Duration = Duration::from_secs(1);
 const ELECTION_DELAY_MAX: Duration = Duration::from_secs(10);
@@ -156,7 +160,7 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
     let mut store = stores.meta(ShardId::CLUSTER).await?;
     let role = loop {
         registration.id = settings.id.unwrap_or(-1);
-        let previous = match find_controller(&env, &*stores, &store, &registration).await? {
+        let previous = match find_controller(&env, &*stores, &store, &settings, &registration).await? {
             ControllerSearch::Controller(id, follower) => {
                 registration.id = id;
                 image.publish(Arc::new(follower.machine().clone()));
@@ -259,14 +263,6 @@ async fn load_and_verify(
         };
         let refusal = match verified.await {
             Ok(comparison) => {
-                if stores.has_remote()
-                    && let Some(address) = find_lone_broker(env, cluster, registration).await
-                {
-                    return Err(OpenError(format!(
-                        "store.meta is a copy of the data directory of the broker at {address}, which is running; stop that broker first"
-                    ))
-                    .into());
-                }
                 let unshared = (!stores.are_shared()).then(|| OpenError(STORES_NOT_SHARED.to_owned()));
                 let Some(difference) = comparison.moved.or(unshared) else { return Ok(follower) };
                 let Some(id) = find_running_broker(env, cluster, &registration.peer).await else {
@@ -300,16 +296,20 @@ async fn wait_for_store(error: &VerifyError) {
 /// Returns a registered broker that responds. `own_peer` is the caller's peer address, at which no other broker can listen.
 pub async fn find_running_broker(env: &Env, cluster: &Cluster, own_peer: &str) -> Option<BrokerId> {
     let others = cluster.brokers().map(|broker| &broker.registration);
-    let probes =
-        others.filter(|other| !other.peer.is_empty() && other.peer != own_peer).map(|other| async move {
-            let stranger = Registration { id: -1, incarnation: [0; 16], ..other.clone() };
-            is_reachable(env, &stranger, other, cluster).await.then_some(other.id)
-        });
+    let probes = others
+        .filter(|other| !other.peer.is_empty() && other.peer != own_peer)
+        .map(|other| async move { responds(env, other, cluster).await.then_some(other.id) });
     join_all(Vec::from_iter(probes)).await.into_iter().flatten().next()
 }
 
-/// Returns the address of the cluster's broker, if it has no peers and responds to clients.
-async fn find_lone_broker(env: &Env, cluster: &Cluster, own: &Registration) -> Option<String> {
+async fn responds(env: &Env, broker: &Registration, cluster: &Cluster) -> bool {
+    let stranger = Registration { id: -1, incarnation: [0; 16], ..broker.clone() };
+    is_reachable(env, &stranger, broker, cluster).await
+}
+
+/// Returns the address of the cluster's broker, if it has no peers and responds to clients. A secured broker does not tell its cluster's id,
+/// so its open port has to suffice.
+async fn find_lone_broker(env: &Env, cluster: &Cluster, own: &Settings) -> Option<String> {
     let other = &cluster.broker(cluster.controller()?)?.registration;
     if !other.peer.is_empty() || (&other.host, other.port) == (&own.host, own.port) {
         return None;
@@ -317,8 +317,11 @@ async fn find_lone_broker(env: &Env, cluster: &Cluster, own: &Registration) -> O
     let address = format!("{}:{}", other.host, other.port);
     timeout(PROBE_TIMEOUT, env.net.connect(&address)).await.ok()?.ok()?;
     let client = Client::new(env.clone(), Options { bootstrap: vec![address.clone()], ..Options::default() });
-    let metadata = timeout(PROBE_TIMEOUT, Box::pin(client.refresh(Some(&[]), false))).await.ok()?.ok()?;
-    (metadata.cluster_id == Some(Uuid(cluster.id()?).to_string())).then_some(address)
+    let is_running = match timeout(REGISTER_TIMEOUT, Box::pin(client.refresh(Some(&[]), false))).await {
+        Ok(Ok(metadata)) => metadata.cluster_id == Some(Uuid(cluster.id()?).to_string()),
+        _ => own.is_secured,
+    };
+    is_running.then_some(address)
 }
 
 /// Registers with the controller, if there is one.
@@ -326,12 +329,49 @@ async fn find_controller(
     env: &Env,
     stores: &dyn Stores,
     store: &ShardStore,
+    settings: &Settings,
     registration: &Registration,
 ) -> Result<ControllerSearch, JoinFailure> {
     let mut follower = load_and_verify(env, stores, store, registration).await?;
+    if stores.has_remote()
+        && let Some(address) = find_lone_broker(env, follower.machine(), settings).await
+    {
+        return Err(OpenError(format!(
+            "this cluster's broker is running at {address} with a data directory of its own, so no other can use its stores or a copy of \
+             that directory; stop it first"
+        ))
+        .into());
+    }
     if !stores.are_shared() {
         return Ok(ControllerSearch::NotFound { last: PreviousController::default() });
     }
+    let began = env.clock.monotonic();
+    loop {
+        let last = match register(env, &mut follower, registration).await? {
+            Ok(id) => return Ok(ControllerSearch::Controller(id, Box::new(follower))),
+            Err(last) => last,
+        };
+        // A running broker soon becomes the controller. That shows in the real metadata, but not in a copy.
+        let cluster = follower.machine();
+        if !stores.has_other_metadata_url(cluster)
+            || find_running_broker(env, cluster, &registration.peer).await.is_none()
+        {
+            return Ok(ControllerSearch::NotFound { last });
+        }
+        if env.clock.monotonic() > began + SUCCESSOR_WAIT_MAX {
+            return Err(OpenError(METADATA_IS_COPY.to_owned()).into());
+        }
+        sleep(BACKOFF.initial()).await;
+        replay_metadata(&mut follower).await?;
+    }
+}
+
+/// Returns the id with which the controller has registered this broker, or the controller that is gone.
+async fn register(
+    env: &Env,
+    follower: &mut Follower<Cluster>,
+    registration: &Registration,
+) -> Result<Result<BrokerId, PreviousController>, JoinFailure> {
     let began = env.clock.monotonic();
     let (configured, mut registration) = (registration.id, registration.clone());
     if configured < 0 {
@@ -342,9 +382,7 @@ async fn find_controller(
         // Check this before anything is written, because a takeover would depose the controller.
         cluster.check_level_support(&registration).map_err(LoadError::Unsupported)?;
         let controller = cluster.controller().and_then(|id| cluster.broker(id));
-        let nobody = |incarnation| {
-            Ok(ControllerSearch::NotFound { last: PreviousController { incarnation, seen: Some(seen) } })
-        };
+        let nobody = |incarnation| Ok(Err(PreviousController { incarnation, seen: Some(seen) }));
         let (Some(controller), Some(secret)) = (controller, cluster.secret()) else { return nobody(None) };
         let current = &controller.registration;
         let incarnation = Some(current.incarnation);
@@ -357,14 +395,21 @@ async fn find_controller(
         let peers = Peers::new(env.clone(), me);
         match peers.request(Register, &address, &registration, REGISTER_TIMEOUT).await {
             Ok(Ok(id)) => {
-                replay_to_own_registration(&mut follower, id, registration.incarnation).await?;
-                return Ok(ControllerSearch::Controller(id, Box::new(follower)));
+                replay_to_own_registration(follower, id, registration.incarnation).await?;
+                return Ok(Ok(id));
             }
             // The broker with the same id may have stopped a moment ago.
             Ok(Err(_)) if env.clock.monotonic() < began + ID_TAKEN_WAIT_MAX => sleep(BACKOFF.initial()).await,
             // Two live brokers advertise the same address, so register without the id that was found for it.
             Ok(Err(_)) if registration.id != configured => registration.id = configured,
-            Ok(Err(IdTaken { peer })) => return Err(JoinError::IdTaken { id: registration.id, peer }.into()),
+            Ok(Err(IdTaken { peer })) => {
+                // A busy controller needs longer to fence a broker that is gone.
+                let holder = Registration { peer: peer.clone(), ..registration.clone() };
+                if env.clock.monotonic() > began + FENCING_WAIT_MAX || responds(env, &holder, cluster).await {
+                    return Err(JoinError::IdTaken { id: registration.id, peer }.into());
+                }
+                sleep(BACKOFF.initial()).await;
+            }
             Err(PeerError::BadResponse(corrupt)) => {
                 return Err(LoadError::BadResponse(corrupt).into());
             }
@@ -379,7 +424,7 @@ async fn find_controller(
                     "the controller does not answer; if it runs, check the network, and its peer.host and peer.listen"
                 );
                 sleep(CONTROLLER_PROGRESS_WAIT).await;
-                replay_metadata(&mut follower).await?;
+                replay_metadata(follower).await?;
                 if follower.next() == seen || planted(Bug::SeizeMetadata) {
                     return nobody(incarnation);
                 }

@@ -42,7 +42,7 @@ use crate::{
     follower,
     host::{HostError, ShardHost},
     joining::Role,
-    storage::{guard_remote_stores, mark_ends, metadata_end, watch_stores},
+    storage::{mark_ends, mark_metadata_changes, metadata_end, watch_labels, watch_stores},
     timing::KEEPALIVE_INTERVAL,
 };
 
@@ -285,8 +285,12 @@ impl Member {
         if state.common.stores.has_remote() {
             let state = Arc::clone(&state);
             tasks.push(tokio::spawn(async move {
-                state.fail(guard_remote_stores(&state.common, state.metadata.is_none()).await.into()).await;
+                state.fail(watch_labels(&state.common).await.into()).await;
             }));
+        }
+        if state.common.stores.has_remote() && state.metadata.is_none() {
+            let state = Arc::clone(&state);
+            tasks.push(tokio::spawn(async move { mark_metadata_changes(&state.common).await }));
         }
         if server.is_some() {
             let watched = Arc::clone(&state);

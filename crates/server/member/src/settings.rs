@@ -39,6 +39,8 @@ pub struct Settings {
     pub shards_min: usize,
     /// The number of shards per live broker for each durable storage class (`klamm.shards.per.broker`).
     pub shards_per_broker: BTreeMap<StorageClass, usize>,
+    /// Whether the first listener needs TLS or SASL.
+    pub is_secured: bool,
     /// The size at which a journal file is complete, in bytes.
     pub file_bytes: u64,
     /// How long segments that no checkpoint refers to are kept (`klamm.sweep.grace.ms`).
@@ -146,6 +148,8 @@ pub trait Stores: Send + Sync + 'static {
         ends: &JournalEnds,
         scope: MarkScope,
     ) -> Result<(), VerifyError>;
+    /// Returns whether this broker reaches the metadata at another URL than the recorded one, where a copy may be.
+    fn has_other_metadata_url(&self, cluster: &Cluster) -> bool;
     /// Returns whether the broker depends on an object store or a database.
     fn has_remote(&self) -> bool;
     /// Returns the number of shards that a storage class needs so that each of its directories gets its share of `wanted`.

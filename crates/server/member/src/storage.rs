@@ -15,7 +15,9 @@ use crate::{JournalEnds, MarkScope, OpenError, StoreComparison, Stores, VerifyEr
 const COMPARE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 /// How long a broker waits for its end marks.
 const MARK_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a broker that writes reads the labels again, and a controller marks the end of the metadata.
+/// The shortest time between two marks of the metadata.
+const MARK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a broker that writes reads the labels again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Labels the stores and records them in the metadata, unless that is done already.
@@ -67,17 +69,26 @@ async fn compare_stores(common: &MemberContext, image: &Cluster) -> Result<bool,
     Ok(!bind_stores(&*common.stores, &metadata, image).await?.is_partial)
 }
 
-/// Marks the end of the metadata as it grows. Returns if a store has lost its label, so that no more records are acknowledged into it.
-pub(crate) async fn guard_remote_stores(common: &MemberContext, marks_metadata: bool) -> OpenError {
-    let (mut marked, mut checked) = (None, common.host.durable_slots().await);
+/// Marks the end of the metadata after each change, while this broker is the controller.
+pub(crate) async fn mark_metadata_changes(common: &MemberContext) {
+    let (mut changes, mut marked) = (common.local_shards.image.changes(), None);
     loop {
-        if let Some(end) = common.local_shards.cluster().ok().as_ref().and_then(metadata_end)
-            && marks_metadata
-            && marked != Some(end)
-            && mark_ends(common, &[(ShardId::CLUSTER, end)].into(), MarkScope::OtherStores).await
-        {
+        let end = common.local_shards.cluster().ok().as_ref().and_then(metadata_end);
+        let Some(end) = end.filter(|end| marked != Some(*end)) else {
+            let _ = timeout(RECHECK_INTERVAL, changes.changed()).await;
+            continue;
+        };
+        if mark_ends(common, &[(ShardId::CLUSTER, end)].into(), MarkScope::OtherStores).await {
             marked = Some(end);
         }
+        sleep(MARK_INTERVAL).await;
+    }
+}
+
+/// Returns if a store has lost its label, so that no more records are acknowledged into it.
+pub(crate) async fn watch_labels(common: &MemberContext) -> OpenError {
+    let mut checked = common.host.durable_slots().await;
+    loop {
         sleep(RECHECK_INTERVAL).await;
         let slots = common.host.durable_slots().await;
         if std::mem::replace(&mut checked, slots) != slots && lost_label(common).await.is_some() {

@@ -109,7 +109,7 @@ pub async fn prune(archive: &Archive, policy: &PrunePolicy) -> Result<PruneOutco
         unfinished.iter().find(|(_, cluster)| kept.iter().all(|(_, other)| other != cluster))
     {
         return Err(
-            archive.error(format!("no backup of cluster {cluster} is listed, so no part was deleted"))
+            archive.error(format!("no backup of cluster {cluster} is listed, so no part was deleted; if none is left, move the files in {PRUNING_FOLDER} back to {MANIFESTS_FOLDER}"))
         );
     }
     // The manifests are read again, so that only one is in memory at a time.

@@ -82,11 +82,17 @@ fn a_backup_does_not_build_on_parts_that_are_being_pruned() {
     let manifest = fixture.files("manifests").remove(0);
     let moved = manifest.to_str().unwrap().replace("/manifests/", "/pruning/");
     fs::create_dir_all(moved.rsplit_once('/').unwrap().0).unwrap();
-    fs::rename(manifest, moved).unwrap();
+    fs::rename(&manifest, &moved).unwrap();
     fails(&source, &format!("klamm backup create {}", fixture.archive), &["klamm backup prune"]);
     assert_eq!(fixture.files("manifests").len(), 0);
-    source.run(&format!("klamm backup prune {} --keep-last 1", fixture.archive));
+    // A prune keeps the newest backup, so this archive looks like one whose listing is short.
+    let prune = format!("klamm backup prune {} --keep-last 1", fixture.archive);
+    fails(&source, &prune, &["no part was deleted"]);
+    fs::rename(&moved, &manifest).unwrap();
     fixture.back_up(&source);
+    fs::rename(&manifest, &moved).unwrap();
+    source.run(&prune);
+    assert_eq!(fixture.files("pruning").len(), 0);
     source.run(&format!("klamm backup verify {}", fixture.archive));
 }
 

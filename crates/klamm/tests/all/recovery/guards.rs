@@ -1,6 +1,6 @@
 //! The repair commands reject unsuitable directories, and change nothing without a confirmation.
 
-use std::{fs, net::TcpListener};
+use std::fs;
 
 use klamm_testing::{command, not_run};
 
@@ -62,10 +62,11 @@ fn nothing_changes_without_a_confirmation() {
 #[test]
 fn newer_data_and_other_stores_are_refused() {
     let work_dir = damaged();
-    let server = TcpListener::bind("127.0.0.1:0").unwrap();
-    let line =
-        format!("storage salvage --yes --meta file:data --log redis://{}", server.local_addr().unwrap());
-    check_fails(&work_dir, &line, "only folders can");
+    check_fails(
+        &work_dir,
+        "storage salvage --yes --data data --index file:index",
+        "must have its snapshots in it",
+    );
     check_fails(&work_dir, "storage salvage --data elsewhere --yes", "has no data of Klamm");
     assert!(!work_dir.path("elsewhere").exists());
     fs::write(work_dir.path("data/format"), "klamm data format 999\n").unwrap();

@@ -171,7 +171,7 @@ fn old_or_cloned_metadata_is_refused() {
     let Some(server) = start_s3() else { return };
     let folder = TempDir::new();
     let stores = |meta: &str| {
-        [folder.file(meta).display().to_string(), prefix(&server, "one"), prefix(&server, "one")]
+        [format!("file:{}", folder.file(meta).display()), prefix(&server, "one"), prefix(&server, "one")]
     };
     let broker = fill(&stores("current"));
     assert!(

@@ -81,6 +81,7 @@ impl StartContext<'_> {
             version: version_with_levels(env!("CARGO_PKG_VERSION"), FormatLevel::FIRST..=level_max),
             initial_format_level: self.stores.initial_level,
             classes,
+            is_secured: listeners[0].0.protocol.has_tls() || listeners[0].0.protocol.has_sasl(),
             file_bytes: config.klamm_journal_file_bytes,
             sweep_grace: Duration::from_millis(match config.klamm_erase_interval_ms {
                 0 => config.klamm_sweep_grace_ms,

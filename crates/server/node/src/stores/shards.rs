@@ -82,6 +82,13 @@ impl klamm_member::Stores for Stores {
         self.write_marks(cluster, ends, scope).await.map_err(unavailable)
     }
 
+    fn has_other_metadata_url(&self, cluster: &Cluster) -> bool {
+        let recorded = cluster.store_bindings().remove(&roles::Role::Meta.name());
+        recorded
+            .zip(self.configured().first())
+            .is_some_and(|(recorded, own)| recorded.location != own.location())
+    }
+
     fn has_remote(&self) -> bool {
         !self.essential_urls(MarkScope::AllStores).is_empty()
     }

@@ -61,6 +61,12 @@ fn end_partition_transactions(
     let cluster = &shards.metadata.machine;
     for state in shards.partitions.values_mut() {
         let mut aborted = state.trace.aborted.clone();
+        report.at_risk.extend(aborted.iter().filter(|(id, ..)| cluster.partition(*id).is_some()).map(|(id, _, first)| {
+            format!(
+                "{}: the transaction from offset {first} may have been committed; only its records before the lost offsets are hidden",
+                partition_name(cluster, *id)
+            )
+        }));
         let mut open = Vec::new();
         for (id, partition) in state.machine.iter() {
             open.extend(

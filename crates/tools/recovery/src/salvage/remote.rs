@@ -146,6 +146,9 @@ pub async fn salvage_remote(
     }
     if shards.metadata.loss.is_some() {
         report.at_risk.push(
+            "records that an outdated retention deletes: start with log.retention.check.interval.ms=86400000 until you have checked it".to_owned(),
+        );
+        report.at_risk.push(
             "all topics, if --meta is wrong or a broker still runs: only intact metadata can show that, so check both first".to_owned(),
         );
     }
