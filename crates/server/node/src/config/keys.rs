@@ -261,7 +261,7 @@ keys! {
     store_log: String, "store.log" = "", Kind::Stores;
     /// The store for snapshots and indexes. Empty: the first of store.
     store_index: String, "store.index" = "", Kind::Stores;
-    /// Accepts the configured stores in place of the cluster's stores with these names, which a refused start prints.
+    /// The cluster's stores that the configured ones replace, by the names that a refused start prints.
     store_replace: String, "store.replace" = "", Kind::Text;
     /// The peer addresses of all brokers of a cluster on local disks: a:9093,b:9093,c:9093.
     cluster_brokers: String, "cluster.brokers" = "", Kind::Text;

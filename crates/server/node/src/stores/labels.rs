@@ -136,6 +136,10 @@ impl Stores {
     ) -> Result<StoreComparison, VerifyError> {
         let (bindings, count) = (cluster.store_bindings(), self.configured().len());
         let mut comparison = StoreComparison::default();
+        // On a full disk, shard 0 may have refused to initialize the cluster.
+        if writes && cluster.id().is_none() {
+            return Ok(comparison);
+        }
         if self.labels.matched.lock().as_ref() != Some(&bindings) {
             let compare = |(stores, labels): (Vec<_>, Labels)| {
                 let differences =
