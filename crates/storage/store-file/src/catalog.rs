@@ -95,6 +95,15 @@ impl Catalog {
         files.filter_map(|(first, file)| Some(first..file.slots_end?)).collect()
     }
 
+    /// Returns the slot ranges of all files and merged segments but one. That of the active file is empty.
+    pub(crate) fn slot_ranges_except(&self, skipped: Option<SegmentId>) -> Vec<Range<Slot>> {
+        let files = self
+            .iter()
+            .map(|(first, file)| (SegmentId::sealed(first), first..file.slots_end.unwrap_or(first)));
+        let all = files.chain(self.merged.iter().map(|(id, trailer)| (*id, trailer.slots.clone())));
+        all.filter(|(id, _)| Some(*id) != skipped).map(|(_, slots)| slots).collect()
+    }
+
     /// Returns the trailer of a sealed or merged segment.
     pub(crate) fn segment(&self, id: SegmentId) -> Option<&Trailer> {
         match id.generation {

@@ -12,6 +12,7 @@
 //! - `catalog` and `keys` are the in-memory index, which can be rebuilt.
 //! - `driver`, `segments` and `snapshots` implement the three traits of `klamm-store`.
 //! - `merge` writes the needed batches of several segments into one. `reorder` uses it to sort a cold segment by partition.
+//! - `deletions` records which segments were deleted, to tell them from lost ones.
 //! - `read` reads bytes, in the ranges that `coalesce` plans. `read_ahead` loads a partition's next batches from merged segments.
 //! - [`offline`] reads and encodes single files for repairs.
 //! - `space` monitors the disk's free space.
@@ -25,6 +26,7 @@
 mod ahead;
 mod catalog;
 mod coalesce;
+mod deletions;
 mod driver;
 mod error;
 mod flush;

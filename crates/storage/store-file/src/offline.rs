@@ -9,6 +9,7 @@ mod raw_file;
 
 use std::{
     io,
+    ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -22,8 +23,10 @@ pub use self::{
     encode::{encode_chunk, encode_head, encode_journal, encode_segment},
     raw_file::{RawEntry, RawFile, RecoveredIndex},
 };
+pub use crate::deletions::DELETIONS_FILE;
 use crate::{
     OpenError,
+    deletions::find_lost_slots,
     format::{
         FormatError, chunk, head, name,
         trailer::{self, TRAILER_BYTES, Trailer},
@@ -96,6 +99,18 @@ pub async fn list_files(
         files.push(ListedFile { id, path, shard, trailer: found.filter(is_own) });
     }
     Ok(files)
+}
+
+/// Returns the slots of the segments that are missing, although they were not deleted. Returns None if [`DELETIONS_FILE`] is not valid.
+pub async fn list_lost_slots(
+    disk: &dyn Disk,
+    folder: &Path,
+    files: &[ListedFile],
+) -> Option<Vec<Range<Slot>>> {
+    let starts = files.iter().skip(1).map(|next| next.id.first).chain([Slot(u64::MAX)]);
+    let present =
+        files.iter().zip(starts).map(|(file, next)| file.id.first..file.sealed_end().unwrap_or(next));
+    find_lost_slots(disk, folder, present.collect()).await
 }
 
 /// Lists the names of the snapshot chunks in a shard's directory.

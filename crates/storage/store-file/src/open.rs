@@ -21,6 +21,7 @@ use self::{
 use crate::{
     FatalHandler, FileStore, OpenError, Options,
     catalog::{Catalog, JournalFile},
+    deletions::{DELETIONS_FILE, check_segments},
     format::{
         file_header::FILE_HEADER_BYTES,
         head::{self, Heads},
@@ -111,6 +112,9 @@ impl FileStore {
             }
             next = slots_end.unwrap_or(file.first);
         }
+        if head.is_some() {
+            check_segments(&*disk, folder, catalog.slot_ranges_except(None)).await?;
+        }
         let writer = match active {
             Some((file, handle, scan)) => resume_active_file(&disk, file, handle, &scan, &options).await?,
             None => create_active_file(&disk, &journal, shard, next, &options, &mut catalog).await?,
@@ -187,8 +191,8 @@ async fn recover_file(
 
 async fn remove_temporary_files(disk: &Arc<dyn Disk>, folder: &Path) -> Result<(), OpenError> {
     for name in disk.list(folder).await.map_err(OpenError::io("list", folder))? {
-        if name.ends_with(".tmp") {
-            let path = folder.join(name);
+        let path = folder.join(&name);
+        if name.ends_with(".tmp") && !path.ends_with(DELETIONS_FILE) {
             disk.remove(&path).await.map_err(OpenError::io("remove", &path))?;
         }
     }

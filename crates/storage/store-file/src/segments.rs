@@ -74,6 +74,7 @@ impl Segments for FileStore {
         let _guard = self.seal_lock.lock().await;
         let id = SegmentId::sealed(slots.start);
         self.shared.wait_until_durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
+        self.record_deletions(None).await?;
         let (file, entries_end) = self.resolve_positions(id, &slots, &mut batches).await?;
         let (mut index, extents) = encode_blocks(entries_end, &batches);
         let directory_at = entries_end + index.len() as u64;
@@ -175,6 +176,7 @@ impl Segments for FileStore {
     async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
         let _guard = self.seal_lock.lock().await;
         self.shared.wait_until_durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
+        self.record_deletions(Some(id)).await?;
         if id.generation > 0 {
             return self.delete_merged(id).await;
         }

@@ -1,6 +1,7 @@
 //! `FileStore` and its options: construction, the background tasks, and shutdown.
 
 use std::{
+    ops::Range,
     path::Path,
     sync::{
         Arc,
@@ -9,7 +10,7 @@ use std::{
 };
 
 use klamm_env::{ChainedTask, Disk, Gate};
-use klamm_model::ShardId;
+use klamm_model::{ShardId, Slot};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -82,6 +83,8 @@ pub struct FileStore {
     pub(crate) seal_lock: tokio::sync::Mutex<()>,
     pub(crate) snapshot_lock: tokio::sync::Mutex<()>,
     pub(crate) merge_lock: Arc<tokio::sync::Mutex<()>>,
+    /// The slots that this process last wrote to the record of deletions.
+    pub(crate) recorded_deletions: Mutex<Option<Vec<Range<Slot>>>>,
     tasks: Mutex<Vec<ChainedTask>>,
 }
 
@@ -139,6 +142,7 @@ impl FileStore {
             seal_lock: tokio::sync::Mutex::default(),
             snapshot_lock: tokio::sync::Mutex::default(),
             merge_lock: Arc::default(),
+            recorded_deletions: Mutex::default(),
             tasks: Mutex::new(tasks),
         }
     }

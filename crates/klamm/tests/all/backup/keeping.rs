@@ -113,6 +113,8 @@ fn a_lost_segment_fails_the_backup_and_degrades_health() {
     });
     drop(source);
     fs::remove_file(&segments()[1]).unwrap();
+    // A broker starts only if it has no record of the deletions, as after an upgrade.
+    fs::remove_file(fixture.folder.file("source/shard-0001/journal/deleted-slots.tmp")).unwrap();
     let http = format!("127.0.0.1:{}", super::free_port());
     let source = fixture.broker("source", &format!("--http {http}"));
     let create = format!("klamm backup create {}", fixture.archive);

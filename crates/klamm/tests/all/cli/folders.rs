@@ -173,6 +173,8 @@ fn missing_segment_is_reported() {
     work_dir.serve("topic list").unwrap();
     assert!(!work_dir.log().contains("a segment is missing"));
     work_dir.rename("d/shard-0001/journal/00000000000000000000.log", "away");
-    work_dir.serve("topic list").unwrap();
+    work_dir.serve("topic list").unwrap_err();
     assert!(work_dir.log().contains("a segment is missing"), "{}", work_dir.log());
+    work_dir.rename("away", "d/shard-0001/journal/00000000000000000000.log");
+    work_dir.serve("topic list").unwrap();
 }

@@ -134,7 +134,6 @@ fn a_damaged_head_snapshot_or_index_loses_nothing() {
     }
 }
 
-/// A broker starts despite this damage, and fails or skips only when it reads the affected records.
 #[test]
 fn a_damaged_or_missing_segment_becomes_a_gap() {
     let filled = FilledDir::new();
@@ -142,9 +141,34 @@ fn a_damaged_or_missing_segment_becomes_a_gap() {
     assert!((1..=300).contains(&filled.check(&batch)));
 
     let missing = filled.damaged(|_, files| fs::remove_file(&files[1]).unwrap());
-    drop(missing.start());
-    assert!(missing.log("data").contains("`klamm storage salvage`"));
-    assert!((1000..1400).contains(&filled.check(&missing)));
+    let of_earlier_release = missing.copy();
+    assert!((1000..1400).contains(&filled.check_refused(&missing)));
+
+    fs::remove_file(of_earlier_release.path(JOURNAL).join("deleted-slots.tmp")).unwrap();
+    drop(of_earlier_release.start());
+    assert!(of_earlier_release.log("data").contains("`klamm storage salvage`"));
+    assert!((1000..1400).contains(&filled.check(&of_earlier_release)));
+}
+
+#[test]
+fn a_missing_compacted_segment_is_noticed() {
+    let work_dir = WorkDir::new();
+    let broker = work_dir.ready("data", work_dir.launch("data", &["-c", "log.cleaner.backoff.ms=100"]));
+    broker
+        .run("klamm topic create t -c cleanup.policy=compact -c max.compaction.lag.ms=100 -c segment.ms=100");
+    broker.run("for run in $(seq 9); do seq -f \"%0998g:$run\" 300 | klamm produce t -q -K :; done");
+    wait_until("the compaction", || {
+        read(&broker, "t").lines().count() == 300 && !work_dir.path(FIRST_FILE).exists()
+    });
+    drop(broker);
+    let mut segments = work_dir.list(JOURNAL, ".log");
+    segments.pop();
+    segments.extend(work_dir.list(JOURNAL, ".seg"));
+    segments.iter().for_each(|segment| fs::remove_file(segment).unwrap());
+    work_dir.klamm("storage check --data data").unwrap_err();
+    work_dir.check_refused();
+    assert!(section(&work_dir.salvage(), "Lost")[0].starts_with("t-0: offsets 0 to 2699"));
+    assert_eq!(read(&work_dir.start(), "t"), "");
 }
 
 #[test]

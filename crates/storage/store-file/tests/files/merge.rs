@@ -240,7 +240,7 @@ fn journal_file_names(temp: &Temp) -> Vec<String> {
     let journal_file_names = std::fs::read_dir(temp.path().join("journal")).unwrap();
     let mut journal_file_names: Vec<_> =
         journal_file_names.map(|item| item.unwrap().file_name().into_string().unwrap()).collect();
-    journal_file_names.retain(|name| !name.starts_with("next-"));
+    journal_file_names.retain(|name| !name.starts_with("next-") && name != "deleted-slots.tmp");
     journal_file_names.sort();
     journal_file_names
 }

@@ -10,8 +10,8 @@ use klamm_partition::Partitions;
 use klamm_shard::{Checkpoint, chunk_position};
 use klamm_store::{EntryHash, EntryKind, Head, Key, SegmentId};
 use klamm_store_file::offline::{
-    ListedFile, RawFile, chunk_path, encode_chunk, encode_head, encode_journal, journal_path, list_chunks,
-    list_files,
+    DELETIONS_FILE, ListedFile, RawFile, chunk_path, encode_chunk, encode_head, encode_journal, journal_path,
+    list_chunks, list_files, list_lost_slots,
 };
 
 use super::{
@@ -30,6 +30,7 @@ use crate::{
 };
 
 const HEAD_MARKER_FILE: &str = "head";
+const MISSING_SEGMENT: &str = "a segment is missing";
 
 /// The files of one shard, and the damage that was found in them.
 pub(super) struct ShardFiles {
@@ -92,6 +93,16 @@ impl ShardFiles {
             batches,
             fillers: Default::default(),
         });
+        let lost = list_lost_slots(disk, &path, &files).await;
+        obsolete.extend(lost.is_some().then(|| DELETIONS_FILE.to_owned()));
+        for slots in lost.unwrap_or_default() {
+            if found.is_empty() {
+                found.push(format!("{}: {MISSING_SEGMENT}", path.display()));
+            }
+            if let Some(next) = segments.iter_mut().find(|segment| segment.slots.start >= slots.end) {
+                next.has_loss = true;
+            }
+        }
         let has_log_starts = !lost_snapshot || state.loss.is_none();
         let files =
             Self { found, shard, folder: number, path, segments, coverage, obsolete, end, has_log_starts };
@@ -128,7 +139,7 @@ impl ShardFiles {
     pub(super) fn fill_gaps(&mut self, machine: &Partitions) -> Vec<LostOffsetRange> {
         let gaps = self.coverage.fill_gaps(machine, self.has_log_starts, &mut self.segments);
         if self.has_log_starts && gaps.iter().any(|gap| !gap.is_near_damage) {
-            self.add_finding("a segment is missing");
+            self.add_finding(MISSING_SEGMENT);
         }
         gaps
     }
