@@ -7,13 +7,14 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten};
-use klamm_store_remote::{Failure, READ_AHEAD_ENTRIES, append_max, backoff, retry};
+use klamm_store_remote::{Failure, NewestEntry, READ_AHEAD_ENTRIES, append_max, backoff, retry};
 use tokio_postgres::types::Type;
 
 use crate::{server::ServerConnections, session::Arguments};
 
-const INSERT_ROW_SQL: &str =
-    "INSERT INTO journal VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING RETURNING true";
+/// Inserts a row, and returns whether another one exists.
+const INSERT_ROW_SQL: &str = "INSERT INTO journal VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING \
+    RETURNING EXISTS (SELECT FROM journal WHERE shard = $1 AND key_epoch = $5 AND slot = $6)";
 /// Confirms that a row is durable by locking it. The lock is written to the WAL, so the commit waits until the synchronous standbys have it
 /// and everything before it.
 const CONFIRM_DURABLE_SQL: &str = "SELECT true FROM journal WHERE shard = $1 AND key_epoch = $2 AND slot = $3 \
@@ -36,6 +37,7 @@ const DELETE_BATCH_MAX: usize = 100;
 pub(crate) struct PostgresDriver {
     server: Arc<ServerConnections>,
     shard: i64,
+    newest: NewestEntry,
 }
 
 /// The result of a get with a size limit: the value if it fits, or else its size in bytes.
@@ -46,11 +48,17 @@ enum GetOutcome {
 
 impl PostgresDriver {
     pub(crate) fn new(server: Arc<ServerConnections>, shard: ShardId) -> Self {
-        Self { server, shard: i64::from(shard.0) }
+        Self { server, shard: i64::from(shard.0), newest: NewestEntry::default() }
     }
 
-    /// Runs `INSERT_ROW_SQL` or `CONFIRM_DURABLE_SQL`, and returns whether it wrote or locked a row.
-    async fn write_once(&self, sql: &str, name: Name, value: &[u8]) -> Result<bool, Failure> {
+    /// Runs `INSERT_ROW_SQL` or `CONFIRM_DURABLE_SQL`. Returns the statement's result if it wrote or locked a row.
+    async fn write_once(
+        &self,
+        sql: &str,
+        name: Name,
+        value: &[u8],
+        more: &Arguments<'_>,
+    ) -> Result<Option<bool>, Failure> {
         let (key_epoch, slot) = name_to_key_columns(name);
         let arguments: &Arguments<'_> = &[
             (&self.shard, Type::INT8),
@@ -58,7 +66,11 @@ impl PostgresDriver {
             (&slot, Type::INT8),
             (&value, Type::BYTEA),
         ];
-        Ok(!self.server.query_on_append_connection(value.len() as u64, sql, arguments).await?.is_empty())
+        let rows = self
+            .server
+            .query_on_append_connection(value.len() as u64, sql, &[arguments, more].concat())
+            .await?;
+        Ok(rows.first().map(|row| row.get(0)))
     }
 
     async fn get_once(&self, name: Name, bytes_max: u64) -> Result<GetOutcome, Failure> {
@@ -122,15 +134,16 @@ fn name(key_epoch: i64, slot: i64) -> Name {
 #[async_trait]
 impl Driver for PostgresDriver {
     async fn put(&self, name: Name, value: Value, _: Written) -> Result<(), PutError> {
-        if self.write_once(INSERT_ROW_SQL, name, &flatten(value)).await? {
-            Ok(())
-        } else {
-            Err(PutError::Exists)
-        }
+        let newest = self.newest.get();
+        let (key_epoch, slot) = name_to_key_columns(newest.map_or(name, Name::Entry));
+        let lookup: &Arguments<'_> = &[(&key_epoch, Type::INT8), (&slot, Type::INT8)];
+        let has_newest =
+            self.write_once(INSERT_ROW_SQL, name, &flatten(value), lookup).await?.ok_or(PutError::Exists)?;
+        self.newest.complete_put(self, name, newest.filter(|_| !has_newest)).await
     }
 
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
-        Ok(retry(|| self.write_once(CONFIRM_DURABLE_SQL, name, prefix)).await?)
+        Ok(retry(|| self.write_once(CONFIRM_DURABLE_SQL, name, prefix, &[])).await?.is_some())
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
@@ -155,6 +168,7 @@ impl Driver for PostgresDriver {
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+        self.newest.forget(names);
         for batch in names.chunks(DELETE_BATCH_MAX) {
             retry(|| self.delete_once(batch)).await?;
         }

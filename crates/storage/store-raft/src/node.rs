@@ -54,7 +54,7 @@ pub(crate) struct Node {
     pub(crate) promised: Mutex<Option<(u64, Duration)>>,
     /// See [`DiskIdentity::peer_durable_slots`].
     pub(crate) peer_durable_slots: Mutex<BTreeMap<u64, u64>>,
-    /// What the peers had of each group when this broker started. It includes groups that this disk does not know.
+    /// The ends of the peers' logs when this broker started, by group. They include groups that this disk does not know.
     pub(crate) election_floors: Mutex<BTreeMap<u32, ElectionFloor>>,
     /// A cache of the disk of each single-replica group. These disks never change.
     pub(crate) single_replica_disks: Mutex<BTreeMap<u32, u64>>,

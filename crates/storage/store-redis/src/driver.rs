@@ -4,9 +4,12 @@
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use futures_util::future::try_join;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten};
-use klamm_store_remote::{Failure, READ_AHEAD_ENTRIES, append_max, backoff, retry, with_deadline};
+use klamm_store_remote::{
+    Failure, NewestEntry, READ_AHEAD_ENTRIES, append_max, backoff, retry, with_deadline,
+};
 use redis::{Cmd, FromRedisValue, cmd};
 
 use crate::server::{Server, TrafficKind};
@@ -26,12 +29,18 @@ pub(crate) struct RedisDriver {
     server: Arc<Server>,
     entries: String,
     heads: String,
+    newest: NewestEntry,
 }
 
 impl RedisDriver {
     pub(crate) fn new(server: Arc<Server>, shard: ShardId) -> Self {
         let shard = format!("{}:{{{}}}", server.prefix, shard.0);
-        Self { server, entries: format!("{shard}:entries"), heads: format!("{shard}:heads") }
+        Self {
+            server,
+            entries: format!("{shard}:entries"),
+            heads: format!("{shard}:heads"),
+            newest: NewestEntry::default(),
+        }
     }
 
     async fn query<T: FromRedisValue>(&self, bytes: u64, command: &Cmd) -> Result<T, Failure> {
@@ -114,8 +123,19 @@ impl Driver for RedisDriver {
         let value = flatten(value);
         let mut put = cmd("HSETNX");
         put.arg(self.hash_key_for(name)).arg(field(name)).arg(&value[..]);
-        let is_new = self.write(value.len() as u64, &put).await?;
-        if is_new { Ok(()) } else { Err(PutError::Exists) }
+        let newest = self.newest.get();
+        let mut lookup = cmd("HSTRLEN");
+        lookup.arg(&self.entries).arg(field(newest.map_or(name, Name::Entry)));
+        let mut line = self.server.connection_for(TrafficKind::Appends).await?;
+        let mut same_connection = line.connection.clone();
+        let calls = try_join(put.query_async(&mut line.connection), lookup.query_async(&mut same_connection));
+        let response = with_deadline(value.len() as u64, calls).await;
+        let (is_new, newest_bytes): (bool, u64) = self.server.convert_response(&line, response)?;
+        if !is_new {
+            return Err(PutError::Exists);
+        }
+        self.server.wait_for_replicas(&mut line).await?;
+        self.newest.complete_put(self, name, newest.filter(|_| newest_bytes == 0)).await
     }
 
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
@@ -140,6 +160,7 @@ impl Driver for RedisDriver {
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+        self.newest.forget(names);
         for same_hash in names.chunk_by(|one, other| self.hash_key_for(*one) == self.hash_key_for(*other)) {
             for batch in same_hash.chunks(DELETE_BATCH_MAX) {
                 retry(|| self.delete_once(batch)).await?;

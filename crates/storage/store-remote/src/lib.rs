@@ -1,6 +1,7 @@
 //! Deadlines and retries for calls to storage servers. Every call has a deadline, and idempotent calls are retried with backoff.
 //! Invariant: a call that the server refused is not retried.
 
+mod continuity;
 mod lines;
 
 use std::{future::Future, time::Duration};
@@ -9,6 +10,7 @@ use klamm_env::Backoff;
 use klamm_store::{BlobError, ConnectError, DriverError, PutError};
 use tokio::time::{sleep, timeout};
 
+pub use continuity::NewestEntry;
 pub use lines::{RoundRobinPool, SharedConnection};
 
 /// The base deadline of a call. The transfer time for the call's bytes is added to it.

@@ -68,7 +68,8 @@ async fn appends_until<D: Driver>(driver: &Arc<D>, is_over: &AtomicBool) -> Vec<
     panic!("nobody could append for {} lives; {} entries were acknowledged", u8::MAX, acknowledged.len());
 }
 
-/// Checks that a store that was restored from a backup is detected as damaged, once its owner has appended another entry.
+/// Checks that a store that was restored from a backup is detected as damaged, once its owner has appended another entry. A driver that
+/// notices the loss itself may fail that append.
 ///
 /// # Panics
 /// If the scan does not report the damage.
@@ -83,7 +84,8 @@ pub async fn old_state_is_noticed<D: Driver>(
     back_up.await;
     owner.append(&*journal, "c d").await;
     restore.await;
-    owner.append(&*journal, "e").await;
+    let appended = owner.try_append(&*journal, "e").await;
+    assert!(matches!(appended, Ok(_) | Err(crate::AppendError::Io(..))), "{appended:?}");
     let tail = journal_over(driver).tail().await;
     assert!(matches!(tail, Err(ReadError::Damaged { slot: Slot(3), .. })), "{tail:?}");
 }
