@@ -4,6 +4,7 @@
 mod accidents;
 mod cluster;
 mod cost;
+mod database_copies;
 mod disks;
 mod erasure;
 mod members;

@@ -33,6 +33,10 @@ const ID_TAKEN_WAIT_MAX: Duration = Duration::from_secs(8);
 const FENCING_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long a broker that may have a copy of the metadata waits for a running broker to become the controller.
 const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(20);
+/// How long a registered broker waits for the controller's mark.
+const MARK_WAIT_MAX: Duration = Duration::from_secs(15);
+/// The versions with which the releases up to 0.1.3 register.
+const VERSIONS_WITHOUT_MARKS: [&str; 2] = ["0.1.0", "0.1.3"];
 /// The shortest and longest wait after a lost race for shard 0. The wait grows with the attempt's duration, not with failures.
 const ELECTION_DELAY_MIN: Duration = Duration::from_secs(1);
 const ELECTION_DELAY_MAX: Duration = Duration::from_secs(10);
@@ -348,12 +352,15 @@ async fn find_controller(
     let began = env.clock.monotonic();
     loop {
         let last = match register(env, &mut follower, registration).await? {
-            Ok(id) => return Ok(ControllerSearch::Controller(id, Box::new(follower))),
+            Ok(id) => {
+                wait_for_marks(env, stores, &follower).await?;
+                return Ok(ControllerSearch::Controller(id, Box::new(follower)));
+            }
             Err(last) => last,
         };
         // A running broker soon becomes the controller. That shows in the real metadata, but not in a copy.
         let cluster = follower.machine();
-        if !stores.has_other_metadata_url(cluster)
+        if !stores.has_other_url(cluster)
             || find_running_broker(env, cluster, &registration.peer).await.is_none()
         {
             return Ok(ControllerSearch::NotFound { last });
@@ -363,6 +370,44 @@ async fn find_controller(
         }
         sleep(BACKOFF.initial()).await;
         replay_metadata(&mut follower).await?;
+    }
+}
+
+/// Waits until the controller has marked this broker's registration in its stores. A copy of a store never gets that mark.
+async fn wait_for_marks(
+    env: &Env,
+    stores: &dyn Stores,
+    follower: &Follower<Cluster>,
+) -> Result<(), OpenError> {
+    let (cluster, mut since) = (follower.machine(), env.clock.monotonic());
+    let Some(controller) = cluster.controller().and_then(|id| cluster.broker(id)) else { return Ok(()) };
+    if controller
+        .registration
+        .version
+        .split('+')
+        .next()
+        .is_some_and(|version| VERSIONS_WITHOUT_MARKS.contains(&version))
+    {
+        return Ok(());
+    }
+    loop {
+        match stores.find_unmarked_store(cluster, follower.next()).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(_)) if env.clock.monotonic() < since + MARK_WAIT_MAX => {
+                sleep(STAGGER_POLL_INTERVAL).await
+            }
+            Ok(Some(_)) if !responds(env, &controller.registration, cluster).await => return Ok(()),
+            Ok(Some(setting)) => {
+                return Err(OpenError(format!(
+                    "the controller's writes do not reach {setting}, so it is a copy of the cluster's store; give this broker the same \
+                     stores, or stop all brokers before you start any on the copy"
+                )));
+            }
+            Err(error) => {
+                wait_for_store(&error).await;
+                since = env.clock.monotonic();
+            }
+        }
     }
 }
 

@@ -288,7 +288,7 @@ impl Member {
                 state.fail(watch_labels(&state.common).await.into()).await;
             }));
         }
-        if state.common.stores.has_remote() && state.metadata.is_none() {
+        if state.common.stores.has_remote() {
             let state = Arc::clone(&state);
             tasks.push(tokio::spawn(async move { mark_metadata_changes(&state.common).await }));
         }

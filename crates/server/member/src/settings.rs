@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use klamm_cluster::{Cluster, Command, Endpoint, JournalEnd, ShardRole, StoreBindings};
 use klamm_env::SteadyClock;
 use klamm_group::GroupConfig;
-use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
+use klamm_model::{BrokerId, FormatLevel, ShardId, Slot, StorageClass};
 use klamm_shard::RecordsMemory;
 use klamm_store::{Replication, ShardStore};
 
@@ -148,8 +148,11 @@ pub trait Stores: Send + Sync + 'static {
         ends: &JournalEnds,
         scope: MarkScope,
     ) -> Result<(), VerifyError>;
-    /// Returns whether this broker reaches the metadata at another URL than the recorded one, where a copy may be.
-    fn has_other_metadata_url(&self, cluster: &Cluster) -> bool;
+    /// Describes a store that may be a copy, and whose mark of shard 0 is below `slot`. The metadata's own store gets no such marks.
+    async fn find_unmarked_store(&self, cluster: &Cluster, slot: Slot)
+    -> Result<Option<String>, VerifyError>;
+    /// Returns whether this broker reaches a store at another URL than the recorded one, where a copy may be.
+    fn has_other_url(&self, cluster: &Cluster) -> bool;
     /// Returns whether the broker depends on an object store or a database.
     fn has_remote(&self) -> bool;
     /// Returns the number of shards that a storage class needs so that each of its directories gets its share of `wanted`.

@@ -128,7 +128,10 @@ pub fn with_mark(evidence: Evidence, marks: &JournalEnds, id: ShardId) -> Eviden
 /// # Errors
 /// If it is older, or its store fails.
 pub async fn check_metadata_end(metadata: &ShardStore, marks: &JournalEnds) -> Result<(), VerifyError> {
-    let Some(&(epoch, slot)) = marks.get(&ShardId::CLUSTER) else { return Ok(()) };
+    // Replicas notice an old disk themselves, and `klamm cluster recover` goes back to one on purpose.
+    let Some(&(epoch, slot)) = marks.get(&ShardId::CLUSTER).filter(|_| metadata.replication.is_none()) else {
+        return Ok(());
+    };
     let tail = metadata
         .journal
         .tail()

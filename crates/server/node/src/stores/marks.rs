@@ -69,6 +69,29 @@ impl Stores {
         Ok(ends)
     }
 
+    /// See [`klamm_member::Stores::find_unmarked_store`].
+    pub(super) async fn store_marked_below(
+        &self,
+        cluster: &Cluster,
+        slot: Slot,
+    ) -> Result<Option<String>, BlobError> {
+        let Some(folder) = folder(cluster) else { return Ok(None) };
+        let (mut urls, bindings) = (self.essential_urls(MarkScope::OtherStores), cluster.store_bindings());
+        for store in self.configured() {
+            if let Some(url) = &store.url
+                && let Some(recorded) = bindings.get(&store.role.name())
+                && (!store.is_bucket() || recorded.location != store.location())
+                && urls.remove(url)
+            {
+                let marks = list_marks(&*self.backends[url].blobs(), &folder).await?;
+                if !marks.iter().any(|(shard, (_, marked))| *shard == ShardId::CLUSTER && *marked >= slot) {
+                    return Ok(Some(store.setting()));
+                }
+            }
+        }
+        Ok(None)
+    }
+
     pub(super) async fn write_marks(
         &self,
         cluster: &Cluster,

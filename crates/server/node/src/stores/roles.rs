@@ -12,6 +12,9 @@ use super::plan::{REPLICATED_PREFIX, StoreLocation, without_secrets};
 /// The name of every data directory. A directory is bound only to its cluster, because shards may move between directories.
 pub(super) const DIRECTORY: &str = "directory";
 
+/// The options of a URL that select a server, or a part of one.
+const LOCATION_OPTIONS: [&str; 6] = ["endpoint", "schema", "prefix", "host", "port", "dbname"];
+
 /// The labels of a broker's remote stores, by their URLs.
 pub(super) type Labels = BTreeMap<String, Label>;
 
@@ -51,7 +54,7 @@ pub(super) struct ConfiguredStore {
 }
 
 impl ConfiguredStore {
-    /// Returns the part of the URL that is the same on all brokers and in all mounts.
+    /// Returns the parts of the URL that tell a store from a copy of it, without secrets and mount points.
     pub(super) fn location(&self) -> String {
         match self.url.as_deref() {
             None => "a data directory".to_owned(),
@@ -59,7 +62,20 @@ impl ConfiguredStore {
             Some(url) if url.split(':').next().is_some_and(|scheme| scheme.ends_with("file")) => {
                 "a directory".to_owned()
             }
-            Some(url) => without_secrets(url).trim_end_matches('/').to_owned(),
+            Some(url) => {
+                let options = url.split(['?', '&']).skip(1).filter_map(|option| option.split_once('='));
+                let options = options.filter(|(name, _)| LOCATION_OPTIONS.contains(name));
+                options.fold(
+                    without_secrets(url).trim_end_matches('/').to_owned(),
+                    |location, (name, value)| {
+                        format!(
+                            "{location}{}{name}={}",
+                            if location.contains('?') { '&' } else { '?' },
+                            without_secrets(value)
+                        )
+                    },
+                )
+            }
         }
     }
 
@@ -72,8 +88,8 @@ impl ConfiguredStore {
         )
     }
 
-    /// A bucket with another location is another store. A database may have several addresses.
-    fn is_bucket(&self) -> bool {
+    /// A bucket with another name or prefix is another store. A server may have several addresses.
+    pub(super) fn is_bucket(&self) -> bool {
         let class = self
             .url
             .as_deref()
@@ -180,7 +196,8 @@ pub(super) fn compare(
                     is_labelled: labelled.is_some(),
                 });
             }
-            if is_same && (binding == *recorded || !store.is_bucket()) {
+            let has_same_path = without_secrets(&binding.location) == without_secrets(&recorded.location);
+            if is_same && (has_same_path || !store.is_bucket()) {
                 continue;
             }
             differences.moved =

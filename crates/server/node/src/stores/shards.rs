@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures_util::future::join_all;
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_member::{JournalEnds, MarkScope, StoreComparison, VerifyError};
-use klamm_model::{BrokerId, ShardId, StorageClass};
+use klamm_model::{BrokerId, ShardId, Slot, StorageClass};
 use klamm_recovery::{OpenedShard, RecoveryError, RemoteStores};
 use klamm_store::{Backend, Blobs, ShardStore};
 use tokio::time::timeout;
@@ -82,11 +82,19 @@ impl klamm_member::Stores for Stores {
         self.write_marks(cluster, ends, scope).await.map_err(unavailable)
     }
 
-    fn has_other_metadata_url(&self, cluster: &Cluster) -> bool {
-        let recorded = cluster.store_bindings().remove(&roles::Role::Meta.name());
-        recorded
-            .zip(self.configured().first())
-            .is_some_and(|(recorded, own)| recorded.location != own.location())
+    async fn find_unmarked_store(
+        &self,
+        cluster: &Cluster,
+        slot: Slot,
+    ) -> Result<Option<String>, VerifyError> {
+        self.store_marked_below(cluster, slot).await.map_err(unavailable)
+    }
+
+    fn has_other_url(&self, cluster: &Cluster) -> bool {
+        let bindings = cluster.store_bindings();
+        self.configured().iter().any(|own| {
+            bindings.get(&own.role.name()).is_some_and(|recorded| recorded.location != own.location())
+        })
     }
 
     fn has_remote(&self) -> bool {
