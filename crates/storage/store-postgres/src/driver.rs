@@ -13,7 +13,7 @@ use tokio_postgres::types::Type;
 use crate::{server::ServerConnections, session::Arguments};
 
 /// Inserts a row, and returns whether another one exists.
-const INSERT_ROW_SQL: &str = "INSERT INTO journal VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING \
+const INSERT_ROW_SQL: &str = "INSERT INTO journal VALUES ($1, $2, $3, $4) ON CONFLICT (shard, key_epoch, slot) DO NOTHING \
     RETURNING EXISTS (SELECT FROM journal WHERE shard = $1 AND key_epoch = $5 AND slot = $6)";
 /// Confirms that a row is durable by locking it. The lock is written to the WAL, so the commit waits until the synchronous standbys have it
 /// and everything before it.

@@ -19,7 +19,7 @@ pub(crate) struct ServerConnections {
     pool: Pool<Connector>,
     appends: RoundRobinPool<Arc<Session>>,
     pub(crate) schema: String,
-    display_url: String,
+    pub(crate) display_url: String,
 }
 
 impl ServerConnections {

@@ -8,6 +8,10 @@ use crate::server::ServerConnections;
 const TABLES_EXIST_SQL: &str = "SELECT to_regclass('journal') IS NOT NULL AND to_regclass('blobs') IS NOT NULL, \
     current_schema() IS NOT NULL";
 
+/// Queries whether both tables have their keys, on which fencing rests. `pg_restore` adds them last.
+const KEYS_EXIST_SQL: &str = "SELECT count(DISTINCT indrelid) = 2 FROM pg_index \
+    WHERE indrelid IN (to_regclass('journal'), to_regclass('blobs')) AND indisunique AND indisvalid";
+
 /// An advisory lock that serializes table creation among brokers that start at the same time. Only Klamm uses this lock key.
 const ADVISORY_LOCK_SQL: &str = "SELECT pg_advisory_xact_lock(5430275893)";
 
@@ -41,8 +45,16 @@ pub(crate) async fn create(server: &ServerConnections) -> Result<(), Failure> {
             }
             transaction.batch_execute(CREATE_TABLES_SQL).await?;
         }
-        transaction.commit().await
+        let has_keys: bool = transaction.query_typed_one(KEYS_EXIST_SQL, &[]).await?.get(0);
+        transaction.commit().await.map(|()| has_keys)
     });
     let created = created.await;
-    server.finish_call(client, created)
+    if server.finish_call(client, created)? {
+        return Ok(());
+    }
+    let text = format!(
+        "{}: the table journal or blobs has no primary key, so brokers would overwrite each other's data; complete the restore",
+        server.display_url
+    );
+    Err(Failure { text, refused: true })
 }

@@ -60,3 +60,12 @@ fn controller_does_not_restart_on_a_copy_of_the_metadata() {
     assert!(refusal(&in_schemas(&server, ["copied"; 3])).contains("is a copy"));
     assert_eq!(consume_numbers_from(&other, "numbers"), [1]);
 }
+
+#[test]
+fn tables_without_their_keys_are_refused() {
+    let Ok(server) = Server::postgres(&[]).inspect_err(|reason| not_run(reason)) else { return };
+    let stores = in_schemas(&server, ["klamm"; 3]);
+    stop(Broker::start(&stores).unwrap());
+    server.sql("ALTER TABLE klamm.journal DROP CONSTRAINT journal_pkey").unwrap();
+    assert!(refusal(&stores).contains("no primary key"));
+}
