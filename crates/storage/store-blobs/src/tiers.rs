@@ -140,8 +140,14 @@ impl Tiers {
         Ok(())
     }
 
-    /// Deletes a blob from the near store. The far store must already have a copy.
-    async fn evict_from_near(&self, name: &str) -> Result<(), BlobError> {
+    /// Deletes a blob from the near store, if the far store still returns its byte at `probed`. Otherwise the next round copies it again.
+    async fn evict_from_near(&self, name: &str, probed: u64) -> Result<(), BlobError> {
+        if self.far.get_range(name, probed..probed + 1).await?.is_none_or(|byte| byte.is_empty()) {
+            self.invalidate();
+            return Err(BlobError(format!(
+                "the object store has lost {name}, so it stays on the disks and is copied again"
+            )));
+        }
         self.contents.lock().near.remove(name);
         self.near.delete(&[name.to_owned()]).await
     }
@@ -183,7 +189,7 @@ impl Blobs for Tiers {
             return self.near.heal(name).await;
         }
         if self.is_in_near_store(name) {
-            self.evict_from_near(name).await?;
+            self.evict_from_near(name, 0).await?;
         }
         Ok(true)
     }
@@ -230,6 +236,10 @@ impl RemoteShard {
             .await
             .map_err(io)?;
         tiers.flush_pending_deletes().await.map_err(io)?;
+        // The far store may have been emptied or replaced since it was listed.
+        if names.iter().flatten().any(|name| !tiers.is_in_far_store(name)) {
+            tiers.check_far_store_marker(tiering.cluster).await.map_err(io)?;
+        }
         let mut result = Ok(());
         for (names, stored) in names.iter().zip(&segments) {
             let mut batches = None;
@@ -257,10 +267,11 @@ impl RemoteShard {
         // Skip the oldest segments, which were already evicted from the near store.
         let is_near = |names: &Vec<Arc<str>>| names.iter().any(|name| tiers.is_in_near_store(name));
         let first = names.iter().position(is_near).unwrap_or(names.len());
-        for (names, can_evict) in names[first..].iter().zip(evictable(&segments[first..], tiering.keep)) {
-            for name in names {
+        let near = names.iter().zip(&segments).skip(first);
+        for ((names, stored), can_evict) in near.zip(evictable(&segments[first..], tiering.keep)) {
+            for (name, part) in names.iter().zip(&stored.parts) {
                 if can_evict && tiers.is_in_near_store(name) && tiers.is_in_far_store(name) {
-                    tiers.evict_from_near(name).await.map_err(io)?;
+                    tiers.evict_from_near(name, part.bytes.saturating_sub(1)).await.map_err(io)?;
                 }
             }
         }
@@ -371,6 +382,23 @@ mod tests {
 
         assert!(!tiers.is_in_far_store(name), "the near copy could be evicted");
         assert_eq!(tiers.get(name).await.unwrap(), Some(data));
+    }
+
+    #[tokio::test]
+    async fn blob_that_the_far_store_lost_or_truncated_is_not_evicted() {
+        let (name, data) = ("shard/segments/part", Bytes::from_static(b"records"));
+        for remains in [None, Some(data.slice(..6))] {
+            let tiers = Tiers::new(Arc::new(MemoryBlobs::default()), Arc::new(MemoryBlobs::default()));
+            tiers.put(name, vec![data.clone()]).await.unwrap();
+            tiers.put_far(name, data.clone()).await.unwrap();
+            tiers.far.delete(&[name.to_owned()]).await.unwrap();
+            if let Some(remains) = remains {
+                tiers.far.put(name, vec![remains]).await.unwrap();
+            }
+            tiers.evict_from_near(name, 6).await.unwrap_err();
+            assert!(!tiers.is_in_far_store(name), "it would not be copied again");
+            assert_eq!(tiers.get(name).await.unwrap(), Some(data.clone()));
+        }
     }
 
     #[test]
