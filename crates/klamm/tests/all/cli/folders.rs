@@ -171,7 +171,7 @@ fn missing_segment_is_reported() {
         work_dir.serve(&format!("produce t {}", work_dir.0.file("lines").display())).unwrap();
     }
     work_dir.serve("topic list").unwrap();
-    assert!(!work_dir.log().contains("a segment is missing"));
+    assert!(!work_dir.log().contains("a segment is missing") && !work_dir.log().contains("ignoring a file"));
     work_dir.rename("d/shard-0001/journal/00000000000000000000.log", "away");
     work_dir.serve("topic list").unwrap_err();
     assert!(work_dir.log().contains("a segment is missing"), "{}", work_dir.log());

@@ -12,6 +12,7 @@ use klamm_store::SegmentId;
 
 use crate::{
     OpenError,
+    deletions::DELETIONS_FILE,
     format::{
         FormatError,
         file_header::{self, FILE_HEADER_BYTES, FileHeader},
@@ -44,6 +45,7 @@ pub(super) async fn segment_ids(
     for name in disk.list(journal).await.map_err(OpenError::io("list", journal))? {
         match segment_id(&name) {
             Some(id) => drop(ids.insert(id)),
+            None if journal.join(&name).ends_with(DELETIONS_FILE) => {}
             None => {
                 let folder = journal.display();
                 tracing::warn!(shard = shard.0, %folder, name, "ignoring a file that does not belong to the journal");
