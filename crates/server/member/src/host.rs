@@ -64,7 +64,7 @@ pub(crate) struct ShardHost {
     prepared: parking_lot::Mutex<BTreeMap<ShardId, (Duration, ShardStore)>>,
     /// The tracker of recent writes that all partition shards share.
     recent_writes: RecentWrites,
-    /// Where the journals in remote stores ended when this broker stopped serving them.
+    /// Where the marked journals ended when this broker stopped serving them.
     ends: parking_lot::Mutex<JournalEnds>,
 }
 
@@ -85,8 +85,8 @@ struct RunningShard {
     handovers: u32,
     /// The epoch in which the shard was last seen serving; None until it has been made available to clients.
     served_in: Option<Epoch>,
-    /// Whether the journal is in a remote store, and not on the brokers' disks.
-    is_remote: bool,
+    /// Whether the journal gets end marks. A replicated one needs none.
+    is_marked: bool,
     /// The last time at which no other broker could have served the shard either. Only waiting for the store after this time counts against
     /// this broker.
     excused_at: Option<Duration>,
@@ -108,22 +108,13 @@ pub(crate) struct HostStatus {
     pub(crate) failed: Vec<(ShardId, HostError)>,
 }
 
-impl ShardHandle {
-    fn is_shared(&self) -> bool {
-        match self {
-            Self::Partitions(shard) => shard.shard.is_remote(),
-            Self::Groups(groups) => groups.shard.is_remote(),
-        }
-    }
-}
-
 impl RunningShard {
-    fn remote_journal_end(&self) -> Option<JournalEnd> {
+    fn end_to_mark(&self) -> Option<JournalEnd> {
         let durable = match &self.handle {
             ShardHandle::Partitions(shard) => shard.shard.durable(),
             ShardHandle::Groups(groups) => groups.shard.durable(),
         };
-        self.served_in.filter(|_| self.is_remote).map(|epoch| (epoch, durable))
+        self.served_in.filter(|_| self.is_marked).map(|epoch| (epoch, durable))
     }
 
     fn state(&self) -> ShardState {
@@ -255,7 +246,8 @@ impl ShardHost {
                     let running = RunningShard {
                         handovers: shard.handovers,
                         served_in: None,
-                        is_remote: handle.is_shared() && self.stores.replication(id, shard.role).is_none(),
+                        is_marked: shard.role != ShardRole::Partitions(StorageClass::Memory)
+                            && self.stores.replication(id, shard.role).is_none(),
                         handle,
                         excused_at: None,
                     };
@@ -341,7 +333,7 @@ impl ShardHost {
         join_all(running.iter().map(|(_, running)| running.stop())).await;
         self.ends
             .lock()
-            .extend(running.iter().filter_map(|(id, running)| Some((*id, running.remote_journal_end()?))));
+            .extend(running.iter().filter_map(|(id, running)| Some((*id, running.end_to_mark()?))));
     }
 
     /// Notes the end of a journal that this broker has stopped serving.
@@ -354,10 +346,10 @@ impl ShardHost {
         self.ends.lock().clone()
     }
 
-    /// Returns a number that changes when this broker writes to a remote journal.
+    /// Returns a number that changes when this broker writes to a marked journal.
     pub(crate) async fn durable_slots(&self) -> u64 {
         let state = self.state.lock().await;
-        state.running.values().filter_map(RunningShard::remote_journal_end).map(|(_, slot)| slot.0).sum()
+        state.running.values().filter_map(RunningShard::end_to_mark).map(|(_, slot)| slot.0).sum()
     }
 
     fn evidence(&self, image: &Cluster, id: ShardId) -> Evidence {

@@ -110,7 +110,7 @@ impl State {
 
     /// Stops shard 0, and notes where its journal ends.
     async fn stop_metadata(&self, cluster: &Shard<Cluster>) {
-        if let Some(end) = metadata_end(cluster).filter(|_| self.metadata.is_none()) {
+        if let Some(end) = metadata_end(cluster) {
             self.common.host.note_end(ShardId::CLUSTER, end);
         }
         cluster.stop().await;
@@ -288,7 +288,7 @@ impl Member {
                 state.fail(watch_labels(&state.common).await.into()).await;
             }));
         }
-        if state.common.stores.has_remote() {
+        if state.common.stores.has_other_stores() {
             let state = Arc::clone(&state);
             tasks.push(tokio::spawn(async move { mark_metadata_changes(&state.common).await }));
         }

@@ -109,7 +109,7 @@ pub struct StoreComparison {
 /// Positions that the journals are known to have reached.
 pub type JournalEnds = BTreeMap<ShardId, JournalEnd>;
 
-/// The remote stores that get an end mark.
+/// The stores that get an end mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MarkScope {
     /// All of them.
@@ -139,7 +139,7 @@ pub trait Stores: Send + Sync + 'static {
     async fn label(&self, cluster: &Cluster) -> Result<StoreComparison, VerifyError>;
     /// Checks that the remote stores of a running broker still have its cluster's labels.
     async fn recheck_labels(&self, cluster: &Cluster) -> Result<(), VerifyError>;
-    /// Returns the highest end marks in the remote stores.
+    /// Returns the highest end marks in the stores.
     async fn marked_ends(&self, cluster: &Cluster) -> Result<JournalEnds, VerifyError>;
     /// Writes end marks, and deletes those that they pass.
     async fn mark_ends(
@@ -153,6 +153,8 @@ pub trait Stores: Send + Sync + 'static {
     -> Result<Option<String>, VerifyError>;
     /// Returns whether this broker reaches a store at another URL than the recorded one, where a copy may be.
     fn has_other_url(&self, cluster: &Cluster) -> bool;
+    /// Returns whether the broker has a durable store or directory besides that of the metadata.
+    fn has_other_stores(&self) -> bool;
     /// Returns whether the broker depends on an object store or a database.
     fn has_remote(&self) -> bool;
     /// Returns the number of shards that a storage class needs so that each of its directories gets its share of `wanted`.

@@ -11,12 +11,12 @@ use tokio::time::{sleep, timeout};
 
 use crate::{JournalEnds, MarkScope, OpenError, StoreComparison, Stores, VerifyError, common::MemberContext};
 
-/// The delay before the labels are compared again, after a store did not respond.
+/// The delay before the next attempt, after a store did not respond.
 const COMPARE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 /// How long a broker waits for its end marks.
 const MARK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The shortest time between two marks of the metadata.
-const MARK_INTERVAL: Duration = Duration::from_secs(1);
+const MARK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a broker that writes reads the labels again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -80,8 +80,10 @@ pub(crate) async fn mark_metadata_changes(common: &MemberContext) {
         };
         if mark_ends(common, &[(ShardId::CLUSTER, end)].into(), MarkScope::OtherStores).await {
             marked = Some(end);
+            sleep(MARK_INTERVAL).await;
+        } else {
+            sleep(COMPARE_BACKOFF.initial()).await;
         }
-        sleep(MARK_INTERVAL).await;
     }
 }
 
@@ -128,8 +130,7 @@ pub fn with_mark(evidence: Evidence, marks: &JournalEnds, id: ShardId) -> Eviden
 /// # Errors
 /// If it is older, or its store fails.
 pub async fn check_metadata_end(metadata: &ShardStore, marks: &JournalEnds) -> Result<(), VerifyError> {
-    // Replicas notice an old disk themselves, and `klamm cluster recover` goes back to one on purpose.
-    let Some(&(epoch, slot)) = marks.get(&ShardId::CLUSTER).filter(|_| metadata.replication.is_none()) else {
+    let Some(&(epoch, slot)) = marks.get(&ShardId::CLUSTER) else {
         return Ok(());
     };
     let tail = metadata
@@ -139,6 +140,13 @@ pub async fn check_metadata_end(metadata: &ShardStore, marks: &JournalEnds) -> R
         .map_err(|error| VerifyError::Unavailable(OpenError(error.to_string())))?;
     if tail.next >= (Key { epoch, slot }) {
         return Ok(());
+    }
+    if metadata.replication.is_some() {
+        return Err(VerifyError::Refused(OpenError(
+            "the brokers' disks are old copies, because another store has seen later changes of the metadata; start with the current \
+             disks. If those are lost, copy that store, and delete its blobs under ends/"
+                .to_owned(),
+        )));
     }
     Err(VerifyError::Refused(OpenError(
         "store.meta is an old or incomplete copy, because the cluster's metadata has had later changes; name the current store with \

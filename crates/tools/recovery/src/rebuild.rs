@@ -110,7 +110,12 @@ impl RemoteRepair {
     }
 
     async fn rebuild(&self, id: ShardId, plan: &ShardPlan) -> Result<(), RecoveryError> {
-        let remains = plan.opened.remains.as_ref().expect("only remote shards are rebuilt");
+        let Some(remains) = &plan.opened.remains else {
+            let tail = plan.tail.as_ref().expect("a damaged data directory is refused");
+            return self
+                .append(id, EntryChain::take_over(id, self.owner, tail.next, tail.hash), &plan.opened.store)
+                .await;
+        };
         // The epoch before the repair's is unused, and a Takeover must raise the epoch.
         let epoch = Epoch(self.owner.epoch.0 - 1);
         for segment in plan.segments.iter().filter(|segment| segment.is_rewritten()) {

@@ -20,6 +20,7 @@ use klamm_broker::Coordinators;
 use klamm_cluster::{Cluster, ClusterRecord, Command, Shard, ShardRole};
 use klamm_env::Env;
 use klamm_machine::{DecideContext, Machine as _, ReplayContext};
+use klamm_member::{JournalEnds, Marks, journal_evidence, with_mark};
 use klamm_model::{Epoch, FormatLevel, ShardId, Slot, StorageClass};
 use klamm_partition::Partitions;
 use klamm_store_blobs::Label;
@@ -184,6 +185,21 @@ impl SurveyedShards {
         let cluster = self.shards.metadata.machine.clone();
         let known: BTreeMap<ShardId, Shard> = cluster.shards().collect();
         let has_partitions = known.values().any(|shard| shard.partitions > 0);
+        let mut marks = JournalEnds::new();
+        if let Some(names) = Marks::of(&cluster) {
+            for folder in folders {
+                names.read_directory(&*env.disk, &folder.path, &mut marks).await;
+            }
+        }
+        let end_of = |id| with_mark(journal_evidence(&cluster, id), &marks, id).end;
+        let (metadata, files) =
+            (&mut self.shards.metadata, self.files.get_mut(&ShardId::CLUSTER).expect("it was read first"));
+        files.check_against_metadata(
+            metadata,
+            end_of(ShardId::CLUSTER),
+            marks.contains_key(&ShardId::CLUSTER),
+        );
+        metadata.epoch = marks.values().map(|(epoch, _)| *epoch).fold(metadata.epoch, Ord::max);
         // Metadata that has lost entries may not know which shards were in use, and may list partitions that were deleted.
         let is_behind = self.shards.metadata.loss.is_some();
         for id in cluster.group_shards() {
@@ -195,11 +211,11 @@ impl SurveyedShards {
                 &mut self.shards.commits,
             )
             .await?;
-            let recorded = cluster.journal_end(id).0;
+            let recorded = end_of(id);
             files.check_against_metadata(
                 &mut state,
                 recorded,
-                is_behind || recorded > Epoch(0) || has_partitions,
+                is_behind || recorded.epoch > Epoch(0) || has_partitions,
             );
             self.shards.add_groups(id, state);
             self.files.insert(id, files);
@@ -252,7 +268,7 @@ impl SurveyedShards {
                 // Users may replace a single, separate log directory once it has no partitions, so its shard need not exist then.
                 let is_fixed = number == 0 || logs.len() > 1;
                 let is_needed = is_behind || shard.partitions > 0 || (is_fixed && shard.epoch > Epoch(0));
-                files.check_against_metadata(&mut state, cluster.journal_end(id).0, is_needed);
+                files.check_against_metadata(&mut state, end_of(id), is_needed);
             }
             if state.loss.is_none() && !is_behind && lacks_confirmed_partition(&cluster, id, &state) {
                 files.add_finding("it lacks partitions that the metadata says it has");

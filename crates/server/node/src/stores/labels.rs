@@ -35,6 +35,11 @@ impl LabelState {
         let replaced = replaced.split(',').map(|name| name.trim().to_owned()).collect();
         Self { replaced, matched: Mutex::default(), tier_failed_at: Mutex::new(tier_failed_at) }
     }
+
+    /// Returns true once all stores have been compared with the metadata.
+    pub(super) fn have_matched(&self) -> bool {
+        self.matched.lock().is_some()
+    }
 }
 
 pub(super) fn refused(error: impl Display) -> VerifyError {
@@ -78,29 +83,38 @@ impl Stores {
         all.map(|(role, url)| ConfiguredStore { role, url }).collect()
     }
 
+    /// Calls the object store of the class `tiered`. Returns None if that fails, or has failed recently.
+    pub(super) async fn try_tier<T>(&self, call: impl Future<Output = Option<T>>) -> Option<T> {
+        let now = self.env.clock.monotonic();
+        if self.labels.tier_failed_at.lock().is_some_and(|at| now < at + TIER_RETRY_DELAY) {
+            return None;
+        }
+        let result = timeout(STORE_CHECK_TIMEOUT, call).await.ok().flatten();
+        if result.is_none() {
+            *self.labels.tier_failed_at.lock() = Some(now);
+        }
+        result
+    }
+
     /// Reads the labels. The returned stores lack the object store of the class `tiered` if it does not respond, because a broker must
     /// start without it.
     async fn read_labels(
         &self,
         cluster: Option<&Cluster>,
     ) -> Result<(Vec<ConfiguredStore>, Labels), VerifyError> {
-        let (mut stores, mut labels, now) =
-            (Vec::<ConfiguredStore>::new(), Labels::new(), self.env.clock.monotonic());
+        let (mut stores, mut labels) = (Vec::<ConfiguredStore>::new(), Labels::new());
         for store in self.configured() {
             let is_read = stores.iter().any(|other| other.url == store.url);
             if let Some(url) = store.url.as_ref().filter(|_| !is_read) {
                 let read = self.read_label(&store, url, cluster);
                 let label = if store.role != TIERED {
                     read.await?
-                } else if self.labels.tier_failed_at.lock().is_some_and(|at| now < at + TIER_RETRY_DELAY) {
-                    continue;
-                } else if let Ok(read @ (Ok(_) | Err(VerifyError::Refused(_)))) =
-                    timeout(STORE_CHECK_TIMEOUT, read).await
-                {
-                    read?
                 } else {
-                    *self.labels.tier_failed_at.lock() = Some(now);
-                    continue;
+                    let responded = async {
+                        Some(read.await).filter(|read| !matches!(read, Err(VerifyError::Unavailable(_))))
+                    };
+                    let Some(read) = self.try_tier(responded).await else { continue };
+                    read?
                 };
                 labels.extend(label.map(|label| (url.clone(), label)));
             }
@@ -236,7 +250,7 @@ impl Stores {
     }
 
     /// Returns the data directories that hold shards. The replicas' directory has an identity of its own.
-    fn shard_directories(&self) -> Vec<&Path> {
+    pub(super) fn shard_directories(&self) -> Vec<&Path> {
         let replicas = self.plan.cluster.as_ref().map(|cluster| &cluster.folder);
         self.folders.keys().filter(|folder| Some(*folder) != replicas).map(AsRef::as_ref).collect()
     }

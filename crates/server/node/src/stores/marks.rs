@@ -1,42 +1,28 @@
-//! End marks: blobs whose names state how far a journal has reached (`docs/adr/0082`). Each remote store gets the marks of all journals,
-//! so one store can show that another is an old or incomplete copy.
+//! Reads and writes end marks (`docs/adr/0082`). Each store gets the marks of all journals, so one store can show that another is an old
+//! or incomplete copy.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, path::Path};
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use klamm_cluster::{Cluster, JournalEnd};
-use klamm_member::{JournalEnds, MarkScope};
-use klamm_model::{Epoch, ShardId, Slot};
+use klamm_member::{JournalEnds, MarkScope, Marks};
+use klamm_model::{ShardId, Slot};
 use klamm_store::{BlobError, Blobs};
 
-use super::{Stores, plan, roles::Role};
+use super::{StoreLocation, Stores, plan, roles::Role};
 
-fn folder(cluster: &Cluster) -> Option<String> {
-    cluster.id().map(|id| format!("ends/{:032x}", u128::from_be_bytes(id)))
+async fn list_marks(blobs: &dyn Blobs, marks: &Marks) -> Result<Vec<(ShardId, JournalEnd)>, BlobError> {
+    Ok(blobs.list(&marks.folder).await?.iter().filter_map(|blob| marks.parse(&blob.name)).collect())
 }
 
-fn mark_name(folder: &str, shard: ShardId, (epoch, slot): JournalEnd) -> String {
-    format!("{folder}/{}-{}-{}", shard.0, epoch.0, slot.0)
-}
-
-fn parse_mark(name: &str) -> Option<(ShardId, JournalEnd)> {
-    let (shard, end) = name.rsplit_once('/')?.1.split_once('-')?;
-    let (epoch, slot) = end.split_once('-')?;
-    Some((ShardId(shard.parse().ok()?), (Epoch(epoch.parse().ok()?), Slot(slot.parse().ok()?))))
-}
-
-async fn list_marks(blobs: &dyn Blobs, folder: &str) -> Result<Vec<(ShardId, JournalEnd)>, BlobError> {
-    Ok(blobs.list(folder).await?.iter().filter_map(|blob| parse_mark(&blob.name)).collect())
-}
-
-async fn replace_marks(blobs: &dyn Blobs, folder: &str, ends: &JournalEnds) -> Result<(), BlobError> {
-    let names: Vec<_> = ends.iter().map(|(shard, end)| mark_name(folder, *shard, *end)).collect();
+async fn replace_marks(blobs: &dyn Blobs, marks: &Marks, ends: &JournalEnds) -> Result<(), BlobError> {
+    let names: Vec<_> = ends.iter().map(|(shard, end)| marks.name(*shard, *end)).collect();
     let puts: Vec<_> = names.iter().map(|name| blobs.put(name, vec![Bytes::from_static(b"\n")])).collect();
     try_join_all(puts).await?;
-    let mut passed = list_marks(blobs, folder).await?;
+    let mut passed = list_marks(blobs, marks).await?;
     passed.retain(|(shard, end)| ends.get(shard).is_some_and(|new| end < new));
-    let passed: Vec<_> = passed.into_iter().map(|(shard, end)| mark_name(folder, shard, end)).collect();
+    let passed: Vec<_> = passed.into_iter().map(|(shard, end)| marks.name(shard, end)).collect();
     if passed.is_empty() { Ok(()) } else { blobs.delete(&passed).await }
 }
 
@@ -54,17 +40,34 @@ impl Stores {
         .collect()
     }
 
-    fn marked_stores(&self, scope: MarkScope) -> Vec<Arc<dyn Blobs>> {
-        self.essential_urls(scope).iter().map(|url| self.backends[url].blobs()).collect()
+    pub(super) fn tier_url(&self) -> Option<String> {
+        self.configured().into_iter().filter_map(|store| store.url).find(|url| plan::is_tiered(url))
+    }
+
+    /// A directory that is the broker's only store gets no marks, because it can't be older than itself.
+    pub(super) fn marked_directories(&self, scope: MarkScope) -> Vec<&Path> {
+        let mut all = self.shard_directories();
+        let has_others = all.len() > 1 || !self.essential_urls(MarkScope::AllStores).is_empty();
+        all.retain(|directory| match &self.plan.meta {
+            StoreLocation::Folder(meta) if meta == directory => has_others && scope == MarkScope::AllStores,
+            meta => *meta != StoreLocation::Memory,
+        });
+        all
     }
 
     pub(super) async fn read_marks(&self, cluster: &Cluster) -> Result<JournalEnds, BlobError> {
-        let Some(folder) = folder(cluster) else { return Ok(JournalEnds::new()) };
         let mut ends = JournalEnds::new();
-        for blobs in self.marked_stores(MarkScope::AllStores) {
-            for (shard, end) in list_marks(&*blobs, &folder).await? {
-                ends.entry(shard).and_modify(|known| *known = end.max(*known)).or_insert(end);
-            }
+        let Some(marks) = Marks::of(cluster) else { return Ok(ends) };
+        for url in self.essential_urls(MarkScope::AllStores) {
+            Marks::raise(&mut ends, list_marks(&*self.backends[&url].blobs(), &marks).await?);
+        }
+        if let Some(url) = self.tier_url() {
+            let listed =
+                self.try_tier(async { list_marks(&*self.backends[&url].blobs(), &marks).await.ok() }).await;
+            Marks::raise(&mut ends, listed.unwrap_or_default());
+        }
+        for directory in self.marked_directories(MarkScope::AllStores) {
+            marks.read_directory(&*self.env.disk, directory, &mut ends).await;
         }
         Ok(ends)
     }
@@ -75,7 +78,7 @@ impl Stores {
         cluster: &Cluster,
         slot: Slot,
     ) -> Result<Option<String>, BlobError> {
-        let Some(folder) = folder(cluster) else { return Ok(None) };
+        let Some(names) = Marks::of(cluster) else { return Ok(None) };
         let (mut urls, bindings) = (self.essential_urls(MarkScope::OtherStores), cluster.store_bindings());
         for store in self.configured() {
             if let Some(url) = &store.url
@@ -83,7 +86,7 @@ impl Stores {
                 && (!store.is_bucket() || recorded.location != store.location())
                 && urls.remove(url)
             {
-                let marks = list_marks(&*self.backends[url].blobs(), &folder).await?;
+                let marks = list_marks(&*self.backends[url].blobs(), &names).await?;
                 if !marks.iter().any(|(shard, (_, marked))| *shard == ShardId::CLUSTER && *marked >= slot) {
                     return Ok(Some(store.setting()));
                 }
@@ -98,9 +101,18 @@ impl Stores {
         ends: &JournalEnds,
         scope: MarkScope,
     ) -> Result<(), BlobError> {
-        let Some(folder) = folder(cluster).filter(|_| !ends.is_empty()) else { return Ok(()) };
-        let stores = self.marked_stores(scope);
-        let writes: Vec<_> = stores.iter().map(|blobs| replace_marks(&**blobs, &folder, ends)).collect();
-        join_all(writes).await.into_iter().collect()
+        let Some(marks) = Marks::of(cluster).filter(|_| !ends.is_empty()) else { return Ok(()) };
+        let mut results = Vec::new();
+        for directory in self.marked_directories(scope) {
+            let written = marks.write_directory(&*self.env.disk, directory, ends.clone()).await;
+            results.push(written.map_err(|error| BlobError(format!("{}: {error}", directory.display()))));
+        }
+        let urls = self
+            .essential_urls(scope)
+            .into_iter()
+            .chain(self.tier_url().filter(|_| self.labels.have_matched()));
+        let stores: Vec<_> = urls.map(|url| self.backends[&url].blobs()).collect();
+        let writes: Vec<_> = stores.iter().map(|blobs| replace_marks(&**blobs, &marks, ends)).collect();
+        join_all(writes).await.into_iter().chain(results).collect()
     }
 }

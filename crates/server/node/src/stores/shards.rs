@@ -97,6 +97,13 @@ impl klamm_member::Stores for Stores {
         })
     }
 
+    fn has_other_stores(&self) -> bool {
+        let scope = MarkScope::OtherStores;
+        self.tier_url().is_some()
+            || !self.essential_urls(scope).is_empty()
+            || !self.marked_directories(scope).is_empty()
+    }
+
     fn has_remote(&self) -> bool {
         !self.essential_urls(MarkScope::AllStores).is_empty()
     }

@@ -132,8 +132,10 @@ pub async fn salvage_remote(
     if report.found.is_empty() {
         return Ok(None);
     }
-    if let Some(finding) =
-        plans.values().filter(|plan| plan.opened.remains.is_none()).find_map(|plan| plan.found.first())
+    if let Some(finding) = plans
+        .values()
+        .filter(|plan| plan.opened.remains.is_none() && plan.tail.is_none())
+        .find_map(|plan| plan.found.first())
     {
         return Err(RecoveryError::Stores(format!(
             "{finding}; a data directory is salvaged only if all stores are directories, so restore a backup"
@@ -153,7 +155,12 @@ pub async fn salvage_remote(
         );
     }
     report_gaps(&shards.metadata.machine, gaps, &mut report);
-    let rebuilt = join_with_commas(plans.iter().filter(|(_, plan)| !plan.found.is_empty()).map(|(id, _)| id));
+    let rebuilt = join_with_commas(
+        plans
+            .iter()
+            .filter(|(_, plan)| !plan.found.is_empty() && plan.opened.remains.is_some())
+            .map(|(id, _)| id),
+    );
     if !rebuilt.is_empty() {
         report.changes.push(format!("these shards get a new snapshot and a new journal: {rebuilt}"));
         report.changes.push("nothing is deleted now, but brokers delete the replaced values; to keep them, copy the stores first".to_owned());

@@ -114,19 +114,22 @@ impl ShardFiles {
         self.found.push(format!("{}: {finding}", self.path.display()));
     }
 
-    /// Marks the shard as having lost entries if the metadata requires it (`is_needed`), and its journal is missing or ends before `epoch`.
+    /// Marks the shard as having lost entries if the metadata requires it (`is_needed`), and its journal is missing or ends before `end`.
     pub(super) fn check_against_metadata<M: Machine>(
         &mut self,
         state: &mut ShardState<M>,
-        epoch: Epoch,
+        end: Key,
         is_needed: bool,
     ) {
         let has_files = self.segments.iter().any(|segment| segment.listed.is_some());
-        if !is_needed || (has_files && state.epoch >= epoch) {
+        // The new head is one slot beyond the journal's end.
+        if !is_needed || (has_files && (Key { epoch: state.epoch, slot: self.end }) > end) {
             return;
         }
         if self.found.is_empty() {
-            self.add_finding(if has_files {
+            self.add_finding(if has_files && state.epoch == end.epoch {
+                "its journal lacks its last entries"
+            } else if has_files {
                 "its journal ends before its last start"
             } else {
                 "its journal is missing (if the broker runs with --meta or --log, stop here and give the same flags)"

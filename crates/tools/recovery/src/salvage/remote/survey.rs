@@ -57,11 +57,21 @@ impl<M: LenientReplay> ShardSurvey<M> {
         let (intact, found) = match inspect::<M>(&opened.store, opened.add_evidence(evidence).await?).await {
             Ok(intact) => (Some(intact), Vec::new()),
             Err(error) => match error.fault {
-                Fault::Absent | Fault::Damaged => (None, vec![format!("shard {id}: {error}")]),
+                Fault::Absent | Fault::Damaged => {
+                    // An old copy of a data directory is consistent in itself, so its journal can be continued.
+                    let old = match opened.remains {
+                        None if id != ShardId::CLUSTER => {
+                            inspect(&opened.store, Evidence::default()).await.ok()
+                        }
+                        _ => None,
+                    };
+                    (old, vec![format!("shard {id}: {error}")])
+                }
                 Fault::Unavailable | Fault::Full => return Err(RecoveryError::remote(error)),
                 Fault::TooNew => return Err(RecoveryError::Stores(format!("shard {id}: {error}"))),
             },
         };
+        let has_loss = !found.is_empty();
         let (tail, remote) = (intact.as_ref().map(|intact| intact.tail.clone()), opened.remains.clone());
         let mut survey = Self {
             state: ShardState::new(initial),
@@ -84,13 +94,13 @@ impl<M: LenientReplay> ShardSurvey<M> {
         if let Some(remote) = remote {
             Box::pin(survey.replay(&remote, commits)).await?;
         }
-        match intact {
-            Some(intact) => {
-                let state = &mut survey.state;
-                (state.machine, state.loss, state.epoch) =
-                    (intact.machine, None, state.epoch.max(intact.tail.next.epoch));
-            }
-            None => survey.state.mark_entries_lost(),
+        if let Some(intact) = intact {
+            let state = &mut survey.state;
+            (state.machine, state.loss, state.epoch) =
+                (intact.machine, None, state.epoch.max(intact.tail.next.epoch));
+        }
+        if has_loss {
+            survey.state.mark_entries_lost();
         }
         Ok(survey)
     }
