@@ -7,7 +7,7 @@ import schemas
 from cluster import Cluster
 from processes import wait_for
 
-from clients import BEGIN_MS, create_topic, new_producer, send, views_have_read_all
+from clients import BEGIN_MS, create_topic, new_producer, send, set_topic_config, views_have_read_all
 
 TABLES = ["people", "stock", "paid", "all_readings", "sold"]
 SALE_SCHEMA = schemas.avro_record("Sale", [{"name": "item", "type": "string"}])
@@ -107,6 +107,8 @@ def report_upserts(cluster: Cluster) -> dict[str, Any]:
 
 
 def use_upserts(cluster: Cluster) -> None:
+    # The replaced rows must stay, because the topic is compared across a restart with compaction.
+    set_topic_config(cluster, "of_tickets", "min.compaction.lag.ms", str(10**13))
     send_tickets(cluster, {"2": "Amalia", "3": None})
     wait_for_rows(cluster, "assigned", [("Amalia", 1), ("Olga", 1)])
     wait_for("the views have read all records", lambda: views_have_read_all(cluster))
