@@ -160,6 +160,7 @@ impl World<'_> {
         (config.peer_listen, config.peer_host) = ("0.0.0.0:9093".to_owned(), BROKER.to_owned());
         (config.klamm_shards_min, config.klamm_put_interval_ms, config.klamm_sweep_grace_ms) =
             (Some(1), Some(20), 0);
+        config.klamm_sweep_max_percent = klamm_node::Config::default().klamm_sweep_max_percent;
         let (host, refusal) = (Rc::new(RefCell::new(host)), Rc::<RefCell<_>>::default());
         let (machine, ended) = (Rc::clone(&host), Rc::clone(&refusal));
         sim.host(BROKER, move || {

@@ -73,6 +73,8 @@ impl Host {
             log_retention_check_interval_ms: *dice.pick(&[50, 300, 2000]),
             log_cleaner_backoff_ms: 500,
             klamm_erase_interval_ms: if seed % 2 == 1 { 2500 } else { 0 },
+            // Dozens of crashes can leave more unused bytes than such a small shard has in use. `accidents` keeps the limit.
+            klamm_sweep_max_percent: 100,
             klamm_reorder_after_ms: if seed % 4 >= 2 { 400 } else { 0 },
             klamm_write_interval_ms: if seed % 3 == 2 { 4 } else { 0 },
             max_incremental_fetch_session_cache_slots: *dice.pick(&[1000, 1000, 1]),
