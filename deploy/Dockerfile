@@ -16,7 +16,7 @@ ARG TARGETARCH
 RUN --mount=type=cache,id=klamm-registry-${TARGETARCH},target=/usr/local/cargo/registry,sharing=locked \
   --mount=type=cache,id=klamm-target-${TARGETARCH},target=/klamm/target,sharing=locked \
   find crates -type f -exec touch {} + \
-  && cargo build --profile dist --locked --features "iceberg $FEATURES" && cp target/dist/klamm /usr/local/bin/
+  && cargo build --profile dist --locked -p klamm --features "$FEATURES" && cp target/dist/klamm /usr/local/bin/
 
 FROM scratch AS prebuilt
 ARG TARGETARCH
