@@ -38,5 +38,5 @@ def collect(binary: Binary) -> Contents:
 
 def manual() -> Files:
     """The pages for operators. They link to each other, so their paths are the repository's."""
-    paths = [ROOT / "README.md", ROOT / "CHANGELOG.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "docs").rglob("*.png")]
+    paths = [ROOT / "README.md", ROOT / "CHANGELOG.md", ROOT / "SECURITY.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("docs/**/*.png")]
     return {str(path.relative_to(ROOT)): File(path.read_bytes()) for path in paths}
