@@ -126,7 +126,9 @@ def read(cluster: Cluster, partitions: Iterable[Partition], isolation: str = "re
     messages: dict[Partition, list[Any]] = {partition: [] for partition in partitions}
     unfinished = set(messages)
     settings = {"enable_auto_commit": False, "enable_partition_eof": True, "check_crcs": True, "fetch_wait_max_ms": 20}
-    with closing(Consumer(cluster.client(group_id="reader", isolation_level=isolation, **settings))) as consumer:
+    # Retention may delete the first offset before it is fetched. By default, the consumer would then skip to the end.
+    config = cluster.client(group_id="reader", isolation_level=isolation, auto_offset_reset="earliest", **settings)
+    with closing(Consumer(config)) as consumer:
         # Without the leaders at hand, librdkafka asks for the offsets only after half a second.
         consumer.list_topics(timeout=DEADLINE_S)
         consumer.assign([TopicPartition(*partition, OFFSET_BEGINNING) for partition in messages])
