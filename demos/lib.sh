@@ -1,11 +1,11 @@
 # Shared by the demos: brokers in a folder of their own, which is gone at the end, and checks of what commands say.
 # KLAMM_BIN names the binary; by default it is built from this folder.
-# A demo may set `features` for that build, and `http` for its broker's HTTP address.
+# A demo may set `http` for its broker's HTTP address.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 if [ -z "${KLAMM_BIN:-}" ]; then
-  (cd "$root" && cargo build --release --features "${features:-}")
-  KLAMM_BIN=${CARGO_TARGET_DIR:-$root/target}/release/klamm
+  (cd "$root" && cargo build)
+  KLAMM_BIN=${CARGO_TARGET_DIR:-$root/target}/debug/klamm
 fi
 
 folder=$(mktemp -d)

@@ -26,7 +26,7 @@ def test_builds_the_dist_profile_with_sql_on_request(tmp_path):
 
     printed = call(BUILD, "tar", "--sql", "deb", "--out=out", cwd=tmp_path, PATH=f"{tmp_path}/bin:{os.environ['PATH']}")
 
-    assert {"--profile=dist", "--locked", "--features=iceberg", "--features=sql"} <= set((tmp_path / "arguments").read_text().split())
+    assert {"--profile=dist", "--locked", "--package=klamm", "--features=sql"} <= set((tmp_path / "arguments").read_text().split())
     tarball, deb = (tmp_path / line for line in printed.splitlines())
     assert call("dpkg-deb", "--field", deb, "Version") == "7.8.9+sql\n"
     assert "\ndatafusion " in call("tar", "-xOf", tarball, "--wildcards", "*/THIRD-PARTY-NOTICES")

@@ -10,6 +10,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 CACHE = Path(os.environ.get("KLAMM_CACHE") or Path.home() / ".cache/klamm")
+BUILT = Path(os.environ.get("CARGO_TARGET_DIR") or Path(__file__).resolve().parents[2] / "target") / "debug"
+KLAMM = Path(os.environ.get("KLAMM_BIN") or BUILT / "klamm")
 PASSWORD = "klamm-test"
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("KLAMM_", "AWS_", "PG", "MINIO_"))}
 DEADLINE_S = 90

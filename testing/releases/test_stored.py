@@ -1,7 +1,6 @@
 """Today's binary opens the stores that releases wrote, reports what they reported, and goes on with them."""
 
 import json
-import os
 import re
 import time
 from collections.abc import Iterator
@@ -26,13 +25,12 @@ import streams_groups
 from cluster import BACKENDS, Cluster, level_of
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 from fixtures import Fixture
-from processes import CACHE, DEADLINE_S, PORTS, claim_address, wait_for
+from processes import DEADLINE_S, KLAMM, PORTS, claim_address, wait_for
 from report import Report, report
 from workload import ROUNDS, send_orders
 
 from clients import create_topic, new_producer, retried, send, set_topic_config, static_member, unstable, values, write_as
 
-KLAMM = Path(os.environ.get("KLAMM_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug/klamm")
 LISTED = [(commit, backend) for commit, backends in fixtures.releases().items() for backend in backends]
 
 

@@ -1,34 +1,34 @@
 # shellcheck shell=bash
-# The Cargo commands of ./test. docs/adr/0049-build-time-and-test-suites.md has the reasons.
+# The Cargo commands of ./test. docs/adr/0084-two-quick-commands.md has the reasons.
 #
-# There are three builds, and clippy is the compiler of each, so no crate is checked a second time:
-#   default  binaries and tests; the broker's crates are optimised (optimised.toml)
-#   quick    unit tests for ./test --quick; unoptimised and incremental
+# There are three builds:
+#   default  that of `cargo run`, with the tests and their tools added
+#   sim      the simulator with planted bugs; the broker's crates are optimised (optimised.toml)
 #   full     the crates and tests of the optional features
 
 optional_crates="klamm-postgres klamm-sql klamm-sql-core klamm-store-slatedb klamm-store-tikv"
-all_features=klamm/iceberg,klamm/onnx,klamm/slatedb,klamm/tikv,klamm/traces
+all_features=klamm/onnx,klamm/slatedb,klamm/tikv,klamm/traces
 shared_variables+=(optional_crates all_features)
 
-# Sets the environment of a build. Call it in a subshell: tests that run Cargo must not inherit it.
+# The functions use_... set the environment of a build. Call them in a subshell: tests that run Cargo must not inherit it.
+use_unoptimised_tests() { export RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/testing/runner/rustc}; }
+
+# use_target_directory NAME: keeps a build's binaries apart from those of the same names. The intermediate files are shared.
+use_target_directory() { export CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$CARGO_TARGET_DIR/$1 CARGO_BUILD_INCREMENTAL=false; }
+
 use_clippy_as_compiler() {
   RUSTC_WORKSPACE_WRAPPER=$(rustc --print sysroot)/bin/clippy-driver
   # Cargo records the path of clippy's configuration. With the clone's own file, each new clone would build everything again.
   export RUSTC_WORKSPACE_WRAPPER CLIPPY_CONF_DIR=$CARGO_TARGET_DIR/clippy
   cmp -s clippy.toml "$CLIPPY_CONF_DIR/clippy.toml" || install -D -m 644 clippy.toml "$CLIPPY_CONF_DIR/clippy.toml"
-  export RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/testing/runner/rustc}
-  # A panic names its line without debug information.
-  export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false}
-  # CI would otherwise switch incremental compilation off, and so share no build with a run by hand.
-  unset CARGO_INCREMENTAL
-  export CARGO_BUILD_INCREMENTAL=true
+  use_unoptimised_tests
 }
 
 # Prints the arguments that select the workspace without the optional crates.
 default_selection() {
   # shellcheck disable=SC2086 # one argument for each crate
   printf ' --exclude %s' $optional_crates
-  echo " --workspace --features klamm-sim/planted,klamm/iceberg ${CI:+--locked}"
+  echo " --workspace ${CI:+--locked}"
 }
 
 # Prints the arguments that select klamm with all features, and the optional crates.
@@ -47,35 +47,46 @@ list_tests() {
     nextest list "${@:2}" --list-type binaries-only --message-format json > "$KLAMM_CACHE/tests/$1.binaries.json"
 }
 
-# run_tests NAME ARGUMENT...
+# run_tests NAME ARGUMENT...: includes the tests that are ignored because they need a server or a tool.
 run_tests() {
-  nextest run --cargo-metadata "$KLAMM_CACHE/tests/$1.packages.json" --binaries-metadata "$KLAMM_CACHE/tests/$1.binaries.json" "${@:2}"
+  local selected=(--run-ignored all)
+  [[ " $* " != *" --run-ignored "* ]] || selected=()
+  nextest run --cargo-metadata "$KLAMM_CACHE/tests/$1.packages.json" --binaries-metadata "$KLAMM_CACHE/tests/$1.binaries.json" \
+    "${selected[@]}" "${@:2}"
 }
 
-build_programs() (
-  use_clippy_as_compiler
-  read -ra arguments <<< "$(default_selection) --config testing/runner/optimised.toml --test *"
-  cargo build "${arguments[@]}" --bins --examples --bench '*' && list_tests programs "${arguments[@]}"
-)
-
-build_unit_tests() (
-  use_clippy_as_compiler
-  read -ra arguments <<< "$(default_selection) --config testing/runner/optimised.toml"
-  list_tests unit "${arguments[@]}" --lib --bins
-)
-
-build_quick_tests() (
-  use_clippy_as_compiler
+# default_cargo COMMAND ARGUMENT...
+default_cargo() (
+  use_unoptimised_tests
   read -ra arguments <<< "$(default_selection)"
-  list_tests quick "${arguments[@]}" --lib --bins
+  cargo "$1" "${arguments[@]}" "${@:2}"
 )
 
-# Both binaries are called klamm, so this one gets a target directory of its own. The intermediate files are shared.
-use_full_target_directory() { export CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$CARGO_TARGET_DIR/full CARGO_BUILD_INCREMENTAL=false; }
+build_programs() (
+  use_unoptimised_tests
+  read -ra arguments <<< "$(default_selection) --test *"
+  cargo build "${arguments[@]}" --bins --examples && list_tests programs "${arguments[@]}" --lib --bins
+)
+
+build_simulator() (
+  use_target_directory sim
+  default_cargo build --features klamm-sim/planted --config testing/runner/optimised.toml --bin sim
+)
+
+lint_workspace() (
+  use_clippy_as_compiler
+  default_cargo clippy --features klamm-sim/planted,klamm-bench/divan --all-targets --keep-going -- -D warnings
+)
+
+lint_all_features() (
+  use_clippy_as_compiler
+  read -ra arguments <<< "$(full_selection)"
+  CARGO_BUILD_INCREMENTAL=false cargo clippy "${arguments[@]}" --all-targets --keep-going -- -D warnings
+)
 
 build_all_features() (
   use_clippy_as_compiler
-  use_full_target_directory
+  use_target_directory full
   read -ra arguments <<< "$(full_selection) --test optional --test slatedb --test tikv --lib"
   cargo build "${arguments[@]}" --bins --examples && list_tests full "${arguments[@]}" || exit
   # Tests look for the stand-in for TiKV beside themselves, among the intermediate files.
@@ -93,10 +104,9 @@ check_warnings() {
 }
 
 check_docs() (
+  default_cargo test --doc --no-fail-fast || exit
   use_clippy_as_compiler
-  read -ra arguments <<< "$(default_selection)"
-  cargo test --doc --no-fail-fast "${arguments[@]}" || exit
-  use_full_target_directory
+  use_target_directory full
   read -ra arguments <<< "$(full_selection)"
   cargo test --doc --no-fail-fast "${arguments[@]}" || exit
   unset RUSTC_WORKSPACE_WRAPPER

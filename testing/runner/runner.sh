@@ -1,6 +1,7 @@
 # shellcheck shell=bash
-# The command line of ./test, and its report. The script that sources this file defines the tables `steps`, `suites` and `aliases`,
-# the lists `default_steps` and `quick_steps`, a function step_NAME for each step, and the functions before_steps and after_steps.
+# The command line of ./test, and its report. The script that sources this file defines the tables `steps`, `suites`,
+# `suite_seconds` and `aliases`, the lists `default_steps` and `quick_steps`, a function step_NAME for each step,
+# and the functions before_steps and after_steps.
 # shellcheck disable=SC2154 # those tables and lists
 
 # shellcheck source=scheduler.sh
@@ -11,7 +12,7 @@ source "${BASH_SOURCE[0]%/*}/suites.sh"
 help() {
   local name
   sed -n '2,/^[^#]/s/^# \{0,1\}//p' "$0"
-  printf '\nExtra suites, and their steps:\n'
+  printf '\nSuites, and their steps:\n'
   for name in "${suites[@]%% *}"; do printf '  %-17s%s\n' "$name" "${suite_steps[$name]}"; done
   printf '\nSteps (* is in ./test):\n'
   for name in "${steps[@]%% *}"; do
@@ -54,6 +55,7 @@ main() {
   case ${1:-} in
     -h | --help) help; return ;;
     --outdated) list_outdated_suites; return ;;
+    --seconds) echo "${suite_seconds[${2:?name a suite}]:-0}"; return ;;
     --quick) read -ra names <<< "$quick_steps ${*:2}" ;;
     --step) names=("${@:2}") ;;
     "") read -rd '' -a names <<< "$default_steps" ;;

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any
 
 CACHE = pathlib.Path(os.environ.get("KLAMM_CACHE", pathlib.Path.home() / ".cache/klamm"))
-KLAMM = os.environ.get("KLAMM_BIN", f"{os.environ.get('CARGO_TARGET_DIR', CACHE / 'target')}/full/debug/klamm")
+KLAMM = os.environ.get("KLAMM_BIN", f"{os.environ.get('CARGO_TARGET_DIR', pathlib.Path(__file__).parents[3] / 'target')}/full/debug/klamm")
 CLEAN = {name: value for name, value in os.environ.items() if not name.startswith("KLAMM_")}
 WAIT_SECONDS = 60
 

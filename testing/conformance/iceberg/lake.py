@@ -5,17 +5,14 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cached_property
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlparse
 
 import requests
 from cluster import NEWEST_LEVEL, Backend, Cluster
-from processes import CACHE, DEADLINE_S, PASSWORD, PORTS, spawn, wait_for_line
+from processes import DEADLINE_S, KLAMM, PASSWORD, PORTS, spawn, wait_for_line
 from readers import Access, DuckDb, PyIceberg, Reader
 from servers import S3_CREDENTIALS
-
-KLAMM = Path(os.environ.get("KLAMM_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug/klamm")
 
 
 class Lake(Cluster):

@@ -1,16 +1,14 @@
 """Klamm and Apache Kafka with the same Kerberos settings, and kcat as their client."""
 
 import json
-import os
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
 from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, AdminClient, NewTopic, ResourcePatternType, ResourceType
 from kdc import REALM, Kdc
-from processes import CACHE, DEADLINE_S, ENVIRONMENT, claim_port, spawn, wait_for, wait_for_line
+from processes import CACHE, DEADLINE_S, ENVIRONMENT, KLAMM, claim_port, spawn, wait_for, wait_for_line
 
-KLAMM = Path(os.environ.get("KLAMM_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug/klamm")
 ORACLE = Path(__file__).resolve().parent.parent / "oracle/kafka"
 RULES = [
     "RULE:[2:$1-$2](app-.*)s/[.]/_/g",

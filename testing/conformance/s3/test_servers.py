@@ -10,13 +10,11 @@ from pathlib import Path
 
 import pytest
 from measure import race
-from processes import CACHE, claim_port, spawn, wait_for
+from processes import BUILT, CACHE, KLAMM, claim_port, spawn, wait_for
 from s3_client import REGION, Client
 from s3_servers import STOPPED_MESSAGE, running
 
 HERE = Path(__file__).resolve().parent
-BUILT = Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug"
-KLAMM = Path(os.environ.get("KLAMM_BIN") or BUILT / "klamm")
 FAULTS = Path(os.environ.get("KLAMM_FAULTS_BIN") or BUILT / "faults")
 ACCEPTED = ["seaweedfs-4.18"]
 REFUSED = ["seaweedfs-4.09", "garage-2.2.0"]
@@ -64,7 +62,8 @@ def run_on(server: str, *command: str | Path) -> str:
 
 @pytest.mark.parametrize("server", ACCEPTED)
 def test_backend(server: str) -> None:
-    output = run_on(server, os.environ.get("KLAMM_OBJECT_TESTS_BIN") or built_backend_tests(), "s3::", "--test-threads=2")
+    tests = os.environ.get("KLAMM_OBJECT_TESTS_BIN") or built_backend_tests()
+    output = run_on(server, tests, "s3::", "--include-ignored", "--test-threads=2")
     assert "contract::journal" in output and "not run:" not in output
     if "; 1 failed;" in output and re.search(SLOW_RACE, output, re.MULTILINE):
         pytest.xfail("only the race of 16 puts timed out; test_race_has_one_winner repeats it with a longer deadline")

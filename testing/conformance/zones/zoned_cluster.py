@@ -1,22 +1,19 @@
 """Three brokers over MinIO, one in each zone. The subnet puts clients in zone a, and the SASL listener in zone b."""
 
 import base64
-import os
 import re
 import time
 import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
 from cluster import NEWEST_LEVEL, Backend, Cluster
 from confluent_kafka.admin import AdminClient
-from processes import CACHE, DEADLINE_S, PASSWORD, PORTS, spawn, wait_for, wait_for_line
+from processes import DEADLINE_S, KLAMM, PASSWORD, PORTS, spawn, wait_for, wait_for_line
 from servers import S3, S3_CREDENTIALS
 
 from clients import create_topic, read  # type: ignore[attr-defined]  # mypy finds the folder clients/ at the root
 
-KLAMM = Path(os.environ.get("KLAMM_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug/klamm")
 BROKER_IDS = {"a": 1, "b": 2, "c": 3}
 PARTITIONS = 6
 ZONE_SETTINGS = {"klamm.zone.subnets": "127.0.0.0/8=a", "klamm.zone.listeners": "SASL_PLAINTEXT:b"}

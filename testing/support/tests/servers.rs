@@ -40,6 +40,7 @@ fn comes_back(mut server: Server, set: &[[&str; 3]; 2], get: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: ./test main"]
 fn postgres() {
     match Server::postgres(&["wal_level=minimal", "max_wal_senders=0"]) {
         Err(why) => not_run(&why),
@@ -53,6 +54,7 @@ fn postgres() {
 }
 
 #[test]
+#[ignore = "needs Redis: ./test main"]
 fn redis() {
     match Server::redis(&["--databases=3"]) {
         Err(why) => not_run(&why),

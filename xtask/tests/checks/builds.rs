@@ -9,7 +9,7 @@ fn libraries(selection: &str) -> BTreeSet<String> {
     let output = tree.args(selection.split_whitespace()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let lines = String::from_utf8(output.stdout).unwrap();
-    lines.lines().filter(|line| !line.starts_with("klamm")).map(|line| line.replace(" (*)", "")).collect()
+    lines.lines().filter(|line| !line.is_empty()).map(|line| line.replace(" (*)", "")).collect()
 }
 
 fn has(libraries: &BTreeSet<String>, name: &str) -> bool {
@@ -32,6 +32,17 @@ fn default_tests_build_no_library_of_an_optional_feature() {
     {
         assert!(has(&full, library) && !has(&default, library), "{library}");
     }
+}
+
+#[test]
+fn default_tests_reuse_the_build_of_cargo_run() {
+    let (run, tested) = (libraries("--edges normal,build"), libraries(&selection("default_selection")));
+    let rebuilt = Vec::from_iter(run.difference(&tested));
+    assert!(
+        rebuilt.is_empty(),
+        "the tests add features to {rebuilt:#?}; add those to testing/features/Cargo.toml"
+    );
+    assert!(!tested.iter().any(|library| library.rsplit(' ').next().unwrap().contains("planted")));
 }
 
 #[test]

@@ -19,11 +19,14 @@ steps=(
   "lint    600 normal compile - lints"
   "red     600 normal compile - an extra step"
   "blue    600 normal -       - another extra step"
+  "main    600 normal -       - a step that CI always runs"
+  "types   600 normal -       - a step that CI runs if it fits"
 )
 default_steps="compile lint" quick_steps=compile
 suites=("red red steps/red" "blue blue steps/blue")
+declare -A suite_seconds=([red]=1000)
 aliases=()
-for name in compile lint red blue; do eval "step_$name() { source steps/$name; }"; done
+for name in compile lint red blue main types; do eval "step_$name() { source steps/$name; }"; done
 before_steps() { limit_build_cache; }
 after_steps() { :; }
 main "$@"
@@ -41,7 +44,7 @@ impl Project {
         fs::create_dir(project.0.join("testing")).unwrap();
         symlink(xtask::root().join("testing/runner"), project.0.join("testing/runner")).unwrap();
         symlink(xtask::root().join("rust-toolchain.toml"), project.0.join("rust-toolchain.toml")).unwrap();
-        for step in ["compile", "lint", "red", "blue"] {
+        for step in ["compile", "lint", "red", "blue", "main", "types"] {
             project.write(&format!("steps/{step}"), "true");
         }
         assert!(project.run("git init -q").0);
@@ -112,26 +115,28 @@ fn step_that_cannot_run_is_named_and_fails_only_in_ci() {
 #[test]
 fn ci_repeats_a_known_suite_until_it_passes_with_its_inputs() {
     let project = Project::new("ci_repeats");
-    project.check("bash .ci/run", true, "extra suites that ran: none\n2 passed, 0 failed");
+    project.check("bash .ci/run", true, "extra suites that ran: types\n4 passed, 0 failed");
     project.check("./test red", true, "2 passed, 0 failed");
     project.write("steps/blue", "false");
-    project.check("bash .ci/run", true, "extra suites that ran: none\n2 passed, 0 failed");
+    project.check("bash .ci/run", true, "extra suites that ran: types\n4 passed, 0 failed");
 
     project.write("steps/red", "false");
     for _ in 0..2 {
-        project.check("bash .ci/run", false, "extra suites that ran: red\n3 passed, 1 failed");
+        project.check("bash .ci/run", false, "extra suites that ran: types red\n5 passed, 1 failed");
     }
     project.write("steps/red", "echo '5 passed in 1.0s'");
-    project.check("bash .ci/run", true, "extra suites that ran: red\n8 passed, 0 failed");
-    project.check("bash .ci/run", true, "extra suites that ran: none\n2 passed, 0 failed");
+    project.check("bash .ci/run", true, "extra suites that ran: types red\n10 passed, 0 failed");
+    project.check("bash .ci/run", true, "extra suites that ran: types\n4 passed, 0 failed");
 }
 
 #[test]
 fn ci_fails_when_the_default_steps_fail() {
     let project = Project::new("ci_fails");
     project.write("steps/lint", "false");
-    project.check("bash .ci/run", false, "1 passed, 1 failed");
-    project.write("test", "#!/bin/sh\n[ -n \"$1\" ]\n");
+    project.check("bash .ci/run", false, "3 passed, 1 failed");
+    project.write("steps/main", "false");
+    project.check("KLAMM_CI_SECONDS=0 bash .ci/run", false, "1 passed, 2 failed");
+    project.write("test", "#!/bin/sh\necho 0; [ -n \"$1\" ]\n");
     project.check("bash .ci/run", false, "0 passed, 1 failed");
 }
 
@@ -140,9 +145,24 @@ fn ci_stops_a_suite_at_the_deadline_and_leaves_it_outdated() {
     let project = Project::new("ci_deadline");
     project.check("./test blue", true, "1 passed, 0 failed");
     project.write("steps/blue", "sleep 500");
-    let ending = "the time ran out: blue (run them: ./test blue)\n2 passed, 0 failed";
-    project.check("KLAMM_CI_SECONDS=6 bash .ci/run", true, ending);
+    let output = project.check("KLAMM_CI_SECONDS=10 bash .ci/run", true, "passed, 0 failed");
+    assert!(
+        output.lines().any(|line| line.contains("the time ran out") && line.ends_with(" blue)")),
+        "{output}"
+    );
     assert_eq!(project.run("./test --outdated"), (true, "blue\n".to_owned()));
+}
+
+#[test]
+fn ci_starts_no_suite_that_does_not_fit() {
+    let project = Project::new("ci_fits");
+    project.check("./test red", true, "2 passed, 0 failed");
+    project.write("steps/red", "false");
+    project.check(
+        "KLAMM_CI_SECONDS=900 bash .ci/run",
+        true,
+        "the time ran out: red (run them: ./test red)\n4 passed, 0 failed",
+    );
 }
 
 #[test]

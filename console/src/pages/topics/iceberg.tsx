@@ -104,7 +104,6 @@ function NoTable({ topic }: { topic: string }): VNode {
           Set <a href={href(["topics", topic, "configuration"], { search: MODE })}>{MODE}</a> to <code>append</code> for a row for each record, or
           to <code>upsert</code> for the latest row of each key.
         </p>
-        <p>A broker that is built from source needs <code>--features iceberg</code>.</p>
       </Empty>
     </Card>
   );

@@ -20,6 +20,7 @@ fn run(command: &mut Command) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs root: ./test main"]
 async fn failed_allocation_frees_its_space() {
     let temporary = klamm_testing::TempDir::new();
     let (image, folder) = (temporary.file("image"), temporary.file("disk"));

@@ -152,16 +152,19 @@ async fn check_certificate_kind(extensions: &str, curve: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs openssl: ./test main"]
 async fn verifies_version_1() {
     check_certificate_kind(V1, "P-256").await;
 }
 
 #[tokio::test]
+#[ignore = "needs openssl: ./test main"]
 async fn verifies_p521() {
     check_certificate_kind(LEAF, "P-521").await;
 }
 
 #[tokio::test]
+#[ignore = "needs openssl: ./test main"]
 async fn verifies_sha512_on_every_curve() {
     let pki = Pki::new();
     for curve in ["P-256", "P-384", "P-521"] {
@@ -172,6 +175,7 @@ async fn verifies_sha512_on_every_curve() {
 }
 
 #[tokio::test]
+#[ignore = "needs openssl: ./test main"]
 async fn verifies_directly_trusted_certificates() {
     let pki = Pki::new();
     for extensions in [CA, LEAF, V1] {
@@ -189,6 +193,7 @@ async fn verifies_directly_trusted_certificates() {
 }
 
 #[tokio::test]
+#[ignore = "needs openssl: ./test main"]
 async fn trusted_leaf_cannot_act_as_a_ca() {
     let pki = Pki::new();
     pki.issue("app", "app", LEAF);
@@ -198,6 +203,7 @@ async fn trusted_leaf_cannot_act_as_a_ca() {
 }
 
 #[tokio::test]
+#[ignore = "needs openssl: ./test main"]
 async fn verifies_brokers() {
     let pki = Pki::new();
     pki.issue("limited", "limited", &format!("{CA}\nnameConstraints=permitted;DNS:example.com"));
@@ -217,6 +223,7 @@ async fn verifies_brokers() {
 }
 
 #[tokio::test]
+#[ignore = "needs openssl: ./test main"]
 async fn negotiates_only_the_selected_versions_and_suites() {
     const AES: &str = "TLS_AES_128_GCM_SHA256";
     const ECDHE: &str = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384";
@@ -299,6 +306,7 @@ impl AsyncWrite for ResetAfterWrite {
 }
 
 #[tokio::test]
+#[ignore = "needs openssl: ./test main"]
 async fn reset_after_the_handshake_does_not_fail_the_handshake() {
     let pki = Pki::new();
     let connector = Connector::new(Trust::Only(&pki.read("root", "pem")), None).unwrap();

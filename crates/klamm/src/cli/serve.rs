@@ -256,6 +256,11 @@ async fn run_broker(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Res
     if let Fit::GaveWay(message) = &fit {
         tracing::info!("{message}"); // Logged only after a successful start, to keep startup errors free of noise.
     }
+    if cfg!(debug_assertions) {
+        tracing::info!(
+            "this is a development build; for production, install a package or build with --release"
+        );
+    }
     let mut filter = klamm.log_filter();
     // Apply the current filter first: a client may already have changed `klamm.log`.
     log::set_filter(&filter.borrow_and_see());

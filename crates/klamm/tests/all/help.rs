@@ -584,6 +584,7 @@ fn skip_examples(all: &mut Vec<Example>, reason: &str, needs: impl Fn(&Example) 
 }
 
 #[test]
+#[ignore = "needs an object store and jq: ./test main"]
 fn examples_work() {
     let is_optional = module_path!().starts_with("optional");
     let mut all = if is_optional { examples(&["sql"]) } else { examples(&[]) };

@@ -155,6 +155,7 @@ async fn worker_holding_one_record(broker: &Broker, flags: &str) -> Worker {
 }
 
 #[tokio::test]
+#[ignore = "needs storage servers: ./test main"]
 async fn deliveries_survive_a_kill_on_disk_and_object_storage() {
     let mut servers = Servers::default();
     for kind in ["file", "s3"] {
@@ -190,6 +191,7 @@ async fn group_skips_records_lost_with_a_restarted_memory_topic() {
 }
 
 #[tokio::test]
+#[ignore = "needs storage servers: ./test main"]
 async fn deliveries_follow_a_topic_through_every_storage_class() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let (mut logs, mut classes) = (Vec::new(), Vec::new());

@@ -21,6 +21,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn combinations_of_stores() {
     check_store_combinations([
         ["file", "file", "file"],
@@ -40,6 +41,7 @@ fn combinations_of_stores() {
 /// Moves a topic through all stores of a broker, and back to the first. Its records and its group's offsets are preserved, even if the
 /// broker is killed during a move.
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn a_topic_moves_to_every_store() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let (mut logs, mut classes) = (Vec::new(), Vec::new());
@@ -154,6 +156,7 @@ fn invalid_stores_are_rejected_at_startup() {
 /// Two brokers share their metadata store, but not their record store. They can't form a cluster, and would take the metadata shard from
 /// each other forever, so the newer one is refused. If the older one does not respond, that one exits.
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn replaced_broker_exits() {
     let (mut servers, folders) = (Servers::default(), [TempDir::new(), TempDir::new()]);
     let url = match servers.url("redis", 0, &folders[0]) {

@@ -7,6 +7,7 @@ use crate::common::stores::{
 };
 
 #[test]
+#[ignore = "needs storage servers: ./test sql"]
 fn combinations_of_optional_stores() {
     check_store_combinations([
         ["redis", "s3", "slatedb"],
@@ -19,6 +20,7 @@ fn combinations_of_optional_stores() {
 
 /// `klamm storage check` opens the SlateDB databases of a running broker, and the broker then takes them back.
 #[test]
+#[ignore = "needs storage servers: ./test sql"]
 fn broker_keeps_using_slatedb_after_a_storage_check() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let stores = match servers.urls(["s3", "s3", "slatedb"], 0, &folder) {
@@ -39,6 +41,7 @@ fn broker_keeps_using_slatedb_after_a_storage_check() {
 
 /// A broker that takes over a shard also takes over the shard's SlateDB databases.
 #[test]
+#[ignore = "needs storage servers: ./test sql"]
 fn brokers_take_over_slatedb() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     match servers.urls(["s3", "s3", "slatedb"], 400, &folder) {

@@ -321,6 +321,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs an object store: ./test sql"]
     async fn old_files_are_deleted() {
         let folder = TempDir::new();
         check_garbage_collection(&format!("file://{}", folder.file("").display())).await;

@@ -11,6 +11,7 @@ use klamm_testing::servers::{free_port, installed};
 const LIMIT: Duration = Duration::from_secs(400);
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn answers_are_as_described() {
     let setup = klamm_testing::in_repository("testing/conformance/setup");
     let _ = Command::new(setup).arg("schemathesis").status();
@@ -45,6 +46,7 @@ fn answers_are_as_described() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn users_may_what_the_lists_allow() {
     let http = free_port();
     let sasl = "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT";
@@ -80,6 +82,7 @@ fn users_may_what_the_lists_allow() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn running_brokers_are_configured_over_tls() {
     let (folder, http) = (TempDir::new(), free_port());
     let certificates = folder.file("certificates");

@@ -82,6 +82,7 @@ fn use_transaction_version_1(broker: &str) {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_source_goes_on() {
     let broker = Broker::start_with(&["-c", "group.initial.rebalance.delay.ms=0"]);
     // An external broker is shared with other tests, so its features stay as they are.

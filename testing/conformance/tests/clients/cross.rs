@@ -9,26 +9,31 @@ use serde_json::json;
 const COUNT: usize = 30;
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn none() {
     check("none");
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn gzip() {
     check("gzip");
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn snappy() {
     check("snappy");
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn lz4() {
     check("lz4");
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn zstd() {
     check("zstd");
 }

@@ -26,6 +26,7 @@ fn invoices(mode: &str) -> BTreeMap<String, usize> {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn at_most_once() {
     let invoices = invoices("at-most-once");
     assert!(invoices.values().all(|count| *count == 1), "{invoices:?}");
@@ -33,6 +34,7 @@ fn at_most_once() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn at_least_once() {
     let invoices = invoices("at-least-once");
     assert_eq!(invoices.len(), ORDERS);
@@ -40,6 +42,7 @@ fn at_least_once() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn exactly_once() {
     let invoices = invoices("exactly-once");
     assert_eq!(invoices.len(), ORDERS);

@@ -9,6 +9,7 @@ use klamm_testing::servers::free_port;
 const LIMIT: Duration = Duration::from_secs(120);
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn the_python_example_runs() {
     let address = format!("127.0.0.1:{}", free_port());
     let broker = Server::start(&["--grpc", &address]);
@@ -27,6 +28,7 @@ fn the_python_example_runs() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn the_other_examples_run() {
     let address = format!("127.0.0.1:{}", free_port());
     let _broker = Server::start(&["--grpc", &address]);
@@ -41,6 +43,7 @@ fn the_other_examples_run() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn mistakes_are_told() {
     let address = format!("127.0.0.1:{}", free_port());
     let broker = Server::start_measured(&["--grpc", &address]);
@@ -53,6 +56,7 @@ fn mistakes_are_told() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn users_subscribe_through_tls() {
     let (address, folder) = (format!("127.0.0.1:{}", free_port()), TempDir::new());
     let files = folder.path().display();

@@ -8,6 +8,7 @@ use serde_json::Value;
 const LINES: usize = 20_000;
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn file_in_file_out() {
     let broker = Broker::start();
     let dir = TempDir::new();
@@ -33,6 +34,7 @@ fn file_in_file_out() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn metadata_and_offsets() {
     let broker = Broker::start();
     let topic = unique("kcat");
@@ -51,6 +53,7 @@ fn metadata_and_offsets() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_group_goes_on_where_it_stopped() {
     let broker = Broker::start_with(&["-c", "group.initial.rebalance.delay.ms=0"]);
     let (topic, group) = (unique("grouped"), unique("group"));

@@ -14,34 +14,42 @@ fn pair(tool: Tool) -> (Broker, Client) {
 macro_rules! with_each_client {
     ($check:path) => {
         #[test]
+        #[ignore = "needs clients: ./test main"]
         fn kafka_python() {
             $check(klamm_conformance::Tool::KafkaPython);
         }
         #[test]
+        #[ignore = "needs clients: ./test main"]
         fn confluent() {
             $check(klamm_conformance::Tool::Confluent);
         }
         #[test]
+        #[ignore = "needs clients: ./test main"]
         fn aiokafka() {
             $check(klamm_conformance::Tool::Aiokafka);
         }
         #[test]
+        #[ignore = "needs clients: ./test main"]
         fn kafkajs() {
             $check(klamm_conformance::Tool::Kafkajs);
         }
         #[test]
+        #[ignore = "needs clients: ./test main"]
         fn java() {
             $check(klamm_conformance::Tool::Java);
         }
         #[test]
+        #[ignore = "needs clients: ./test main"]
         fn franz_go() {
             $check(klamm_conformance::Tool::FranzGo);
         }
         #[test]
+        #[ignore = "needs clients: ./test main"]
         fn sarama() {
             $check(klamm_conformance::Tool::Sarama);
         }
         #[test]
+        #[ignore = "needs clients: ./test main"]
         fn rust() {
             $check(klamm_conformance::Tool::Rust);
         }

@@ -40,6 +40,7 @@ fn metrics(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn dashboards_and_alerts_are_answered() {
     let root = klamm_testing::in_repository("");
     let installed = Command::new(root.join("testing/conformance/setup")).arg("prometheus").status();
@@ -120,6 +121,7 @@ fn dashboards_and_alerts_are_answered() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn clients_tell_their_metrics() {
     let http = free_port();
     let broker = Server::start(&["-c", &format!("http=127.0.0.1:{http}")]);
@@ -150,6 +152,7 @@ fn clients_tell_their_metrics() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_bad_certificate_is_counted_and_a_good_one_taken() {
     let (http, [old, new]) = (free_port(), [TempDir::new(), TempDir::new()]);
     let file = |folder: &TempDir, name: &str| folder.file(name).display().to_string();

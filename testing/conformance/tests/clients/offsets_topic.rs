@@ -43,6 +43,7 @@ fn commits(client: &mut Client, from: i64, count: usize) -> Vec<Option<i64>> {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn librdkafka_follows_commits_across_a_restart() {
     let (mut server, mut client) = start();
     assert_eq!(commits(&mut client, 0, 2), [Some(1)], "and the group's metadata");
@@ -63,6 +64,7 @@ fn librdkafka_follows_commits_across_a_restart() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn groups_of_both_protocols_subscribe_and_commit() {
     let (_server, mut client) = start();
     for protocol in ["classic", "consumer"] {
@@ -75,6 +77,7 @@ fn groups_of_both_protocols_subscribe_and_commit() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn kafkas_formatters_decode_the_records() {
     let (server, _client) = start();
     let formatted = |formatter: &str| -> Value {

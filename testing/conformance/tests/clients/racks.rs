@@ -329,11 +329,13 @@ fn consumers_outlive(victim: Victim, mut cluster: Cluster) {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_raft_follower_serves_what_the_leader_serves() {
     a_follower_serves_what_the_leader_serves(&Cluster::on_raft());
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_follower_over_a_shared_store_serves_what_the_leader_serves() {
     if let Some(cluster) = Cluster::over_redis() {
         a_follower_serves_what_the_leader_serves(&cluster);
@@ -341,6 +343,7 @@ fn a_follower_over_a_shared_store_serves_what_the_leader_serves() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_follower_applies_acls() {
     let cluster =
         Cluster::on_raft_with(&["-c", "authorization=acls", "-c", "allow.everyone.if.no.acl.found=true"]);
@@ -386,6 +389,7 @@ fn keyed(pairs: &[(&str, &str)]) -> Bytes {
 
 /// The follower has the replaced record in its tail, and must not serve it from there.
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_follower_serves_a_compacted_topic() {
     let cluster = Cluster::on_raft_with(&["-c", "log.cleaner.backoff.ms=300"]);
     cluster.create(TOPIC, &[("cleanup.policy", "compact"), ("max.compaction.lag.ms", "500")]);
@@ -401,16 +405,19 @@ fn a_follower_serves_a_compacted_topic() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn consumers_outlive_their_raft_follower() {
     consumers_outlive(Victim::Follower, Cluster::on_raft());
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn consumers_outlive_the_raft_leader() {
     consumers_outlive(Victim::Leader, Cluster::on_raft());
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn consumers_outlive_their_follower_over_a_shared_store() {
     if let Some(cluster) = Cluster::over_redis() {
         consumers_outlive(Victim::Follower, cluster);
@@ -418,6 +425,7 @@ fn consumers_outlive_their_follower_over_a_shared_store() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn consumers_outlive_the_leader_over_a_shared_store() {
     if let Some(cluster) = Cluster::over_redis() {
         consumers_outlive(Victim::Leader, cluster);

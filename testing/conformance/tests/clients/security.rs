@@ -159,6 +159,7 @@ fn works(tool: Tool, address: &str, login: &Value) {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn kafkas_tools_log_in() {
     let broker = Secure::start();
     let by_password = |mechanism: &str, module: &str, user: &str, password: &str| {
@@ -215,6 +216,7 @@ fn kafkas_tools_log_in() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn expired_and_unsigned_tokens_are_refused() {
     let broker = Secure::start();
     let token = |expires_in_s| broker.by_token(expires_in_s)["token"].as_str().unwrap().to_owned();
@@ -234,6 +236,7 @@ fn expired_and_unsigned_tokens_are_refused() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn deleting_a_user_revokes_its_delegation_tokens() {
     let secure = Secure::start();
     let address = secure.addresses[2].as_str();

@@ -132,6 +132,7 @@ fn check(client: &mut Client, topic: &str, expected: &[i64], committed: bool) {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn every_client_reads_every_shape() {
     let server = Server::start(&["-c", "log.cleaner.backoff.ms=50", "-c", "klamm.log=info"]);
     let (address, mut raw) = (server.addr(), Raw::connect(server.addr()));

@@ -30,6 +30,7 @@ impl Drop for App {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn words_are_counted_once() {
     let broker = Broker::start_with(&["-c", "group.initial.rebalance.delay.ms=0"]);
     let mut client = Client::start(Tool::Confluent, broker.addr());

@@ -42,6 +42,7 @@ fn check(tool: Tool) {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn kafka_topics() {
     let broker = Broker::start();
     let topic = unique("tool");

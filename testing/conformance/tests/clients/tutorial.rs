@@ -26,6 +26,7 @@ fn expected_output(script: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn tutorial_prints_what_the_page_shows() {
     let setup = command(in_repository("testing/conformance/setup"))
         .arg("python")

@@ -148,6 +148,7 @@ fn a_share_consumer_with_a_count_uses_up_no_deliveries_at_other_leaders() {
 }
 
 #[test]
+#[ignore = "needs Redis: ./test main"]
 fn assignments_are_obeyed_over_a_shared_store() {
     match servers::Server::redis(&[]) {
         Ok(redis) => obeys_assignments(&start(3, &["--store", redis.url().as_str()])),

@@ -35,22 +35,26 @@ mod restarts {
     use klamm_conformance::Tool;
 
     #[test]
+    #[ignore = "needs clients: ./test main"]
     fn confluent() {
         super::broker_restarts(Tool::Confluent).expect("the library has the protocol");
     }
 
     #[test]
+    #[ignore = "needs clients: ./test main"]
     fn franz_go() {
         super::broker_restarts(Tool::FranzGo).expect("the library has the protocol");
     }
 
     #[test]
+    #[ignore = "needs clients: ./test main"]
     fn java() {
         super::broker_restarts(Tool::Java).expect("the library has the protocol");
     }
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn other_clients_report_no_support() {
     let server = Server::start(&[]);
     let join = json!({"do": "join", "member": "a", "group": "g", "topic": "t", "protocol": "consumer"});

@@ -21,6 +21,7 @@ macro_rules! with_each_client {
     ($script:path, $without:expr, $($name:ident $tool:ident)*) => {
         $(
             #[test]
+            #[ignore = "needs clients: ./test main"]
             fn $name() {
                 crate::agree(klamm_conformance::Tool::$tool, &$without, $script);
             }

@@ -59,6 +59,7 @@ fn play(run: &mut Script, cases: &[&[&str]]) -> Told {
 
 /// Klamm alone: acknowledgements and delivery counts survive `kill -9`.
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn broker_restarts() {
     let mut server = Server::start_like_oracle(&[]);
     let run = &mut Script::new(Tool::Confluent, server.addr());

@@ -256,6 +256,7 @@ fn has_form(pattern: &str, text: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn what_differs_by_nature_is_left_out() {
     let line = "Topic: t1  TopicId: q7H  at 127.0.0.1:1 rdkafka-12 9223372036854775807";
     let shown = normal(line, "127.0.0.1:1", "t1", "g1", Some("/tmp/x"));

@@ -86,6 +86,7 @@ fn verifies_es512() {
 }
 
 #[test]
+#[ignore = "needs openssl: ./test main"]
 fn reads_rsa_keys_as_providers_publish_them() {
     let der = Command::new("openssl")
         .args(["genpkey", "-algorithm", "RSA", "-outform", "DER"])

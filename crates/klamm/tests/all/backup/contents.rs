@@ -136,6 +136,7 @@ async fn restores_a_single_broker_into_three_brokers() {
 }
 
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn restores_from_an_s3_archive_into_an_s3_cluster() {
     let s3 = match Server::s3() {
         Ok(s3) => s3,

@@ -14,6 +14,7 @@ fn numbers(range: std::ops::RangeInclusive<u32>) -> String {
 }
 
 #[test]
+#[ignore = "needs jq: ./test main"]
 fn a_group_commits_only_the_records_that_the_pipe_reader_read() {
     if klamm_testing::find_program("jq").is_none() {
         return klamm_testing::not_run("jq is missing");

@@ -12,6 +12,7 @@ use klamm_testing::{Issuer, TempDir, command};
 use super::{Broker, KLAMM, LIMIT};
 
 #[test]
+#[ignore = "needs openssl: ./test main"]
 fn refused_handshakes_are_logged_within_a_limit() {
     let folder = TempDir::new();
     let file = |name: &str| folder.file(name).display().to_string();

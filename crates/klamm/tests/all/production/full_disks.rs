@@ -94,6 +94,7 @@ fn check_recovery(brokers: &[Broker], remedy: &str) {
 }
 
 #[test]
+#[ignore = "needs root: ./test main"]
 fn a_single_broker_frees_interleaved_records() {
     // Space must be freed promptly, although regular retention would not run for five minutes, and a default journal file is larger than
     // the disk.
@@ -110,6 +111,7 @@ fn a_single_broker_frees_interleaved_records() {
 }
 
 #[test]
+#[ignore = "needs root and strace: ./test main"]
 fn another_program_fills_a_disk_that_reserves_nothing() {
     let folder = TempDir::new();
     let Some(disk) = SmallDisk::mount(&folder, "disk") else { return };
@@ -126,6 +128,7 @@ fn another_program_fills_a_disk_that_reserves_nothing() {
 }
 
 #[test]
+#[ignore = "needs root: ./test main"]
 fn three_full_disks_allow_a_restart_and_a_deletion() {
     for is_foreign in [false, true] {
         let folder = TempDir::new();
@@ -149,6 +152,7 @@ fn three_full_disks_allow_a_restart_and_a_deletion() {
 }
 
 #[test]
+#[ignore = "needs root: ./test main"]
 fn one_full_disk_of_three_stops_no_producer_and_catches_up_after_a_deletion() {
     for is_foreign in [false, true] {
         let folder = TempDir::new();
@@ -189,6 +193,7 @@ fn one_full_disk_of_three_stops_no_producer_and_catches_up_after_a_deletion() {
 }
 
 #[test]
+#[ignore = "needs root: ./test main"]
 fn each_broker_names_the_largest_topic_whoever_leads_it() {
     let folder = TempDir::new();
     let [Some(a), Some(b), Some(c)] = ["a", "b", "c"].map(|name| SmallDisk::mount(&folder, name)) else {

@@ -48,6 +48,7 @@ fn peak_bytes(broker: &Broker) -> usize {
 }
 
 #[test]
+#[ignore = "needs Redis: ./test main"]
 fn retries_do_not_pile_up_behind_a_stalled_store() {
     const RETRIES: usize = 400;
     let store = match Server::redis(&[]) {

@@ -38,6 +38,7 @@ fn a_healthy_folder_is_left_alone() {
 }
 
 #[test]
+#[ignore = "needs script: ./test main"]
 fn nothing_changes_without_a_confirmation() {
     let work_dir = damaged();
     check_fails(&work_dir, "storage salvage --data data", "add --yes");

@@ -100,6 +100,7 @@ pub(super) fn entries(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn false_404s_during_a_takeover_lose_nothing() {
     let Some(server) = start_s3() else { return };
     let (lies_left, port) = (Arc::new(AtomicU32::new(0)), server.port());
@@ -125,6 +126,7 @@ fn false_404s_during_a_takeover_lose_nothing() {
 }
 
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn incomplete_copy_is_refused_until_it_is_complete() {
     let Some(server) = start_s3() else { return };
     fill_bucket(&server);
@@ -153,6 +155,7 @@ fn incomplete_copy_is_refused_until_it_is_complete() {
 }
 
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn copy_starts_only_after_the_original_has_stopped() {
     let Some(server) = start_s3() else { return };
     let original = Broker::start(&fill_bucket(&server)).unwrap();
@@ -167,6 +170,7 @@ fn copy_starts_only_after_the_original_has_stopped() {
 }
 
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn old_or_cloned_metadata_is_refused() {
     let Some(server) = start_s3() else { return };
     let folder = TempDir::new();
@@ -187,6 +191,7 @@ fn old_or_cloned_metadata_is_refused() {
 }
 
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn broker_stops_when_its_store_loses_the_label() {
     let Some(server) = start_s3() else { return };
     let mut broker = Broker::start(&[(); 3].map(|()| prefix(&server, "one"))).unwrap();

@@ -20,6 +20,7 @@ use crate::common::stores::{
 };
 
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn brokers_take_over_from_each_other() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     for (row, kind) in ["s3", "redis", "postgres"].into_iter().enumerate() {
@@ -31,6 +32,7 @@ fn brokers_take_over_from_each_other() {
 }
 
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn any_broker_serves_the_whole_cluster_over_http() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let url = match servers.url("redis", 600, &folder) {
@@ -92,6 +94,7 @@ impl Broker {
 }
 
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn broker_keeps_its_id_after_a_kill_or_shutdown() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let url = match servers.url("redis", 700, &folder) {
@@ -129,6 +132,7 @@ fn broker_keeps_its_id_after_a_kill_or_shutdown() {
 
 /// Brokers must exit within 10 s of SIGTERM, after which Docker would kill them.
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn brokers_that_stop_together_do_not_wait_for_each_other() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let url = match servers.url("redis", 500, &folder) {
@@ -145,6 +149,7 @@ fn brokers_that_stop_together_do_not_wait_for_each_other() {
 
 /// With two storage classes and shards of both on three brokers, a topic move also moves partitions between brokers.
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn topics_move_between_brokers() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let urls = servers.url("s3", 300, &folder).and_then(|s3| Ok((s3, servers.url("redis", 300, &folder)?)));
@@ -186,6 +191,7 @@ fn put_bytes(broker: &Broker) -> u64 {
 }
 
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn new_brokers_take_over_partitions_without_copying_data() {
     const PARTITION_BYTES: u64 = 2_000_000;
     let (mut servers, folder) = (Servers::default(), TempDir::new());
@@ -243,6 +249,7 @@ fn new_brokers_take_over_partitions_without_copying_data() {
 }
 
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn balancer_separates_two_busy_shards_of_one_broker() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let url = match servers.url("redis", 900, &folder) {

@@ -44,6 +44,7 @@ fn run_cost(flags: &[&str], while_writing: impl FnOnce(&Child)) -> Option<(Strin
 }
 
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn reports_requests_and_their_prices() {
     let flags = ["--rate", "5MB/s", "--for", "2s", "-o", "json"];
     let Some((stdout, stderr, succeeded)) = run_cost(&flags, |_| {}) else { return };
@@ -60,6 +61,7 @@ fn reports_requests_and_their_prices() {
 }
 
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn ctrl_c_leaves_no_objects_in_the_store() {
     let stop = |cost: &Child| {
         std::thread::sleep(std::time::Duration::from_secs(1));
@@ -73,6 +75,7 @@ fn ctrl_c_leaves_no_objects_in_the_store() {
 }
 
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn a_running_cluster_reports_its_cost() {
     let server = match Server::s3() {
         Ok(server) => server,

@@ -9,6 +9,7 @@ use super::{
 use crate::common::stores::consume_numbers_from;
 
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn database_that_goes_back_acknowledges_nothing() {
     for server in [Server::redis(&[]), Server::postgres(&[])] {
         let Ok(mut server) = server.inspect_err(|reason| not_run(reason)) else { continue };
@@ -37,6 +38,7 @@ fn copy_schema(server: &Server, from: &str) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: ./test main"]
 fn copy_of_the_records_is_refused_beside_the_original() {
     let Ok(server) = Server::postgres(&[]).inspect_err(|reason| not_run(reason)) else { return };
     let stores = in_schemas(&server, ["meta", "records", "meta"]);
@@ -51,6 +53,7 @@ fn copy_of_the_records_is_refused_beside_the_original() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: ./test main"]
 fn controller_does_not_restart_on_a_copy_of_the_metadata() {
     let Ok(server) = Server::postgres(&[]).inspect_err(|reason| not_run(reason)) else { return };
     let [controller, other] = [(); 2].map(|()| Broker::start(&in_schemas(&server, ["klamm"; 3])).unwrap());
@@ -62,6 +65,7 @@ fn controller_does_not_restart_on_a_copy_of_the_metadata() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: ./test main"]
 fn tables_without_their_keys_are_refused() {
     let Ok(server) = Server::postgres(&[]).inspect_err(|reason| not_run(reason)) else { return };
     let stores = in_schemas(&server, ["klamm"; 3]);

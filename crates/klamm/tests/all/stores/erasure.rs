@@ -125,6 +125,7 @@ fn erases_from_a_disk() {
 }
 
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn erases_from_an_object_store() {
     match Server::s3() {
         Ok(server) => check_erasure(

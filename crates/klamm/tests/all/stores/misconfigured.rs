@@ -48,11 +48,13 @@ fn check_layout(kinds: [&'static str; 3]) {
 }
 
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn wrong_remote_stores_are_refused() {
     check_layout(["redis", "s3", "postgres"]);
 }
 
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn wrong_directories_are_refused() {
     check_layout(["file", "file", "redis"]);
 }
@@ -65,6 +67,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn refused_brokers_write_nothing() {
     let Some(server) = start_s3() else { return };
     let [own, foreign, unused] = ["own", "foreign", "unused"]
@@ -80,6 +83,7 @@ fn refused_brokers_write_nothing() {
 
 /// Releases before 0.1.4 wrote no labels.
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn unlabelled_store_with_data_is_not_taken_for_a_new_one() {
     let Some(server) = start_s3() else { return };
     let own = ["meta", "log", "log"].map(|name| prefix(&server, name));

@@ -46,6 +46,7 @@ fn old_directory_beside_another_needs_a_salvage() {
 }
 
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn old_directory_beside_a_bucket_needs_a_salvage() {
     let Some(server) = start_s3() else { return };
     check_old_directory(Some(server.url()), "log", 1);

@@ -52,6 +52,7 @@ fn remove(root: &Path, part: &str) {
 }
 
 #[test]
+#[ignore = "needs an object store: ./test main"]
 fn shards_in_a_bucket_are_rebuilt() {
     let Some(server) = start_s3() else { return };
     assert_eq!(run("storage salvage", &fill_bucket(&server)).unwrap(), "nothing to salvage\n");
@@ -76,6 +77,7 @@ fn shards_in_a_bucket_are_rebuilt() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: ./test main"]
 fn shard_in_a_database_is_rebuilt() {
     let server = match Server::postgres(&[]) {
         Ok(server) => server,

@@ -121,6 +121,7 @@ async fn append_unknown_record(driver: &dyn Driver) {
 }
 
 #[test]
+#[ignore = "needs storage servers: ./test main"]
 fn follower_stops_on_newer_data_in_an_object_store() {
     let (mut servers, mut site) = (Servers::default(), Site::new(""));
     let url = match servers.url("s3", 0, &site.folder) {

@@ -23,6 +23,7 @@ const POLLS_MAX: u32 = 160;
 const ENTRIES_MIN: u64 = 36;
 
 #[tokio::test]
+#[ignore = "needs root: ./test main"]
 async fn full_tmpfs_rejects_puts_until_space_is_freed() {
     let temp = Temp::new();
     let mounted = Command::new("mount")

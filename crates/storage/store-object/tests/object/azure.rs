@@ -14,6 +14,7 @@ fn server(_: &[&str]) -> Option<Server> {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn large_values() {
     let Some(server) = server(&[]) else { return };
     large_values_go_in_parts(&*open(&server.url()).unwrap()).await;

@@ -80,6 +80,7 @@ async fn fill(journal: &Carrier<ObjectDriver>) -> Head {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn journal_loads_after_conflicts() {
     let Some(server) = started(Server::s3) else { return };
     let owner = journal(&conflicting_proxy_url(&server));
@@ -89,6 +90,7 @@ async fn journal_loads_after_conflicts() {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn trim_deletes_nothing_without_a_marker() {
     let Some(server) = started(Server::s3) else { return };
     let is_marker = |request: &Request| request.is_create() && request.target.contains("/head/");
@@ -100,6 +102,7 @@ async fn trim_deletes_nothing_without_a_marker() {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn check_passes_despite_conflicts() {
     let Some(server) = started(Server::s3) else { return };
     open(&conflicting_proxy_url(&server)).unwrap().check().await.unwrap();
@@ -115,6 +118,7 @@ fn rate_limited_proxy_url(server: &Server) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn works_at_one_write_a_second() {
     for server in [started(Server::s3), started(Server::gcs)].into_iter().flatten() {
         let store = open(&rate_limited_proxy_url(&server)).unwrap();
@@ -140,6 +144,7 @@ async fn rate_limit_does_not_hide_overwrites() {
 
 /// Delta Lake interprets `AlreadyExists` as another writer's commit, and SlateDB as being fenced. Both retry `Generic`.
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn libraries_get_already_exists_only_for_objects() {
     for server in [started(Server::s3), started(Server::azure)].into_iter().flatten() {
         let (store, path) = (library_store(&conflicting_proxy_url(&server)), Path::from("commit"));
@@ -151,6 +156,7 @@ async fn libraries_get_already_exists_only_for_objects() {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn parts_and_deletes_of_libraries_are_retried() {
     for server in [started(Server::s3), started(Server::gcs)].into_iter().flatten() {
         let mut seen = HashSet::new();
@@ -170,6 +176,7 @@ async fn parts_and_deletes_of_libraries_are_retried() {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn upload_with_a_missing_part_does_not_complete() {
     let Some(server) = started(Server::s3) else { return };
     let is_second = |request: &Request| request.target.contains("partNumber=2");

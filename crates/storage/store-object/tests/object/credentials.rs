@@ -225,6 +225,7 @@ async fn identity_endpoint_and_emulator_are_used() {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn check_retries_the_metadata_service() {
     let Some(server) = started(Server::s3) else { return };
     let calls = AtomicUsize::new(0);
@@ -275,6 +276,7 @@ fn compose_environment_is_accepted() {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn https_goes_through_the_proxy() {
     let Some(mut server) = started(Server::s3) else { return };
     let (certificate, port) = (server.secure().unwrap(), server.port());

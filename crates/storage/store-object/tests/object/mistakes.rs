@@ -63,6 +63,7 @@ async fn check_mistakes(server: Server, in_url: &[Mistake], in_environment: &[Mi
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn s3() {
     let Some(server) = started(Server::s3) else { return };
     let in_url = [
@@ -105,6 +106,7 @@ async fn silent_server_times_out_quickly() {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn certificates() {
     let Some(mut server) = started(Server::s3) else { return };
     let certificate = server.secure().unwrap();
@@ -119,6 +121,7 @@ async fn certificates() {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn azure() {
     let Some(server) = started(Server::azure) else { return };
     let in_url = [("//klamm", "//nobody", "az://nobody: there is no such bucket")];
@@ -135,6 +138,7 @@ async fn azure() {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn gcs() {
     let Some(server) = started(Server::gcs) else { return };
     check_mistakes(server, &[("//klamm", "//nobody", "gs://nobody: there is no such bucket")], &[]).await;

@@ -16,12 +16,14 @@ fn server(_: &[&str]) -> Option<Server> {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn large_values() {
     let Some(server) = server(&[]) else { return };
     large_values_go_in_parts(&*open(&server.url()).unwrap()).await;
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test main"]
 async fn put_after_a_rejected_put_has_a_known_outcome() {
     let Some(server) = server(&[]) else { return };
     let driver = open(&server.url()).unwrap().driver(crate::SHARD);

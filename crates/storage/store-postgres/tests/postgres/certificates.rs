@@ -18,6 +18,7 @@ fn openssl(folder: &Path, arguments: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL and openssl: ./test main"]
 async fn verify_ca_and_client_certificates() {
     let Some(mut server) = server(&[]) else { return };
     let root = match server.secure() {
@@ -47,6 +48,7 @@ async fn verify_ca_and_client_certificates() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL and openssl: ./test main"]
 async fn server_certificates_with_only_a_common_name() {
     let Some(mut server) = server(&[]) else { return };
     let certificate = match server.secure() {

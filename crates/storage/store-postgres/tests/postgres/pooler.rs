@@ -20,6 +20,7 @@ fn pooled(pool_mode: &str) -> Option<(Server, Server)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL: ./test main"]
 async fn clusters_share_sessions_in_transaction_mode() {
     let Some((_server, pooler)) = pooled("transaction") else { return };
     let url = &pooler.url();
@@ -46,12 +47,14 @@ async fn clusters_share_sessions_in_transaction_mode() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL: ./test main"]
 async fn pooled_writes_need_the_standby() {
     let Some((server, pooler)) = pooled("transaction") else { return };
     writes_need_the_standby(server, &pooler.url()).await;
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL: ./test main"]
 async fn session_mode_works_and_statement_mode_is_refused() {
     let Some((server, pooler)) = pooled("statement") else { return };
     assert_refused(&pooler.url(), "pool_mode").await;
@@ -62,6 +65,7 @@ async fn session_mode_works_and_statement_mode_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL: ./test main"]
 async fn a_server_that_stops_syncing_behind_the_pooler_gets_no_entries() {
     let Some((server, pooler)) = pooled("transaction") else { return };
     let store = open_ready(&pooler.url()).await;

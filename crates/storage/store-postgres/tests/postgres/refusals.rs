@@ -30,6 +30,7 @@ pub(crate) async fn assert_refused(url: &str, expected: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL: ./test main"]
 async fn configuration_mistakes_are_explained() {
     let Some(mut server) = server(&[]) else { return };
     let url = server.url();
@@ -47,6 +48,7 @@ async fn configuration_mistakes_are_explained() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL: ./test main"]
 async fn tables_may_be_created_by_another_user() {
     let Some(server) = server(&[]) else { return };
     let run = |sql: String| {
@@ -65,6 +67,7 @@ async fn tables_may_be_created_by_another_user() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL: ./test main"]
 async fn schema_owner_needs_no_database_privilege() {
     let Some(server) = server(&[]) else { return };
     server
@@ -76,12 +79,14 @@ async fn schema_owner_needs_no_database_privilege() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL: ./test main"]
 async fn a_server_that_does_not_sync_is_refused() {
     let Some(server) = server(&["fsync=off"]) else { return };
     assert_refused(&server.url(), "SET fsync = on").await;
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL: ./test main"]
 async fn brokers_may_start_concurrently() {
     let Some(server) = server(&[]) else { return };
     let url = server.url();
@@ -95,6 +100,7 @@ async fn brokers_may_start_concurrently() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL: ./test main"]
 async fn tls_follows_the_url_parameters() {
     let Some(mut server) = server(&[]) else { return };
     let certificate = match server.secure() {

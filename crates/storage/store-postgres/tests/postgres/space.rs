@@ -20,6 +20,7 @@ fn bytes_used(server: &Server) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL: ./test main"]
 async fn trimming_releases_disk_space() {
     // The default settings, except that autovacuum checks every second instead of every minute.
     let Some(server) = server(&["autovacuum_naptime=1"]) else { return };

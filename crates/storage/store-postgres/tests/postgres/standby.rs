@@ -53,6 +53,7 @@ pub(crate) async fn writes_need_the_standby(mut primary: Server, url: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL: ./test main"]
 async fn cancelled_standby_wait_is_not_a_success() {
     let Some(primary) = server(&[]) else { return };
     let url = primary.url();
@@ -60,6 +61,7 @@ async fn cancelled_standby_wait_is_not_a_success() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL: ./test main"]
 async fn a_hanging_host_does_not_hide_the_new_primary() {
     let Some(primary) = server(&[]) else { return };
     let standby = primary.synchronous_standby().unwrap();

@@ -8,6 +8,7 @@ use klamm_store::{Driver as _, Listing, suite};
 use crate::{server, shared::open_ready};
 
 #[tokio::test]
+#[ignore = "needs Redis: ./test main"]
 async fn all_commands_stay_within_a_node_of_a_cluster() {
     // By default the cluster bus uses the server's port plus 10,000, which another test may be using.
     let bus = format!("--cluster-port={}", klamm_testing::servers::free_port());

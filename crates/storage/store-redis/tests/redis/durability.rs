@@ -10,6 +10,7 @@ use crate::{refusals::run, server, shared::open_ready};
 const NAME: Name = Name::Entry(Key { epoch: Epoch(1), slot: Slot(2) });
 
 #[tokio::test]
+#[ignore = "needs Redis: ./test main"]
 async fn a_confirmation_reaches_the_append_only_file_even_without_memory() {
     let Some(server) = server(&[]) else { return };
     let driver = open_ready(&server.url()).await.driver(suite::SHARD);
@@ -26,6 +27,7 @@ async fn a_confirmation_reaches_the_append_only_file_even_without_memory() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis: ./test main"]
 async fn writes_wait_for_replicas() {
     let Some(mut master) = server(&["--repl-diskless-sync-delay=0"]) else { return };
     let store = open_ready(&format!("{}?replicas=1", master.url())).await;

@@ -37,6 +37,7 @@ pub(crate) fn run(server: &Server, words: &[&str]) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis: ./test main"]
 async fn configuration_mistakes_are_explained() {
     let Some(mut server) = server(&[]) else { return };
     let url = server.url();
@@ -52,6 +53,7 @@ async fn configuration_mistakes_are_explained() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis: ./test main"]
 async fn a_server_that_may_lose_records_is_refused() {
     let Some(server) = server(&["--appendfsync=everysec"]) else { return };
     let relaxed = format!("{}?relaxed=true", server.url());
@@ -70,6 +72,7 @@ async fn a_server_that_may_lose_records_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis: ./test main"]
 async fn each_connection_checks_the_settings() {
     let Some(server) = server(&[]) else { return };
     let store = open_ready(&server.url()).await;
@@ -81,6 +84,7 @@ async fn each_connection_checks_the_settings() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis: ./test main"]
 async fn client_limit_is_a_transient_error() {
     let Some(server) = server(&[]) else { return };
     let store = open_ready(&server.url()).await;
@@ -94,6 +98,7 @@ const URL: &str = "KLAMM_TEST_URL";
 
 /// The system's root certificates are read once per process, so this test runs itself again as a child process.
 #[tokio::test]
+#[ignore = "needs Redis: ./test main"]
 async fn tls_uses_the_system_root_certificates() {
     let Some(mut server) = server(&[]) else { return };
     let certificate = match server.secure() {

@@ -6,6 +6,7 @@ use klamm_store::{Key, Name, Written, suite};
 use super::{server, shared::open_ready};
 
 #[tokio::test]
+#[ignore = "needs a storage server: ./test main sql"]
 async fn only_the_stored_value_is_confirmed() {
     let Some(server) = server(&[]) else { return };
     let driver = open_ready(&server.url()).await.driver(suite::SHARD);

@@ -72,6 +72,7 @@ impl Harness for JournalHarness {
 }
 
 #[tokio::test]
+#[ignore = "needs a storage server: ./test main sql"]
 async fn journal() {
     let Some(server) = server(&[]) else { return };
     let store = open_ready(&server.url()).await;
@@ -83,6 +84,7 @@ async fn journal() {
 }
 
 #[tokio::test]
+#[ignore = "needs a storage server: ./test main sql"]
 async fn blobs() {
     let Some(server) = server(&[]) else { return };
     let store = open_ready(&server.url()).await;

@@ -21,6 +21,7 @@ async fn run_blocking(server: &Arc<Mutex<Server>>, operation: fn(&mut Server) ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a storage server: ./test main sql"]
 async fn appends_survive_server_restarts() {
     let Some(server) = server(&[]) else { return };
     let driver = Arc::new(open_ready(&server.url()).await.driver(suite::SHARD));
@@ -40,6 +41,7 @@ async fn appends_survive_server_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a storage server: ./test main sql"]
 async fn detects_a_restored_old_backup() {
     let Some(server) = server(&[]) else { return };
     let driver = Arc::new(open_ready(&server.url()).await.driver(suite::SHARD));
@@ -53,6 +55,7 @@ async fn detects_a_restored_old_backup() {
 }
 
 #[tokio::test]
+#[ignore = "needs a storage server: ./test main sql"]
 async fn lost_response_is_not_reported_as_success() {
     let Some(server) = server(&[]) else { return };
     let proxy = Proxy::new(server.port());
@@ -77,6 +80,7 @@ async fn lost_response_is_not_reported_as_success() {
 }
 
 #[tokio::test]
+#[ignore = "needs a storage server: ./test main sql"]
 async fn calls_to_a_frozen_server_time_out() {
     let Some(server) = server(&[]) else { return };
     let store = open_ready(&server.url()).await;

@@ -34,18 +34,21 @@ async fn blob_suite_on_a_directory() {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test sql"]
 async fn blob_suite_on_s3() {
     let Some(server) = start_server(Server::s3) else { return };
     run_blob_suite(&format!("slatedb+{}", server.url())).await;
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test sql"]
 async fn blob_suite_on_azure() {
     let Some(server) = start_server(Server::azure) else { return };
     run_blob_suite(&format!("slatedb+{}", server.url())).await;
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test sql"]
 async fn blob_suite_on_gcs() {
     let Some(server) = start_server(Server::gcs) else { return };
     run_blob_suite(&format!("slatedb+{}", server.url())).await;
@@ -54,6 +57,7 @@ async fn blob_suite_on_gcs() {
 /// Two processes alternately take over a shard's database. Both see every acknowledged write, even if the other was killed, and neither
 /// gets a stale listing.
 #[tokio::test]
+#[ignore = "needs an object store: ./test sql"]
 async fn writers_replace_each_other() {
     let Some(server) = start_server(Server::s3) else { return };
     let url = format!("slatedb+{}", server.url());
@@ -72,6 +76,7 @@ async fn writers_replace_each_other() {
 }
 
 #[tokio::test]
+#[ignore = "needs an object store: ./test sql"]
 async fn calls_to_a_frozen_server_time_out() {
     let Some(mut server) = start_server(Server::s3) else { return };
     let blobs = open(&format!("slatedb+{}", server.url())).blobs();
@@ -93,6 +98,7 @@ async fn calls_to_a_frozen_server_time_out() {
 
 /// Recovery after a crash reads only a few files, regardless of how much was written.
 #[tokio::test]
+#[ignore = "needs an object store: ./test sql"]
 async fn crash_recovery_reads_few_files() {
     let Some(server) = start_server(Server::s3) else { return };
     let url = format!("slatedb+{}", server.url());
@@ -139,6 +145,7 @@ async fn cost() {
 
 /// SlateDB treats an existing object name as proof of another writer. S3's 409 for a conflicting request does not prove that.
 #[tokio::test]
+#[ignore = "needs an object store: ./test sql"]
 async fn conflicts_do_not_fence_the_writer() {
     let Some(server) = start_server(Server::s3) else { return };
     let (mut seen, mut limit, port) = (HashSet::new(), WriteLimit::default(), server.port());

@@ -17,6 +17,7 @@ const SAFE_DOWNGRADE: i8 = 2;
 const BROKER_LOGGER: i8 = 8;
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn changes_are_audited() {
     let broker = Fixture::open(&[]).with_orders();
     broker.admin("POST /api/v1/reload");
@@ -70,6 +71,7 @@ fn assert_audited_once(broker: &Fixture, lines: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn logins_and_denials_name_their_user() {
     let broker = Fixture::secured(&[]).with_orders();
     let alice = broker.token("alice");
@@ -106,6 +108,7 @@ fn logins_and_denials_name_their_user() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn forks_share_groups_and_deleted_users_are_audited() {
     let broker = Fixture::secured(&[]).with_orders();
     broker.admin(r#"PUT /api/v1/users/bob {"password":"builder"}"#);
@@ -129,6 +132,7 @@ fn forks_share_groups_and_deleted_users_are_audited() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn resets_by_kafkas_protocol_are_audited_and_a_series_of_commits_only_once() {
     let broker = Fixture::secured(&[]).with_orders();
     broker.cli("group reset shipping --topic orders --to latest --execute").expect_success("the reset");
@@ -151,6 +155,7 @@ fn resets_by_kafkas_protocol_are_audited_and_a_series_of_commits_only_once() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_denial_of_the_registry_or_a_backup_is_one_event() {
     let (broker, folder) = (Fixture::secured(&[]), TempDir::new());
     broker.admin(r#"PUT /api/v1/users/bob {"password":"builder"}"#);

@@ -49,6 +49,7 @@ fn assert_common_fields(event: &Value, class: u32, is_success: bool) {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn events_arrive_as_ocsf() {
     let broker = Fixture::secured(&[AUDIT_TOPIC]).with_orders();
     broker.acls("alice", "allow", "create:topic describe:topic");
@@ -78,6 +79,7 @@ fn events_arrive_as_ocsf() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_super_user_can_only_read() {
     let broker = Fixture::secured(&[AUDIT_TOPIC]).with_orders();
     await_event(&broker, "topic created", "/resources/0/name", "orders");
@@ -116,6 +118,7 @@ fn a_super_user_can_only_read() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn reading_needs_the_right_to_read() {
     let broker = Fixture::secured(&[AUDIT_TOPIC]);
     await_event_of(&broker, "login succeeded", "admin");
@@ -146,6 +149,7 @@ fn assert_each_broker_writes(brokers: &[Fixture; 3], round: &str) {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn each_broker_writes_its_events_also_after_a_restart() {
     let mut brokers = cluster(&[AUDIT_TOPIC]);
     assert_each_broker_writes(&brokers, "before");
@@ -158,6 +162,7 @@ fn each_broker_writes_its_events_also_after_a_restart() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn only_trusted_proxies_name_the_client() {
     // The trusted proxies, the header, and the address that counts.
     let rows = [
@@ -187,6 +192,7 @@ fn only_trusted_proxies_name_the_client() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_right_on_the_cluster_does_not_create_the_topic() {
     let broker = Fixture::secured(&[AUDIT_TOPIC]);
     let created = connect(&broker, &broker.token("admin")).ask(7, &to_create("audit"));
@@ -194,6 +200,7 @@ fn a_right_on_the_cluster_does_not_create_the_topic() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn retention_removes_old_events_and_its_change_is_audited() {
     let broker = Fixture::secured(&[AUDIT_TOPIC, "log.retention.check.interval.ms=100"]).with_orders();
     let retain = |ms: &str| {

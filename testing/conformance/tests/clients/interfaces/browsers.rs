@@ -4,6 +4,7 @@ use super::Fixture;
 use super::rights::{routes, with_names};
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_login_passes_under_any_host() {
     let (broker, host) = (Fixture::secured(&[]), "host: klamm.example.com");
     let login = format!("authorization: {}", broker.token("admin").replace("Bearer ", "bearer "));
@@ -12,6 +13,7 @@ fn a_login_passes_under_any_host() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn anonymous_callers_need_an_allowed_host() {
     let broker = Fixture::open(&[
         "http.allowed.hosts=proxy.example,.corp.example",
@@ -32,6 +34,7 @@ fn anonymous_callers_need_an_allowed_host() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn no_change_comes_from_a_foreign_origin() {
     let broker = Fixture::secured(&[]);
     let login = format!("authorization: {}", broker.token("admin"));

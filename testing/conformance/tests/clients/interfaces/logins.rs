@@ -4,6 +4,7 @@ use super::wire::{OK, UNAUTHENTICATED, exchange, field};
 use super::{Fixture, basic, eventually};
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn only_enabled_mechanisms_log_in() {
     const OF_LISTENER: &str = "listener.name.sasl_plaintext.sasl.enabled.mechanisms=OAUTHBEARER";
     let rows: [(&[&str], bool, bool); 4] = [
@@ -24,6 +25,7 @@ fn only_enabled_mechanisms_log_in() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn streams_end_with_their_token() {
     let broker = Fixture::secured(&[]).with_orders();
     // More than the flow control window, so that a stream stalls if it is not read.
@@ -55,6 +57,7 @@ fn streams_end_with_their_token() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn an_unfinished_request_ends_with_its_token() {
     let broker = Fixture::secured(&[]);
     let head = format!("POST /api/v1/topics HTTP/1.0\r\nauthorization: {}", broker.token_for("admin", 2));
@@ -64,6 +67,7 @@ fn an_unfinished_request_ends_with_its_token() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn streams_obey_the_limit_on_logins() {
     let broker = Fixture::secured(&["connections.max.reauth.ms=2000"]);
     let (grpc, login) = (broker.grpc(), basic("admin:secret"));
@@ -76,6 +80,7 @@ fn streams_obey_the_limit_on_logins() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn an_old_password_makes_no_further_call() {
     let broker = Fixture::secured(&[]);
     let grpc = broker.grpc();

@@ -127,6 +127,7 @@ pub(super) fn with_names(route: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn each_http_route_has_a_row() {
     let broker = Fixture::secured(&[]);
     // The console's login needs no right; testing/conformance/console tests it.
@@ -137,6 +138,7 @@ fn each_http_route_has_a_row() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn each_http_route_needs_its_rights() {
     let source = Server::start(&[]);
     let address = source.addr();
@@ -160,6 +162,7 @@ fn each_http_route_needs_its_rights() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn each_grpc_call_needs_its_rights() {
     let (orders, billing) = (field(1, "orders"), field(1, "billing"));
     let publish = [orders.clone(), field(2, field(3, "ink"))].concat();
@@ -202,6 +205,7 @@ fn each_grpc_call_needs_its_rights() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn only_the_user_of_a_stream_acknowledges() {
     let broker = Fixture::secured(&[]).with_orders();
     let grpc = broker.grpc();
@@ -215,6 +219,7 @@ fn only_the_user_of_a_stream_acknowledges() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_user_acknowledges_with_the_rights_of_a_group() {
     let broker = holders::start().with_orders();
     let acls = rules("Group:finance", "allow", "read:group read:topic");
@@ -241,6 +246,7 @@ fn a_user_acknowledges_with_the_rights_of_a_group() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn metrics_of_clients_name_only_visible_topics() {
     let broker = Fixture::open(&["authorization=acls", "super.users=User:ANONYMOUS"]);
     run_klamm(&["config", "set", "--client-metrics", "all", "metrics=*", "-b", broker.server.addr()], &[])

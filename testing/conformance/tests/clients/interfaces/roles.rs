@@ -109,6 +109,7 @@ fn register(broker: &Fixture, token: &str, subject: &str) -> u16 {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_team_works_only_within_its_prefix() {
     let broker = with_teams();
     let teams = [(broker.token("alice"), "red", "blue"), (bob(&broker), "blue", "red")];
@@ -145,6 +146,7 @@ fn a_team_works_only_within_its_prefix() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_prefix_may_not_overlap_that_of_another_team() {
     let broker = with_teams();
     for prefix in ["red.", "red.eu.", "re"] {
@@ -157,6 +159,7 @@ fn a_prefix_may_not_overlap_that_of_another_team() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn members_share_the_quota_of_their_team() {
     let broker = Fixture::secured(&[GROUPS_CLAIM]);
     run(&broker, "team create red --member alice --member Group:finance --member carol --produce 1000");
@@ -177,6 +180,7 @@ fn members_share_the_quota_of_their_team() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn acl_check_names_the_deciding_rule() {
     let broker = with_teams();
     run(&broker, "acl deny Group:contractors read topic:red.salaries");
@@ -203,6 +207,7 @@ fn acl_check_names_the_deciding_rule() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn changes_of_a_role_apply_to_open_connections() {
     let broker = with_teams();
     let (mut alice, mut member) = (connect(&broker, &broker.token("alice")), connect(&broker, &bob(&broker)));
@@ -225,6 +230,7 @@ fn changes_of_a_role_apply_to_open_connections() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn changing_roles_needs_alter_on_the_cluster() {
     let broker = with_teams();
     broker.admin(r#"PUT /api/v1/users/alice {"password":"wonderland"}"#);
@@ -268,6 +274,7 @@ fn assert_teams_create_topics(broker: &Fixture, name: &str) {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn roles_hold_on_every_broker_and_after_restarts() {
     let mut brokers = cluster(&[GROUPS_CLAIM]);
     create_teams(&brokers[1]);
@@ -284,6 +291,7 @@ fn roles_hold_on_every_broker_and_after_restarts() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn roles_survive_a_backup_and_restore() {
     let (source, target, folder) = (with_teams(), Fixture::secured(&[GROUPS_CLAIM]), TempDir::new());
     let location = folder.file("backups").display().to_string();
@@ -296,6 +304,7 @@ fn roles_survive_a_backup_and_restore() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn roles_and_groups_need_format_level_3() {
     const REMEDY: &str = "klamm cluster upgrade";
     let broker = Fixture::secured(&[GROUPS_CLAIM, "klamm.format.level.initial=2"]);
@@ -312,6 +321,7 @@ fn roles_and_groups_need_format_level_3() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_login_with_groups_gets_no_delegation_token() {
     let broker = Fixture::secured(&[GROUPS_CLAIM]);
     let request = CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() };
@@ -321,6 +331,7 @@ fn a_login_with_groups_gets_no_delegation_token() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_role_holds_2000_members() {
     let mut broker = restartable(&[]);
     run(&broker, "team create red");

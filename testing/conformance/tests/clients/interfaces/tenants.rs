@@ -30,6 +30,7 @@ fn produce_framed(topic: &str, json: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn dead_letters_need_the_rights_of_their_configurer() {
     let broker = Fixture::secured(&[]);
     broker.acls("alice", "allow", "describe:cluster alterconfigs:group");
@@ -54,6 +55,7 @@ fn reject(broker: &Fixture, value: &str) {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn dead_letters_follow_the_current_rights_of_their_owner() {
     let broker = Fixture::secured(&[]);
     for line in [
@@ -101,6 +103,7 @@ fn dead_letters_follow_the_current_rights_of_their_owner() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn dead_letters_obey_the_schema_of_their_topic() {
     let broker = Fixture::secured(&[]);
     let group = "share.auto.offset.reset=earliest errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true";
@@ -120,6 +123,7 @@ fn dead_letters_obey_the_schema_of_their_topic() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_refusal_shows_only_a_readable_schema() {
     let broker = Fixture::secured(&[]);
     register_bonus(&broker, "hr.Bonus");
@@ -136,6 +140,7 @@ fn a_refusal_shows_only_a_readable_schema() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_record_with_an_unreadable_schema_spares_its_neighbours() {
     let broker = Fixture::secured(&[]).with_orders();
     register_bonus(&broker, "bonuses-value");
@@ -148,6 +153,7 @@ fn a_record_with_an_unreadable_schema_spares_its_neighbours() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_refusal_hides_a_referenced_schema_that_is_not_readable() {
     let broker = Fixture::secured(&[]);
     let outer = json!({"$ref": "bonus.json"}).to_string();
@@ -171,6 +177,7 @@ fn a_refusal_hides_a_referenced_schema_that_is_not_readable() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn another_registry_has_the_same_rights_on_subjects() {
     let registry = Fixture::secured(&[]);
     register_bonus(&registry, "bonuses-value");
@@ -206,6 +213,7 @@ fn has_text(path: &Path, text: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_mirrors_password_is_private_and_gone_after_its_stop() {
     const PASSWORD: &str = "password-of-the-source";
     let source = Server::start_on(
@@ -222,6 +230,7 @@ fn a_mirrors_password_is_private_and_gone_after_its_stop() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn the_doctor_reports_a_public_data_directory() {
     let server = Server::start(&[]);
     for (mode, is_reported) in [(0o700, false), (0o755, true)] {
@@ -234,6 +243,7 @@ fn the_doctor_reports_a_public_data_directory() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_fork_needs_write_on_the_new_topic() {
     let broker = Fixture::secured(&[]);
     broker.cli("topic create source").expect_success("creating");

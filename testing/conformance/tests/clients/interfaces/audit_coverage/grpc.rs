@@ -14,6 +14,7 @@ const CALLS: Table = &[
 ];
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn each_change_has_an_event() {
     let proto = include_str!("../../../../../../crates/grpc/proto/klamm/v1/broker.proto");
     let served: Vec<String> = proto

@@ -206,6 +206,7 @@ fn change_features(client: &mut Audited<'_>) {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn each_change_has_an_event() {
     let broker = start();
     broker.admin(r#"POST /api/v1/groups/shipping/reset {"topic":"orders","to":"earliest","execute":true}"#);
@@ -224,6 +225,7 @@ fn each_change_has_an_event() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn unregistering_a_broker_has_an_event() {
     let [first, second, mut third] = cluster(&[]);
     first.acls(USER, "allow", "alter:cluster");

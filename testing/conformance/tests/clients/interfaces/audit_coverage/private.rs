@@ -81,6 +81,7 @@ fn variants(source: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn each_private_api_is_classified() {
     let session = include_str!("../../../../../../crates/server/broker/src/request/session.rs");
     let modules: Vec<_> =
@@ -96,6 +97,7 @@ fn each_private_api_is_classified() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn each_change_of_a_backup_or_restore_has_an_event() {
     let served: Vec<String> =
         block(include_str!("../../../../../../crates/clients/backup-api/src/lib.rs"), "\ncalls! {")
@@ -119,6 +121,7 @@ fn each_change_of_a_backup_or_restore_has_an_event() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn each_change_of_a_role_has_an_event() {
     let served = variants(include_str!("../../../../../../crates/clients/access-api/src/lib.rs"));
     let broker = start_with_password();
@@ -130,6 +133,7 @@ fn each_change_of_a_role_has_an_event() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn each_change_of_a_mirror_has_an_event() {
     let served = variants(include_str!("../../../../../../crates/clients/mirror-api/src/request.rs"));
     let (broker, source) = (start_with_password(), Server::start(&[]));

@@ -24,6 +24,7 @@ fn handlers() -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn each_change_has_an_event() {
     let broker = start();
     let mut trail = Trail::new(&broker, HANDLERS, &handlers(), FORWARDED);

@@ -133,6 +133,7 @@ fn run_mirror(broker: &Fixture, trail: &mut Trail<'_>) {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn each_change_has_an_event() {
     let broker = start();
     let mut trail = Trail::new(&broker, ROUTES, &routes(&broker), FORWARDED);

@@ -120,6 +120,7 @@ impl Checker<'_> {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn only_members_have_the_rights_of_a_group_or_role() {
     let broker = start().with_orders();
     let all = [

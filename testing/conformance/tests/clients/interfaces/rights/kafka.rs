@@ -66,6 +66,7 @@ fn delete_group(raw: &mut Raw) -> ErrorCode {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn kafka_requests_need_their_rights() {
     for_each_holder(|broker, checker| {
         let mut row = |api: &str, rights: &str, send: fn(&mut Raw) -> ErrorCode| {

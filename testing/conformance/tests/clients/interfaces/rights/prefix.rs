@@ -50,6 +50,7 @@ fn assert_nothing_was_denied(broker: &Fixture) {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_team_uses_its_own_resources_and_is_refused_all_others() {
     let (broker, alice) = two_teams();
     let topics = get(&broker, &alice, "topics?details=true");
@@ -135,6 +136,7 @@ fn open_transaction(raw: &mut Raw, id: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn a_teams_group_names_no_foreign_topic_or_transaction() {
     let (broker, alice) = two_teams();
     let mut admin = connect(&broker, &broker.token("admin")).unwrap();
@@ -156,6 +158,7 @@ fn a_teams_group_names_no_foreign_topic_or_transaction() {
 }
 
 #[test]
+#[ignore = "needs clients: ./test main"]
 fn an_omitted_configuration_is_not_audited_as_a_denial() {
     let broker = start().with_orders();
     broker.acls("alice", "allow", "describe:topic");
