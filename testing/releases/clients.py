@@ -101,6 +101,14 @@ def commit(cluster: Cluster, group: str, positions: list[Any]) -> None:
             retried(consumer.commit, offsets=[position], asynchronous=False)
 
 
+def group_offsets(cluster: Cluster, group: str, partitions: Iterable[Partition]) -> list[Any]:
+    """A consumer asks, because librdkafka's admin client crashes if the coordinator moves (its issue 5040)."""
+    settings = cluster.client(group_id=group, isolation_level="read_uncommitted", enable_sparse_connections=False)
+    with closing(Consumer(settings)) as consumer:
+        positions = retried(consumer.committed, [TopicPartition(*partition) for partition in partitions], DEADLINE_S)
+    return [position for position in positions if position.offset >= 0]
+
+
 def offsets(cluster: Cluster, partitions: Iterable[Partition], spec: Any, committed: bool = False) -> dict[Partition, int]:
     wanted = {TopicPartition(*partition): spec for partition in partitions}
     level = IsolationLevel.READ_COMMITTED if committed else IsolationLevel.READ_UNCOMMITTED

@@ -4,10 +4,10 @@ import json
 from typing import Any
 
 from cluster import Cluster
-from confluent_kafka import ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
+from confluent_kafka import KafkaError, Producer, TopicPartition
 from processes import DEADLINE_S, PASSWORD, wait_for
 
-from clients import commit, create_topic, new_producer, read, results, retried, send, values, write_error
+from clients import commit, create_topic, group_offsets, new_producer, read, send, values, write_error
 
 SETTINGS = ["state", "source", "source_cluster_id", "security_protocol", "include_topics", "exclude_topics", "skip", "throttle"]
 WAIT = f"--wait={DEADLINE_S}s"
@@ -52,8 +52,7 @@ def write(cluster: Cluster, name: str) -> None:
 
 
 def committed(cluster: Cluster, name: str) -> list[int]:
-    (group,) = retried(lambda: results(cluster.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(f"remote-{name}")])))
-    return [at.offset for at in group.topic_partitions]
+    return [at.offset for at in group_offsets(cluster, f"remote-{name}", [(f"mirrored-{name}", 0)])]
 
 
 def has_acl(cluster: Cluster, name: str) -> bool:

@@ -19,7 +19,7 @@ import share_groups
 import sql_objects
 import streams_groups
 from cluster import AUDIT_TOPIC, Cluster
-from confluent_kafka import ConsumerGroupTopicPartitions, KafkaError, KafkaException, TopicCollection
+from confluent_kafka import KafkaError, KafkaException, TopicCollection
 from confluent_kafka.admin import (
     AclBindingFilter,
     AclOperation,
@@ -33,7 +33,7 @@ from confluent_kafka.admin import (
 from processes import DEADLINE_S
 from workload import ROUNDS, padding_groups
 
-from clients import BEGIN_MS, Partition, offsets, read, results, retried, topics
+from clients import BEGIN_MS, Partition, group_offsets, offsets, read, results, retried, topics
 
 Report = dict[str, Any]
 
@@ -83,10 +83,11 @@ def of_groups(cluster: Cluster) -> Report:
     # A shard that is loading may be left out without an error. Each has a group of the padding.
     if listed.errors or not set(padding_groups(cluster)) <= set(names):
         raise KafkaException(KafkaError(KafkaError.COORDINATOR_LOAD_IN_PROGRESS, f"only {names} are listed: {listed.errors}"))
+    partitions = [(name, index) for name, count in topics(cluster).items() for index in range(count)]
     report = {}
     for group in results(cluster.admin.describe_consumer_groups(names)):
-        (committed,) = results(cluster.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group.group_id)]))
-        positions = [[at.topic, at.partition, at.offset, at.leader_epoch, at.metadata] for at in committed.topic_partitions]
+        committed = group_offsets(cluster, group.group_id, partitions)
+        positions = [[at.topic, at.partition, at.offset, at.leader_epoch, at.metadata] for at in committed]
         members = [
             [member.member_id, member.group_instance_id, sorted([at.topic, at.partition] for at in member.assignment.topic_partitions)]
             for member in group.members
