@@ -150,6 +150,16 @@ impl Database {
         if open.is_some() {
             return Ok(());
         }
+        // SlateDB would found a new database here, and later collect the old files as garbage.
+        if !self.has_files("manifest").await?
+            && (self.has_files("compacted").await? || self.has_files("wal").await?)
+        {
+            let text = format!(
+                "{}: the database has files, but no manifest; complete the copy, or restore it",
+                self.display_url
+            );
+            return Err(Failure { text, refused: false });
+        }
         let builder = Db::builder(self.path.clone(), Arc::clone(&self.store)).with_settings(settings());
         let opened = with_deadline(UNFLUSHED_BYTES_MAX as u64, Box::pin(builder.build())).await;
         let opened = opened.ok_or_else(|| self.timeout_error())?;
@@ -157,6 +167,15 @@ impl Database {
         tokio::spawn(run_maintenance(Arc::downgrade(self), Arc::downgrade(&db)));
         *open = Some(db);
         Ok(())
+    }
+
+    async fn has_files(&self, folder: &str) -> Result<bool, Failure> {
+        let folder = self.path.clone().join(folder);
+        let listed = with_deadline(0, self.store.list_with_delimiter(Some(&folder))).await;
+        match listed.ok_or_else(|| self.timeout_error())? {
+            Ok(listed) => Ok(!listed.objects.is_empty()),
+            Err(error) => Err(self.failure(&Error::unavailable(error.to_string()))),
+        }
     }
 
     /// Closes a handle that failed, unless it has already been closed or replaced.
@@ -292,6 +311,18 @@ mod tests {
             assert!(!is_open().await);
             assert_eq!(read(&database).await, round);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn database_without_a_manifest_is_not_founded_again() {
+        let store = Arc::new(InMemory::new());
+        let database = Database::new(Arc::clone(&store) as _, "a".into(), "here".to_owned(), true);
+        write(&database, 1).await;
+        database.close().await;
+        let manifests = store.list(Some(&"a/manifest".into())).map(|object| Ok(object?.location));
+        assert!(store.delete_stream(manifests.boxed()).count().await > 0);
+        assert!(database.open().await.unwrap_err().text.contains("no manifest"));
+        assert!(!database.has_files("manifest").await.unwrap());
     }
 
     /// Checks that garbage collection removes old manifests and compaction files after repeated writes, and that the value survives.
