@@ -36,7 +36,7 @@ pub(crate) use self::{
     properties::{Index, TableProperties},
     rewrite::redefine_table,
 };
-use crate::scans::nan::NanSafeTable;
+use crate::{ErrorKind, scans::nan::NanSafeTable};
 
 /// The maximum number of retries for a write that conflicts with other processes.
 const WRITE_RETRIES_MAX: u32 = 30;
@@ -82,6 +82,16 @@ impl DeltaTableHandle {
     pub(crate) async fn load(&self) -> Result<DeltaTable> {
         let mut table = self.cached.lock().clone();
         Box::pin(table.update_state()).await?;
+        // The version comes from a listing. After a short one, queries would miss rows, and a vacuum would delete their files.
+        if let Some(listed) = table.version()
+            && table.log_store().read_commit_entry(listed + 1).await?.is_some()
+        {
+            Box::pin(table.update_state()).await?;
+            if table.version() == Some(listed) {
+                return Err(ErrorKind::Unavailable
+                    .with_message("the store does not list a table's newest version; try again"));
+            }
+        }
         self.cached.lock().clone_from(&table);
         Ok(table)
     }
