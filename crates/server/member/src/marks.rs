@@ -42,10 +42,22 @@ impl Marks {
         }
     }
 
-    /// Raises `ends` to the marks in a data directory. A file that can't be read is no evidence.
-    pub async fn read_directory(&self, disk: &dyn Disk, directory: &Path, ends: &mut JournalEnds) {
-        let file = disk.read(&directory.join(FILE_NAME)).await.unwrap_or_default();
+    /// Raises `ends` to the marks in a data directory.
+    ///
+    /// # Errors
+    /// If their file exists, but can't be read.
+    pub async fn read_directory(
+        &self,
+        disk: &dyn Disk,
+        directory: &Path,
+        ends: &mut JournalEnds,
+    ) -> io::Result<()> {
+        let file = match disk.read(&directory.join(FILE_NAME)).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            file => file.map_err(|error| io::Error::new(error.kind(), format!("{FILE_NAME}: {error}")))?,
+        };
         Self::raise(ends, String::from_utf8_lossy(&file).lines().filter_map(|name| self.parse(name)));
+        Ok(())
     }
 
     /// Raises the marks in a data directory to `ends`.
@@ -58,7 +70,7 @@ impl Marks {
         directory: &Path,
         mut ends: JournalEnds,
     ) -> io::Result<()> {
-        self.read_directory(disk, directory, &mut ends).await;
+        self.read_directory(disk, directory, &mut ends).await?;
         let lines: String = ends.into_iter().map(|(shard, end)| self.name(shard, end) + "\n").collect();
         disk.replace(&directory.join(FILE_NAME), lines.as_bytes()).await
     }

@@ -28,10 +28,14 @@ fn uncovered(mut ranges: Vec<Range<Slot>>) -> Vec<Range<Slot>> {
 pub(crate) async fn find_lost_slots(
     disk: &dyn Disk,
     folder: &Path,
-    mut present: Vec<Range<Slot>>,
-) -> Option<Vec<Range<Slot>>> {
-    present.extend(deleted::decode(&disk.read(&folder.join(DELETIONS_FILE)).await.ok()?)?);
-    Some(uncovered(present))
+    present: Vec<Range<Slot>>,
+) -> Result<Option<Vec<Range<Slot>>>, OpenError> {
+    let path = folder.join(DELETIONS_FILE);
+    let record = match disk.read(&path).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        record => record.map_err(OpenError::io("read", path))?,
+    };
+    Ok(deleted::decode(&record).map(|deleted| uncovered([present, deleted].concat())))
 }
 
 /// Fails if a segment is lost. Starts the record if the shard has segments, but no record.
@@ -40,7 +44,7 @@ pub(crate) async fn check_segments(
     folder: &Path,
     present: Vec<Range<Slot>>,
 ) -> Result<(), OpenError> {
-    match find_lost_slots(disk, folder, present.clone()).await.as_deref() {
+    match find_lost_slots(disk, folder, present.clone()).await?.as_deref() {
         Some([]) => Ok(()),
         Some([lost, ..]) => {
             let what = format!(

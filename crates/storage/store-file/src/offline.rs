@@ -106,7 +106,7 @@ pub async fn list_lost_slots(
     disk: &dyn Disk,
     folder: &Path,
     files: &[ListedFile],
-) -> Option<Vec<Range<Slot>>> {
+) -> Result<Option<Vec<Range<Slot>>>, OpenError> {
     let starts = files.iter().skip(1).map(|next| next.id.first).chain([Slot(u64::MAX)]);
     let present =
         files.iter().zip(starts).map(|(file, next)| file.id.first..file.sealed_end().unwrap_or(next));

@@ -188,7 +188,8 @@ impl SurveyedShards {
         let mut marks = JournalEnds::new();
         if let Some(names) = Marks::of(&cluster) {
             for folder in folders {
-                names.read_directory(&*env.disk, &folder.path, &mut marks).await;
+                let read = names.read_directory(&*env.disk, &folder.path, &mut marks).await;
+                read.map_err(RecoveryError::io("read", &folder.path))?;
             }
         }
         let end_of = |id| with_mark(journal_evidence(&cluster, id), &marks, id).end;

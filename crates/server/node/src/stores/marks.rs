@@ -6,11 +6,16 @@ use std::{collections::BTreeSet, path::Path};
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use klamm_cluster::{Cluster, JournalEnd};
-use klamm_member::{JournalEnds, MarkScope, Marks};
+use klamm_member::{JournalEnds, MarkScope, Marks, VerifyError};
 use klamm_model::{ShardId, Slot};
 use klamm_store::{BlobError, Blobs};
 
-use super::{StoreLocation, Stores, plan, roles::Role};
+use super::{
+    StoreLocation, Stores,
+    labels::{refused, unavailable},
+    plan,
+    roles::Role,
+};
 
 async fn list_marks(blobs: &dyn Blobs, marks: &Marks) -> Result<Vec<(ShardId, JournalEnd)>, BlobError> {
     Ok(blobs.list(&marks.folder).await?.iter().filter_map(|blob| marks.parse(&blob.name)).collect())
@@ -55,11 +60,14 @@ impl Stores {
         all
     }
 
-    pub(super) async fn read_marks(&self, cluster: &Cluster) -> Result<JournalEnds, BlobError> {
+    pub(super) async fn read_marks(&self, cluster: &Cluster) -> Result<JournalEnds, VerifyError> {
         let mut ends = JournalEnds::new();
         let Some(marks) = Marks::of(cluster) else { return Ok(ends) };
         for url in self.essential_urls(MarkScope::AllStores) {
-            Marks::raise(&mut ends, list_marks(&*self.backends[&url].blobs(), &marks).await?);
+            Marks::raise(
+                &mut ends,
+                list_marks(&*self.backends[&url].blobs(), &marks).await.map_err(unavailable)?,
+            );
         }
         if let Some(url) = self.tier_url() {
             let listed =
@@ -67,7 +75,8 @@ impl Stores {
             Marks::raise(&mut ends, listed.unwrap_or_default());
         }
         for directory in self.marked_directories(MarkScope::AllStores) {
-            marks.read_directory(&*self.env.disk, directory, &mut ends).await;
+            let read = marks.read_directory(&*self.env.disk, directory, &mut ends).await;
+            read.map_err(|error| refused(format_args!("cannot read {}: {error}", directory.display())))?;
         }
         Ok(ends)
     }

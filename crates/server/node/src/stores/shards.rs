@@ -70,7 +70,7 @@ impl klamm_member::Stores for Stores {
     }
 
     async fn marked_ends(&self, cluster: &Cluster) -> Result<JournalEnds, VerifyError> {
-        self.read_marks(cluster).await.map_err(unavailable)
+        self.read_marks(cluster).await
     }
 
     async fn mark_ends(

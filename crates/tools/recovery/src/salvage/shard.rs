@@ -93,7 +93,7 @@ impl ShardFiles {
             batches,
             fillers: Default::default(),
         });
-        let lost = list_lost_slots(disk, &path, &files).await;
+        let lost = list_lost_slots(disk, &path, &files).await?;
         obsolete.extend(lost.is_some().then(|| DELETIONS_FILE.to_owned()));
         for slots in lost.unwrap_or_default() {
             if found.is_empty() {
