@@ -95,8 +95,12 @@ impl Raw {
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
         let made = self.ask(7, &request);
-        assert_eq!(made.topics[0].error_code, ErrorCode::NONE, "{made:?}");
-        let deadline = Instant::now() + Duration::from_secs(30);
+        // The creation of many partitions goes on after the request has timed out.
+        assert!(
+            [ErrorCode::NONE, ErrorCode::REQUEST_TIMED_OUT].contains(&made.topics[0].error_code),
+            "{made:?}"
+        );
+        let deadline = Instant::now() + Duration::from_secs(90);
         loop {
             let topic = self.topic(name);
             let mut serves = |index| self.offset(name, index, -1, -1).error_code.is_ok();
