@@ -144,7 +144,14 @@ fn a_damaged_or_missing_segment_becomes_a_gap() {
     let of_earlier_release = missing.copy();
     assert!((1000..1400).contains(&filled.check_refused(&missing)));
 
-    fs::remove_file(of_earlier_release.path(JOURNAL).join("deleted-slots.tmp")).unwrap();
+    // A record that can't be read differs from none.
+    let record = of_earlier_release.path(JOURNAL).join("deleted-slots.tmp");
+    fs::remove_file(&record).unwrap();
+    std::os::unix::fs::symlink(&record, &record).unwrap();
+    let refusal = of_earlier_release.refusal("data", of_earlier_release.launch("data", &[]));
+    assert!(refusal.contains("deleted-slots.tmp"), "{refusal}");
+
+    fs::remove_file(&record).unwrap();
     drop(of_earlier_release.start());
     assert!(of_earlier_release.log("data").contains("`klamm storage salvage`"));
     assert!((1000..1400).contains(&filled.check(&of_earlier_release)));

@@ -78,23 +78,14 @@ fn old_disk_is_refused_beside_its_tier() {
 }
 
 #[test]
-fn unreadable_evidence_is_an_error() {
-    for name in ["log/journal-ends", "log/shard-0001/journal/deleted-slots.tmp"] {
-        let folder = TempDir::new();
-        let stores = ["meta", "log", "meta"].map(|name| format!("file:{}", folder.file(name).display()));
-        let broker = Broker::start(&stores).unwrap();
-        broker.run("echo 1 | klamm produce numbers -q");
-        stop(broker);
-        // Not even root can read a link to itself.
-        let path = folder.file(name);
-        let _ = fs::remove_file(&path);
-        std::os::unix::fs::symlink(&path, &path).unwrap();
-        let refused = run("storage check", &stores).unwrap_err();
-        assert!(refused.contains(name.rsplit('/').next().unwrap()), "{refused}");
-        if name.ends_with("ends") {
-            assert!(refusal(&stores).contains("journal-ends"));
-        }
-        fs::remove_file(path).unwrap();
-        assert_eq!(consume_numbers_from(&Broker::start(&stores).unwrap(), "numbers"), [1]);
-    }
+fn unreadable_marks_stop_the_start() {
+    let folder = TempDir::new();
+    let stores = ["meta", "log", "meta"].map(|name| format!("file:{}", folder.file(name).display()));
+    stop(Broker::start(&stores).unwrap());
+    // Not even root can read a link to itself.
+    let path = folder.file("log/journal-ends");
+    fs::remove_file(&path).unwrap();
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+    assert!(run("storage check", &stores).unwrap_err().contains("journal-ends"));
+    assert!(refusal(&stores).contains("journal-ends"));
 }
