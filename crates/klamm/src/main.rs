@@ -12,6 +12,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// The maximum number of blocking threads, which limits concurrent disk operations.
 const DISK_THREADS_MAX: usize = 64;
+/// Unoptimised frames are much larger, so input within the nesting limits would overflow the default stack.
+const DEVELOPMENT_STACK_BYTES: usize = 32 << 20;
 
 fn main() -> ExitCode {
     #[cfg(feature = "planted")]
@@ -22,11 +24,11 @@ fn main() -> ExitCode {
         Ok(invocation) => invocation,
         Err(error) => return error.print(),
     };
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .max_blocking_threads(DISK_THREADS_MAX)
-        .build();
-    let runtime = match runtime {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if cfg!(debug_assertions) {
+        builder.thread_stack_size(DEVELOPMENT_STACK_BYTES);
+    }
+    let runtime = match builder.enable_all().max_blocking_threads(DISK_THREADS_MAX).build() {
         Ok(runtime) => runtime,
         Err(error) => return CliError::failed(format!("can't start threads: {error}")).print(),
     };

@@ -99,3 +99,15 @@ async fn embedded_client_reaches_the_registry_without_a_socket() {
     });
     klamm.stop().await;
 }
+
+#[test]
+fn deeply_nested_pattern_does_not_overflow_the_stack() {
+    let site = Site::new();
+    let broker = site.launch(1, "--http", &[]).ready();
+    for (depth, status) in [(50, 200), (60, 200), (1000, 422)] {
+        let pattern = format!("{}a{}", "(b|c".repeat(depth), ")*".repeat(depth));
+        let body = json!({"schemaType": "JSON", "schema": json!({"pattern": pattern}).to_string()});
+        let response = call(&broker.http, &format!("POST /subjects/s{depth}/versions"), &body).unwrap();
+        assert_eq!(response.status, status, "depth {depth}");
+    }
+}
