@@ -132,10 +132,10 @@ limit_build_cache() {
   local gigabytes_max=${KLAMM_CACHE_GB:-30}
   [[ $gigabytes_max =~ ^[0-9]+$ ]] || { echo "./test: KLAMM_CACHE_GB must be a number of gigabytes, not $gigabytes_max" >&2; return 1; }
   build_cache_exceeds $((10#$gigabytes_max * 1024)) || return 0
-  echo "./test: the builds in $CARGO_TARGET_DIR exceed $gigabytes_max GB (KLAMM_CACHE_GB), so they are cleaned"
-  cargo clean --workspace || return
-  ! build_cache_exceeds $((10#$gigabytes_max * 512)) || cargo clean
+  echo "./test: the builds in $CARGO_TARGET_DIR/debug exceed $gigabytes_max GB (KLAMM_CACHE_GB), so they are cleaned"
+  cargo clean --workspace --profile dev || return
+  ! build_cache_exceeds $((10#$gigabytes_max * 512)) || cargo clean --profile dev
 }
 
 # build_cache_exceeds MEGABYTES
-build_cache_exceeds() { [ -d "$CARGO_TARGET_DIR" ] && (($(du -sm "$CARGO_TARGET_DIR" | cut -f 1) > $1)); }
+build_cache_exceeds() { [ -d "$CARGO_TARGET_DIR/debug" ] && (($(du -sm "$CARGO_TARGET_DIR/debug" | cut -f 1) > $1)); }

@@ -73,7 +73,7 @@ main() {
   flock -n 7 || { echo "./test: another run uses $KLAMM_CACHE; wait for it, or set KLAMM_CACHE" >&2; return 1; }
   before_steps || return
   begin_suites
-  trap interrupt INT TERM
+  trap interrupt HUP INT TERM
   run_steps 7>&-
   after_steps
   record_suites

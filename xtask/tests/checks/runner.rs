@@ -184,7 +184,9 @@ fn builds_above_the_limit_are_cleaned() {
     let binary = project.0.join("cache/target/debug/app");
     project.check("./test blue", true, "1 passed, 0 failed");
     assert!(binary.exists());
+    project.write("cache/target/packages/klamm.deb", "");
     project.check("KLAMM_CACHE_GB=0 ./test blue", true, "1 passed, 0 failed");
     assert!(!binary.exists());
+    assert!(project.0.join("cache/target/packages/klamm.deb").exists());
     project.check("KLAMM_CACHE_GB=lots ./test blue", false, "must be a number of gigabytes, not lots");
 }
