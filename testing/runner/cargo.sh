@@ -55,6 +55,13 @@ run_tests() {
     "${selected[@]}" "${@:2}"
 }
 
+# build_binary PATH CARGO_COMMAND...: fails if Cargo puts the binary elsewhere, because the tests would then run an old one.
+build_binary() {
+  local messages
+  messages=$("${@:2}" --message-format json-render-diagnostics) || return
+  [[ $messages == *"\"executable\":\"$1\""* ]] || { echo "Cargo did not build $1; remove build.target from its configuration"; return 1; }
+}
+
 # default_cargo COMMAND ARGUMENT...
 default_cargo() (
   use_unoptimised_tests
@@ -65,7 +72,8 @@ default_cargo() (
 build_programs() (
   use_unoptimised_tests
   read -ra arguments <<< "$(default_selection) --test *"
-  cargo build "${arguments[@]}" --bins --examples && list_tests programs "${arguments[@]}" --lib --bins
+  build_binary "$CARGO_TARGET_DIR/debug/klamm" cargo build "${arguments[@]}" --bins --examples &&
+    list_tests programs "${arguments[@]}" --lib --bins
 )
 
 build_simulator() (
@@ -88,7 +96,7 @@ build_all_features() (
   use_clippy_as_compiler
   use_target_directory full
   read -ra arguments <<< "$(full_selection) --test optional --test slatedb --test tikv --lib"
-  cargo build "${arguments[@]}" --bins --examples && list_tests full "${arguments[@]}" || exit
+  build_binary "$CARGO_TARGET_DIR/debug/klamm" cargo build "${arguments[@]}" --bins --examples && list_tests full "${arguments[@]}" || exit
   # Tests look for the stand-in for TiKV beside themselves, among the intermediate files.
   ln -f "$CARGO_TARGET_DIR/debug/examples/fake_tikv" "$CARGO_BUILD_BUILD_DIR/debug/examples/"
 )

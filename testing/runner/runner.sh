@@ -48,6 +48,11 @@ interrupt() {
   exit 130
 }
 
+expand_all() {
+  local each
+  for each in "$@"; do expand "$each"; done
+}
+
 main() {
   local names=() name
   load_steps
@@ -56,10 +61,10 @@ main() {
     -h | --help) help; return ;;
     --outdated) list_outdated_suites; return ;;
     --seconds) echo "${suite_seconds[${2:?name a suite}]:-0}"; return ;;
-    --quick) read -ra names <<< "$quick_steps ${*:2}" ;;
+    --quick) read -rd '' -a names < <(echo "$quick_steps"; expand_all "${@:2}") ;;
     --step) names=("${@:2}") ;;
-    "") read -rd '' -a names <<< "$default_steps" ;;
-    *) read -rd '' -a names < <(for name in "$@"; do expand "$name"; done) ;;
+    "") read -rd '' -a names < <(echo "$default_steps"; expand_all "${@:2}") ;;
+    *) read -rd '' -a names < <(expand_all "$@") ;;
   esac
   ((${#names[@]})) || { echo "./test: name a step; ./test --help lists them" >&2; return 2; }
   for name in "${names[@]}"; do

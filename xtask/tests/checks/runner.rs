@@ -132,6 +132,7 @@ fn ci_repeats_a_known_suite_until_it_passes_with_its_inputs() {
 #[test]
 fn ci_fails_when_the_default_steps_fail() {
     let project = Project::new("ci_fails");
+    project.check("KLAMM_CI_SECONDS=70m bash .ci/run", false, "must be a number of seconds, not 70m");
     project.write("steps/lint", "false");
     project.check("bash .ci/run", false, "3 passed, 1 failed");
     project.write("steps/main", "false");
@@ -175,6 +176,15 @@ fn clippy_warning_fails_lint_even_when_nothing_is_compiled_again() {
         assert!(output.contains("needless_return"), "{output}");
     }
     assert!(!project.run("cat cache/logs/compile.log").1.contains("Compiling"));
+}
+
+#[test]
+fn binary_of_another_target_directory_is_not_tested() {
+    let project = Project::new("other_target").with_crate();
+    project.write("steps/compile", r#"build_binary "$CARGO_TARGET_DIR/debug/app" cargo build --offline"#);
+    project.check("./test compile", true, "1 passed, 0 failed");
+    project.write(".cargo/config.toml", "build.target = \"host-tuple\"");
+    assert!(project.check("./test compile", false, "0 passed, 1 failed").contains("remove build.target"));
 }
 
 #[test]
