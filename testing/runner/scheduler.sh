@@ -42,7 +42,7 @@ is_ready() {
 count_tests() {
   awk '
     function number(word) { return match($0, "[0-9]+ " word) ? substr($0, RSTART) + 0 : 0 }
-    /^test result:/ || /^ *Summary \[/ || /^[0-9]+ (passed|failed).* in [0-9.]+s/ { p += number("passed"); f += number("failed") + number("timed out"); n++ }
+    /^test result:/ || /^ *Summary \[/ || /^[0-9]+ (passed|failed|skipped).* in [0-9.]+s/ { p += number("passed"); f += number("failed") + number("timed out"); n++ }
     END { if (n) print p, f }' "$1"
 }
 

@@ -93,3 +93,21 @@ fn a_program_with_its_clones_path_is_compiled_again() {
         assert_eq!(clones.build_with_record(&clone), (true, clone.display().to_string()));
     }
 }
+
+#[test]
+fn older_clone_is_compiled_after_another_has_built() {
+    let clones = Clones::new("timestamps-older");
+    let older = clones.add("a", "1");
+    for name in ["b", "c"] {
+        assert_eq!(clones.build(&clones.add(name, "2")), (true, "2".into()));
+        assert_eq!(clones.build_with_record(&older), (true, "1".into()));
+    }
+}
+
+#[test]
+fn own_build_is_reused_without_a_record() {
+    let clones = Clones::new("timestamps-own");
+    let clone = clones.add("with space", "1");
+    clones.build(&clone);
+    assert_eq!(clones.build_with_record(&clone), (false, "1".into()));
+}

@@ -7,6 +7,7 @@ use super::{open, server};
 
 /// The fake's self-signed certificate also serves as the CA and as the client certificate.
 #[tokio::test]
+#[ignore = "needs openssl: ./test sql"]
 async fn connects_with_a_client_certificate() {
     let Some(mut server) = server(&[]) else { return };
     let certificate = match server.secure() {
