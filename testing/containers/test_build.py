@@ -43,7 +43,7 @@ def git(*arguments, stdin=""):
 
 def test_windows_checkout_changes_no_byte(tmp_path):
     hashes = {entry.split("\t")[1]: entry.split()[1] for entry in git("ls-files", "--stage", "-z").split("\0")[:-1]}
-    git("checkout-index", "--all", f"--prefix={tmp_path}/")
+    git("-c", "core.symlinks=false", "checkout-index", "--all", f"--prefix={tmp_path}/")
     written = git("hash-object", "--no-filters", "--stdin-paths", stdin="".join(f"{tmp_path / path}\n" for path in hashes)).split()
     assert not [path for path, found in zip(hashes, written, strict=True) if found != hashes[path]][:5]
     assert b"\r" not in (tmp_path / "deploy/entry").read_bytes()
