@@ -39,6 +39,8 @@ pub(crate) enum World {
     Zones,
     /// A broker whose store lies or loses objects, and stray brokers.
     Accidents,
+    /// Whole brokers during one lasting fault.
+    Partial,
 }
 
 impl World {
@@ -58,6 +60,7 @@ impl World {
             Self::Registry => "registry",
             Self::Zones => "zones",
             Self::Accidents => "accidents",
+            Self::Partial => "partial",
         }
     }
 
@@ -65,6 +68,7 @@ impl World {
         match self {
             Self::Objects => objects::run(seed),
             Self::Accidents => klamm_sim::accidents::run(seed),
+            Self::Partial => cluster::partial::run(seed),
             Self::Cluster => cluster::run(seed, Kept::InOneStore),
             Self::Disks => cluster::run(seed, Kept::OnTheirDisks),
             Self::Factors => cluster::run_factors(seed),

@@ -64,6 +64,11 @@ impl SimDisk {
         self
     }
 
+    /// Makes syncs hang, or lets them complete.
+    pub(crate) fn hang(&self, hangs: bool) {
+        self.0.lock().hangs = hangs;
+    }
+
     /// Replaces the seeded limits of the disk's random latency.
     #[cfg(test)]
     pub(crate) fn limit_latency(&self, ms_max: u64) {
@@ -209,6 +214,9 @@ async fn begin(disk: &SimDisk, generation: u64, op: Op, path: &Path) -> io::Resu
     let (pause, dies) = disk.0.lock().begin(generation, op, path)?;
     if pause > 0 {
         tokio::time::sleep(Duration::from_millis(pause)).await;
+    }
+    while matches!(op, Op::Sync) && disk.0.lock().hangs {
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
     // The operation that triggered the fault may still take effect; no other one does.
     if !dies && disk.0.lock().frozen {

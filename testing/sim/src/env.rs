@@ -8,7 +8,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -18,7 +18,10 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::{Dice, Log, Time};
+use crate::{
+    Dice, Log, Time,
+    uplink::{Gate, Uplink},
+};
 
 /// 2030-01-01, the wall time at which every run begins.
 pub(crate) const WALL_START_MS: i64 = 1_893_456_000_000;
@@ -51,6 +54,7 @@ pub(crate) struct SimNet {
     dice: Arc<Mutex<Dice>>,
     log: Log,
     resets: Arc<AtomicBool>,
+    pub(crate) uplink: Uplink,
 }
 
 /// The largest segment.
@@ -61,7 +65,7 @@ const RESET_ONE_IN: u64 = 30;
 impl SimNet {
     /// A host's end of the network.
     pub(crate) fn new(dice: Dice, log: Log) -> Self {
-        Self { dice: Arc::new(Mutex::new(dice)), log, resets: Arc::default() }
+        Self { dice: Arc::new(Mutex::new(dice)), log, resets: Arc::default(), uplink: Uplink::default() }
     }
 
     /// Whether its connections are reset now and then.
@@ -78,8 +82,10 @@ impl Net for SimNet {
     }
 
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {
+        let [mut input, output] = [(); 2].map(|()| self.uplink.gate(Some(address)));
+        std::future::poll_fn(|context| input.poll_open(context)).await;
         let stream = TcpStream::connect(address).await?;
-        Ok(Box::new(SimConnection { stream, net: self.clone() }))
+        Ok(Box::new(SimConnection { stream, net: self.clone(), input, output }))
     }
 }
 
@@ -92,7 +98,8 @@ struct SimListener {
 impl Listener for SimListener {
     async fn accept(&self) -> io::Result<Box<dyn Connection>> {
         let (stream, _) = self.listener.accept().await?;
-        Ok(Box::new(SimConnection { stream, net: self.net.clone() }))
+        let [input, output] = [(); 2].map(|()| self.net.uplink.gate(None));
+        Ok(Box::new(SimConnection { stream, net: self.net.clone(), input, output }))
     }
 
     fn local_address(&self) -> io::Result<SocketAddr> {
@@ -102,6 +109,8 @@ impl Listener for SimListener {
 
 struct SimConnection {
     stream: TcpStream,
+    input: Gate,
+    output: Gate,
     net: SimNet,
 }
 
@@ -111,6 +120,7 @@ impl AsyncRead for SimConnection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        ready!(self.input.poll_open(context));
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
@@ -121,13 +131,17 @@ impl AsyncWrite for SimConnection {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        let allowed = ready!(self.output.poll_open(context));
         if self.net.resets.load(Ordering::Relaxed) && self.net.dice.lock().one_in(RESET_ONE_IN) {
             self.net.log.count("connection reset", 1);
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         let most = self.net.dice.lock().within(1..SEGMENT_BYTES_MAX + 1) as usize;
-        let some = &bytes[..bytes.len().min(most)];
-        Pin::new(&mut self.stream).poll_write(context, some)
+        let some = &bytes[..bytes.len().min(most).min(allowed)];
+        let written = ready!(Pin::new(&mut self.stream).poll_write(context, some))?;
+        let now = Duration::from_millis(self.net.log.millis());
+        self.output.charge(written, now);
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -42,7 +42,7 @@ pub(crate) struct Host {
     pub(crate) control: Control,
     remote: Option<RemoteStore>,
     entropy: Arc<SimEntropy>,
-    net: SimNet,
+    pub(crate) net: SimNet,
     /// Whether the broker's connections are reset now and then.
     pub(crate) resets: Arc<AtomicBool>,
     /// Chooses the release of each start, where brokers have mixed format levels.

@@ -53,6 +53,7 @@ mod run;
 mod share_group;
 mod stores;
 mod streams_group;
+mod uplink;
 
 pub use days::{days, rot};
 pub use group_protocol::GroupProtocol;

@@ -180,7 +180,8 @@ const TAKEN_OVER: &str = "shard taken over";
 
 /// The log line of a broker that takes the metadata over.
 const LEADS: &str = "this broker is the controller now";
-/// How the count of that is called.
+pub(crate) const TAKEOVERS: &str = "work: shards taken over";
+/// The count of [`LEADS`].
 pub(crate) const CONTROLLERS: &str = "work: changes of the controller";
 
 /// A broker logs this when it settles for a damaged value.
@@ -253,7 +254,7 @@ impl Subscriber for Tracing {
             self.log.count("work: changes of a group's leader", 1);
         }
         if text.0.contains(TAKEN_OVER) {
-            self.log.count("work: shards taken over", 1);
+            self.log.count(TAKEOVERS, 1);
         }
         if text.0.contains(LEADS) {
             self.log.count(CONTROLLERS, 1);

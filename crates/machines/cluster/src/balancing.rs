@@ -2,7 +2,7 @@
 //! the time.
 //!
 //! A shard of durable partitions moves for only four reasons:
-//! - Its owner may not keep it: that broker is gone, is leaving or has no replica, or the shard is pinned to another broker.
+//! - Its owner may not keep it: that broker is gone, is leaving, has no replica or is to be avoided, or the shard is pinned to another one.
 //! - The cluster has gained a broker or an in-sync replica, or a broker is left without a shard. Then [`assign`] spreads the shards.
 //! - Its owner has been clearly busier than another broker in each of the last measurement windows ([`Balancer::plan_load_moves`]).
 //! - It is in an object store, and a consolidation on one broker starts or ends (`consolidation`).
@@ -11,6 +11,7 @@
 //!
 //! These rules do not apply to a homed shard, which is assigned to its home broker whenever that broker can serve it (`docs/adr/0040`).
 
+mod avoidance;
 mod consolidation;
 mod meter;
 mod relief;
@@ -21,7 +22,7 @@ pub use consolidation::ConsolidationPolicy;
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 pub use meter::CounterReading;
 
-use self::{consolidation::Consolidation, meter::WriteRateMeter, relief::Candidate};
+use self::{avoidance::Avoidance, consolidation::Consolidation, meter::WriteRateMeter, relief::Candidate};
 use crate::{
     BrokerStatus, Cluster, ShardRole,
     assignment::{self, OwnerPreference, assign},
@@ -65,6 +66,7 @@ enum CapacityUnit {
 #[derive(Debug, Default)]
 pub struct Balancer {
     meter: WriteRateMeter,
+    avoidance: Avoidance,
     consolidation: Consolidation,
     /// The cluster's capacity in the previous round. None before the first round.
     capacity: Option<BTreeSet<CapacityUnit>>,
@@ -107,6 +109,19 @@ impl Balancer {
         }
     }
 
+    /// Records the brokers that have withdrawn, and the shards that brokers fail to load. Call it before [`Self::plan_assignments`].
+    pub fn avoid(
+        &mut self,
+        cluster: &Cluster,
+        withdrawn: BTreeSet<BrokerId>,
+        failing: &BTreeSet<(ShardId, BrokerId)>,
+        now: Duration,
+    ) {
+        self.is_spreading |= !self.avoidance.withdrawn.is_subset(&withdrawn);
+        self.avoidance.withdrawn = withdrawn;
+        self.avoidance.record_failures(cluster, failing, now);
+    }
+
     /// Decides whether the shards of the object store belong on one broker. Call it before [`Self::plan_assignments`].
     pub fn consolidate(&mut self, cluster: &Cluster, policy: ConsolidationPolicy) {
         self.is_spreading |=
@@ -114,9 +129,14 @@ impl Balancer {
     }
 
     fn allowed_owners(&self, cluster: &Cluster, id: ShardId) -> Vec<BrokerId> {
-        self.consolidation
+        let preferred = self
+            .consolidation
             .owner_of(cluster, id)
-            .map_or_else(|| cluster.allowed_owners(id), |owner| vec![owner])
+            .map_or_else(|| cluster.allowed_owners(id), |owner| vec![owner]);
+        self.avoidance.narrow(id, preferred, || match cluster.eligible_owners(id) {
+            any if any.is_empty() && !id.is_homed() => accepting_brokers(cluster),
+            eligible => eligible,
+        })
     }
 
     /// Returns new owners for the shards that need one, and the next move that spreads the shards over the brokers.
@@ -160,7 +180,9 @@ impl Balancer {
         changes.extend(assign(&brokers, &groups, 1));
         changes.extend(assign(&brokers, &in_memory, 0));
         for (id, shard) in cluster.shards().filter(|(id, _)| id.is_homed()) {
-            let next = cluster.homed_owner(id).filter(|next| Some(*next) != shard.owner);
+            let next = cluster
+                .homed_owner(id, self.allowed_owners(cluster, id))
+                .filter(|next| Some(*next) != shard.owner);
             changes.extend(next.map(|next| (id, next)));
         }
         changes

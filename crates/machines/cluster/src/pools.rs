@@ -111,6 +111,23 @@ impl Cluster {
         replicas > 0 && 2 * self.live_replicas(shard).count() <= replicas
     }
 
+    /// Returns true unless a shard has replicas, of which too few are live and in sync to commit.
+    pub fn has_quorum_in_sync(&self, shard: ShardId) -> bool {
+        let replicas = self.replicas(shard);
+        replicas.is_empty() || 2 * self.in_sync(replicas).count() > replicas.len()
+    }
+
+    /// Returns true if a shard that is in use has a replica on this broker, and no majority on the other live ones.
+    pub fn completes_a_quorum(&self, broker: BrokerId) -> bool {
+        self.shards().filter(|(_, shard)| shard.partitions > 0 || shard.role == ShardRole::Groups).any(
+            |(id, _)| {
+                let others = self.live_replicas(id).filter(|other| *other != broker).count();
+                let replicas = self.replicas(id);
+                replicas.iter().any(|replica| replica.broker == broker) && 2 * others <= replicas.len()
+            },
+        )
+    }
+
     fn live_replicas(&self, shard: ShardId) -> impl Iterator<Item = BrokerId> {
         let brokers = self.replicas(shard).iter().map(|replica| replica.broker);
         brokers.filter(move |id| self.broker(*id).is_some_and(|broker| broker.is_live()))
@@ -138,11 +155,10 @@ impl Cluster {
 
     /// Returns the broker that should own a homed shard: its home broker if possible, and never a broker without a replica. None if no
     /// replica is live.
-    pub(crate) fn homed_owner(&self, id: ShardId) -> Option<BrokerId> {
+    pub(crate) fn homed_owner(&self, id: ShardId, allowed: Vec<BrokerId>) -> Option<BrokerId> {
         let owner = self.shard(id)?.owner;
         let is_other = |broker: &BrokerId| Some(*broker) != owner;
-        let allowed = self.allowed_owners(id).into_iter();
-        let best = allowed.min_by_key(|broker| (!id.has_home(*broker), is_other(broker)));
+        let best = allowed.into_iter().min_by_key(|broker| (!id.has_home(*broker), is_other(broker)));
         best.or_else(|| self.live_replicas(id).min_by_key(is_other))
     }
 

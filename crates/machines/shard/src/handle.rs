@@ -345,7 +345,7 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// Returns the monotonic time since which the shard has been waiting for its store without any response. Returns None if the shard is
+    /// Returns the monotonic time since which the shard has been waiting for its store without real progress. Returns None if the shard is
     /// not waiting, or has stopped.
     pub fn waits_since(&self) -> Option<Duration> {
         let is_running = matches!(*self.state.borrow(), ShardState::Loading | ShardState::Serving(_));

@@ -6,6 +6,7 @@ pub(crate) mod departed;
 pub(crate) mod effects;
 pub(crate) mod factor_change;
 pub(crate) mod factors;
+pub(crate) mod faults;
 pub(crate) mod followers;
 pub(crate) mod forks;
 pub(crate) mod leader_query;

@@ -14,6 +14,8 @@ use klamm_model::{BrokerId, Epoch, FormatLevel, Replica, ShardId, Slot, record_f
 use klamm_peer::{Repeated, WireEncoding};
 use prost::Message;
 
+use crate::standing::report::Reports;
+
 // The broker crate serves the higher numbers on the same port.
 const _: () = assert!(Kind::is_within(0, CALL_KIND_MIN - 1));
 
@@ -35,10 +37,22 @@ klamm_peer::calls! {
         Succeed = 6: () => (),
         /// From the controller: prepare to take these shards over from another broker. Without shards, it is a crash detector's keepalive.
         Prepare = 7: Repeated<ShardId> => (),
-        /// From the controller: check whether the stores respond.
+        /// Between this release and those up to 0.1.3: check whether the stores respond.
         CheckStores = 8: () => CheckStoresResponse,
         /// To the controller: the replicas of the Raft groups that the caller leads.
         ReportReplicas = 9: Repeated<(ShardId, Vec<Replica>)> => (),
+        /// To every broker: exchange reports. Releases up to 0.1.3 refuse it.
+        Probe = 10: Reports => Reports,
+    }
+}
+
+impl WireEncoding<Kind> for Reports {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        out.raw(&self.encode_to_vec());
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        read_extension_fields(input).map(Option::unwrap_or_default)
     }
 }
 
@@ -106,7 +120,7 @@ pub(crate) struct Heartbeat {
     pub(crate) next: Slot,
     /// The time since the sender sent its last heartbeat that got a response.
     pub(crate) silence: Duration,
-    /// The longest time that one of the sender's shards has currently been waiting for its store.
+    /// The longest time that one of the sender's shards has currently been waiting for its store. Only controllers up to 0.1.3 use it.
     pub(crate) store_wait: Duration,
     /// The extension fields, or `None` below [`FormatLevel::CALL_FIELDS`].
     pub(crate) fields: Option<HeartbeatExtensions>,

@@ -12,7 +12,7 @@ use std::{
 use klamm_broker::{Broker, LocalShards};
 use klamm_cluster::{Cluster, Registration};
 use klamm_env::{Env, watch};
-use klamm_model::{BrokerId, ShardId};
+use klamm_model::{BrokerId, ShardId, Slot};
 use klamm_peer::{Call, PeerAddress, PeerError, Peers, Unreachable};
 use klamm_shard::ShardState;
 use parking_lot::Mutex;
@@ -23,10 +23,21 @@ use crate::{
     calls::{Kind, ShardLoad},
     crashes::Crashes,
     host::ShardHost,
+    standing::Standing,
 };
 
 /// The timeout of a connection attempt that only checks whether a broker still listens.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The progress of a follower's heartbeats.
+#[derive(Default)]
+pub(crate) struct HeartbeatState {
+    /// The first slot of the metadata that the follower has not replayed.
+    pub(crate) next: Slot,
+    /// When the last heartbeat that got a response was sent, and to which controller.
+    pub(crate) acknowledged: Option<(BrokerId, Duration)>,
+    pub(crate) sent_at: Duration,
+}
 
 /// The state that the controller and follower roles share.
 pub(crate) struct MemberContext {
@@ -48,6 +59,12 @@ pub(crate) struct MemberContext {
     /// The last monotonic time at which this broker knew that it was not fenced.
     pub(crate) confirmed_at: Mutex<Duration>,
     pub(crate) crashes: watch::Sender<Crashes>,
+    pub(crate) standing: Mutex<Standing>,
+    /// Whether this broker's last report says that it has withdrawn.
+    pub(crate) is_withdrawn: watch::Sender<bool>,
+    /// The start of the first read of the metadata that has not succeeded.
+    pub(crate) reads_metadata_since: Mutex<Option<Duration>>,
+    pub(crate) heartbeats: Mutex<HeartbeatState>,
 }
 
 impl MemberContext {
@@ -81,11 +98,15 @@ impl MemberContext {
         self.host.prepare(&self.local_shards.image.load(), shards).await;
     }
 
-    /// Returns the longest time that one of this broker's shards, or its proxy, has currently been waiting for its store.
-    pub(crate) fn longest_store_wait(&self) -> Duration {
-        let now = self.env.clock.monotonic();
-        let since = self.host.waits_since().into_iter().chain(self.local_shards.proxy_waits_since(now)).min();
-        since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
+    /// Returns the start of the longest current wait for a commit that another broker might complete sooner.
+    pub(crate) fn commits_wait_since(&self) -> Option<Duration> {
+        let image = self.local_shards.image.load();
+        let waits = self.local_shards.commit_waits().into_iter();
+        let waits = waits.filter(|(id, _)| !id.is_single() && image.has_quorum_in_sync(*id));
+        waits
+            .map(|(_, since)| since)
+            .chain(self.local_shards.proxy_waits_since(self.env.clock.monotonic()))
+            .min()
     }
 
     /// Returns the bytes written to each partition shard that this broker serves.
@@ -105,8 +126,13 @@ impl MemberContext {
         // The lock is held throughout, so that a concurrent `suspend_lease` is not overwritten.
         let mut confirmed_at = self.confirmed_at.lock();
         *confirmed_at = at;
-        let lease =
-            if self.may_be_presumed_dead() { Duration::ZERO } else { crate::timing::SUSPECT_BROKER_AFTER };
+        let mut standing = self.standing.lock();
+        standing.on_confirmed(at);
+        let lease = if self.may_be_presumed_dead() || standing.may_seem_withdrawn(at) {
+            Duration::ZERO
+        } else {
+            crate::timing::SUSPECT_BROKER_AFTER
+        };
         self.local_shards.set_unfenced_until(at + lease);
     }
 
@@ -145,6 +171,15 @@ impl MemberContext {
     /// Returns the time since this broker last knew that it was not fenced.
     pub(crate) fn time_since_confirmed(&self) -> Duration {
         self.env.clock.monotonic().saturating_sub(*self.confirmed_at.lock())
+    }
+
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        *self.is_withdrawn.borrow()
+    }
+
+    /// Completes when this broker has withdrawn.
+    pub(crate) async fn withdrawn(&self) {
+        let _ = self.is_withdrawn.subscribe().wait_for(|is_withdrawn| *is_withdrawn).await;
     }
 
     pub(crate) fn has_left(&self) -> bool {

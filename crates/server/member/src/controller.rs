@@ -25,7 +25,7 @@ use tokio::{
 };
 
 use crate::{
-    calls::{CheckStores, Heartbeat, HeartbeatStatus, Prepare, Release, ServedShard, ShardLoad},
+    calls::{Heartbeat, HeartbeatStatus, Prepare, Release, ServedShard, ShardLoad},
     clocks::PeerClocks,
     common::MemberContext,
     error::ServeError,
@@ -37,8 +37,6 @@ use crate::{
     },
 };
 
-/// A broker that sends no heartbeat for this long is fenced. If its peer port refuses connections, it is already fenced after [`SUSPECT_BROKER_AFTER`].
-const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a broker may take to prepare for shards that another broker still serves.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a broker may take to stop serving shards that are being reassigned.
@@ -48,18 +46,12 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The controller considers itself cut off when another broker has been silent for this long, and no metadata write has succeeded for as
 /// long. Its shards may then belong to another broker. This is shorter than the followers' election timeout.
 const CUT_OFF_AFTER: Duration = Duration::from_millis(1500);
-/// A broker whose stores do not respond for this long loses its shards, provided that the stores respond to other brokers.
-const STORE_SILENCE_MAX: Duration = Duration::from_secs(3);
-/// The timeout of a `CheckStores` call.
-const CHECK_STORES_TIMEOUT: Duration = Duration::from_secs(4);
 
 // The controller switches to frequent checks before any of these limits is reached.
 const _: () = assert!(
     SUSPECT_BROKER_AFTER.as_millis() <= KEEPALIVE_INTERVAL.as_millis()
         && SUSPECT_BROKER_AFTER.as_millis() <= CUT_OFF_AFTER.as_millis()
 );
-const _: () =
-    assert!(SUSPECT_BROKER_AFTER.as_millis() + 2 * PERIOD.as_millis() <= STORE_SILENCE_MAX.as_millis());
 
 fn is_only_broker(common: &MemberContext) -> bool {
     common.local_shards.image.load().brokers().all(|broker| broker.registration.id == common.id)
@@ -70,8 +62,6 @@ pub(crate) struct Controller {
     pub(crate) cluster: Shard<Cluster>,
     /// The time of the last contact with each broker.
     last_heard: Mutex<BTreeMap<BrokerId, Duration>>,
-    /// How long each broker has been waiting for its stores, according to its last heartbeat.
-    store_waits: Mutex<BTreeMap<BrokerId, Duration>>,
     /// How long the response to each broker's last heartbeat was held back to wait for new metadata.
     hold_times: Mutex<BTreeMap<BrokerId, Duration>>,
     /// Notified when a heartbeat has been recorded.
@@ -90,12 +80,10 @@ pub(crate) struct Controller {
 
 impl Controller {
     pub(crate) fn new(cluster: Shard<Cluster>) -> Self {
-        let (last_heard, store_waits, hold_times, heartbeats, fenced, balancer, balanced) =
-            Default::default();
+        let (last_heard, hold_times, heartbeats, fenced, balancer, balanced) = Default::default();
         Self {
             cluster,
             last_heard,
-            store_waits,
             hold_times,
             heartbeats,
             fenced,
@@ -118,8 +106,8 @@ impl Controller {
         self.balanced.lock().ptr_eq(&Arc::downgrade(image))
     }
 
-    /// Runs the controller until another broker takes shard 0 over, or should do so. In the second case, returns that broker.
-    pub(crate) async fn run(&self, common: &MemberContext) -> Option<BrokerId> {
+    /// Runs the controller until another broker takes shard 0 over.
+    pub(crate) async fn run(&self, common: &MemberContext) {
         let checks = async {
             let mut crashes = common.crashes.subscribe();
             let mut changes = common.local_shards.image.changes();
@@ -135,10 +123,9 @@ impl Controller {
             }
         };
         tokio::select! { biased;
-            () = self.cluster.terminated() => None,
-            () = checks => None,
-            () = self.write_keepalives(common) => None,
-            next = self.fence_brokers_without_stores(common) => Some(next),
+            () = self.cluster.terminated() => {}
+            () = checks => {}
+            () = self.write_keepalives(common) => {}
         }
     }
 
@@ -176,88 +163,10 @@ impl Controller {
         let is_in_transition = image.brokers().any(|broker| {
             broker.status != BrokerStatus::Live && !self.fenced.lock().is_absent(broker.registration.id, now)
         });
-        let reported = self.store_waits.lock().values().copied().max().unwrap_or_default();
         CheckUrgency {
             silence: self.longest_broker_silence(common, now),
-            store_wait: reported.max(self.own_store_wait(common)),
             is_unsettled: has_changed || is_in_transition || common.local_shards.is_cut_off(),
         }
-    }
-
-    /// Fences brokers that can't reach their stores while other brokers can. If this broker is the one affected, returns the broker that
-    /// should become the controller.
-    pub(crate) async fn fence_brokers_without_stores(&self, common: &MemberContext) -> BrokerId {
-        let mut changes = common.local_shards.image.changes();
-        loop {
-            self.wait_for_next_check(common, &mut changes).await;
-            let stalled = self.brokers_stalled_on_stores(common);
-            if stalled.is_empty() {
-                continue;
-            }
-            if common.stores.are_reachable().await {
-                for broker in stalled.iter().filter(|broker| broker.id != common.id) {
-                    self.release_and_fence(common, broker).await;
-                }
-            } else if let Some(next) = self.find_broker_with_stores(common).await {
-                tracing::warn!(
-                    next,
-                    "this broker can't reach its stores, but others can; another one becomes the controller"
-                );
-                return next;
-            }
-            sleep(KEEPALIVE_INTERVAL).await;
-        }
-    }
-
-    /// Makes a broker that can't reach its stores release its shards, and then fences it.
-    async fn release_and_fence(&self, common: &MemberContext, broker: &Registration) {
-        let image = common.local_shards.image.load();
-        let own = image.shards().filter(|(_, shard)| shard.owner == Some(broker.id));
-        let own: Vec<_> = own.map(|(id, _)| id).collect();
-        // If the broker does not respond, it is fenced for its missing heartbeats instead.
-        if common.call(Release, broker.id, &Repeated(own), RELEASE_TIMEOUT).await.is_ok() {
-            tracing::warn!(
-                broker = broker.id,
-                "a broker can't reach its stores, but others can; its shards are reassigned"
-            );
-            let _ = self.fence(common, broker).await;
-        }
-    }
-
-    /// Returns how long this broker has been waiting for its stores.
-    fn own_store_wait(&self, common: &MemberContext) -> Duration {
-        let own = self.cluster.waits_since().map(|since| common.env.clock.monotonic().saturating_sub(since));
-        own.unwrap_or_default().max(common.longest_store_wait())
-    }
-
-    /// Returns the live brokers that have been waiting for their stores for longer than `STORE_SILENCE_MAX`.
-    fn brokers_stalled_on_stores(&self, common: &MemberContext) -> Vec<Registration> {
-        let own = self.own_store_wait(common);
-        let image = common.local_shards.image.load();
-        let reported = self.store_waits.lock();
-        let waits = |registration: &Registration| {
-            let waited = if registration.id == common.id {
-                own
-            } else {
-                reported.get(&registration.id).copied().unwrap_or_default()
-            };
-            waited > STORE_SILENCE_MAX
-        };
-        let live = image.brokers().filter(|broker| broker.is_live()).map(|broker| &broker.registration);
-        live.filter(|registration| waits(registration)).cloned().collect()
-    }
-
-    /// Finds another broker whose stores respond. Fenced brokers are candidates too, because they can't re-register while this controller
-    /// can't write.
-    async fn find_broker_with_stores(&self, common: &MemberContext) -> Option<BrokerId> {
-        let image = common.local_shards.image.load();
-        let now = common.env.clock.monotonic();
-        let ids = image.brokers().map(|broker| broker.registration.id);
-        let others = ids.filter(|id| *id != common.id && !self.fenced.lock().is_absent(*id, now));
-        let checks = others.map(|id| async move {
-            common.call(CheckStores, id, &(), CHECK_STORES_TIMEOUT).await.ok()?.0.then_some(id)
-        });
-        join_all(checks).await.into_iter().flatten().next()
     }
 
     /// Writes keepalives to shard 0, so that brokers that can reach only the store see that there is a controller. Also detects when this
@@ -305,16 +214,36 @@ impl Controller {
     async fn check_cluster(&self, common: &MemberContext) -> Result<(), klamm_shard::ShardError> {
         let image = common.local_shards.image.load();
         let now = common.env.clock.monotonic();
-        for broker in image.brokers().filter(|broker| broker.is_live()) {
+        for broker in image.brokers().filter(|broker| broker.is_live() && broker.registration.id != common.id)
+        {
             let registration = &broker.registration;
             let heard = *self.last_heard.lock().entry(registration.id).or_insert(now);
-            let silence =
-                if registration.id == common.id { Duration::ZERO } else { now.saturating_sub(heard) };
-            if silence > SESSION_TIMEOUT
+            let silence = now.saturating_sub(heard);
+            let (should_fence, is_running, is_withdrawn) = {
+                let standing = common.standing.lock();
+                let is_withdrawn = standing.withdrawn(now).contains(&registration.id);
+                (
+                    standing.should_fence(&image, registration, silence, now),
+                    standing.is_running(registration, now),
+                    is_withdrawn,
+                )
+            };
+            if should_fence
                 || common.has_crashed_since(&image, registration.id, heard)
-                || silence > SUSPECT_BROKER_AFTER && common.refuses_connections(registration).await
+                || silence > SUSPECT_BROKER_AFTER
+                    && !is_running
+                    && common.refuses_connections(registration).await
             {
-                tracing::warn!(broker = registration.id, "a broker does not answer; others get its shards");
+                match is_withdrawn {
+                    true => tracing::warn!(
+                        broker = registration.id,
+                        "a broker has withdrawn; others get its shards"
+                    ),
+                    false => tracing::warn!(
+                        broker = registration.id,
+                        "a broker does not answer; others get its shards"
+                    ),
+                }
                 self.fence(common, registration).await?;
             }
         }
@@ -336,8 +265,12 @@ impl Controller {
             *self.balanced.lock() = Arc::downgrade(&image);
             return Ok(());
         }
-        self.prepare(common, &image, &changes).await;
-        self.release(common, &image, &changes).await;
+        // A withdrawn owner has stopped its shards and ended its lease already.
+        let withdrawn = common.standing.lock().withdrawn(common.env.clock.monotonic());
+        let mut served = changes.clone();
+        served.retain(|(id, _)| image.owner(*id).is_some_and(|(owner, _)| !withdrawn.contains(&owner)));
+        self.prepare(common, &served).await;
+        self.release(common, &image, &served).await;
         self.cluster
             .submit(vec![Command::RecordJournalEnds(Vec::new()), Command::Assign(changes)], Ack::Durable)
             .await?;
@@ -349,6 +282,9 @@ impl Controller {
         self.report_loads(common, common.id, &common.shard_loads());
         let (policy, now) = (common.broker.tunables().balancing, common.env.clock.monotonic());
         let mut balancer = self.balancer.lock();
+        let standing = common.standing.lock();
+        balancer.avoid(image, standing.withdrawn(now), &standing.failed_shards(now), now);
+        drop(standing);
         balancer.consolidate(image, common.broker.tunables().consolidation);
         let changes = balancer.plan_assignments(image, &policy, now);
         if !changes.is_empty() {
@@ -409,12 +345,10 @@ impl Controller {
     }
 
     /// Asks the next owners of shards to prepare while the current owners still serve them.
-    async fn prepare(&self, common: &MemberContext, image: &Cluster, changes: &[(ShardId, BrokerId)]) {
+    async fn prepare(&self, common: &MemberContext, changes: &[(ShardId, BrokerId)]) {
         let mut by_next = BTreeMap::<BrokerId, Vec<ShardId>>::new();
         for (id, next) in changes {
-            if image.owner(*id).is_some() {
-                by_next.entry(*next).or_default().push(*id);
-            }
+            by_next.entry(*next).or_default().push(*id);
         }
         let prepare = |(next, shards): (BrokerId, Vec<_>)| async move {
             if next == common.id {
@@ -456,7 +390,6 @@ impl Controller {
             .await?;
         // Clear these only now, because a heartbeat may have arrived while the fence was being written.
         self.last_heard.lock().remove(&id);
-        self.store_waits.lock().remove(&id);
         self.hold_times.lock().remove(&id);
         common.broker.followers.set_progress(id, None);
         Ok(())
@@ -478,8 +411,9 @@ impl Controller {
             return HeartbeatStatus::Unknown;
         }
         let now = common.env.clock.monotonic();
-        self.last_heard.lock().insert(from, now.saturating_sub(heartbeat.silence));
-        self.store_waits.lock().insert(from, heartbeat.store_wait);
+        // Heartbeats may overlap, so a later one can report a longer silence.
+        let heard = now.saturating_sub(heartbeat.silence);
+        self.last_heard.lock().entry(from).and_modify(|last| *last = heard.max(*last)).or_insert(heard);
         self.heartbeats.notify_waiters();
         if let Some(fields) = &heartbeat.fields {
             self.report_loads(common, from, &fields.loads);
@@ -533,6 +467,10 @@ impl Controller {
         new: Registration,
     ) -> Result<Result<BrokerId, IdTaken>, ServeError> {
         self.has_followers.store(true, Ordering::Relaxed);
+        let now = common.env.clock.monotonic();
+        if common.standing.lock().should_fence(&common.local_shards.image.load(), &new, Duration::ZERO, now) {
+            return Err(ServeError::Withdrawn);
+        }
         let mut commands = Vec::new();
         // A broker that restarts before it was fenced has a new peer port. Fence its previous incarnation if the old port is closed.
         if let Some(last) = common.local_shards.image.load().broker(new.id).filter(|last| last.is_live())

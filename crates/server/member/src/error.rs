@@ -58,6 +58,8 @@ pub(crate) enum ServeError {
     Stopping,
     #[error("{0}")]
     Unsupported(UnsupportedLevel),
+    #[error("the broker has withdrawn")]
+    Withdrawn,
     #[error("its disk is full")]
     DiskFull,
     #[error(transparent)]

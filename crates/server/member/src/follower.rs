@@ -5,25 +5,25 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use klamm_cluster::{BrokerStatus, Cluster, Command, IdTaken};
 use klamm_env::{Backoff, LogLimit};
-use klamm_model::{BrokerId, Bug, Epoch, FormatLevel, ShardId, Slot, planted};
+use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
 use klamm_peer::{PeerError, Unreachable};
 use klamm_shard::{Ack, Follower, Shard, ShardConfig, ShardState};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    calls::{Heartbeat, HeartbeatExtensions, HeartbeatResponse, HeartbeatStatus, Register, SendHeartbeat},
+    calls::{HeartbeatResponse, HeartbeatStatus, Register},
     common::MemberContext,
     error::FatalError,
     fenced::ABSENT_AFTER,
+    heartbeats::{self, HEARTBEAT_TIMEOUT},
     joining::{next_election_time, set_controller_command},
+    timing::{KEEPALIVE_INTERVAL, PERIOD},
 };
 
-/// The timeout of a heartbeat. The controller normally responds within half a second.
-const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// After this long without a heartbeat response, the broker considers itself cut off, because its shards may have been reassigned.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
 /// After this long without a heartbeat response, the first follower in line tries to become the controller. Each further follower waits one
-/// more `ELECTION_STAGGER`.
+/// more `ELECTION_STAGGER`. A longer fencing timeout extends it.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(2500);
 const ELECTION_STAGGER: Duration = Duration::from_millis(700);
 /// The upper limit of one follower's turn in an election, which is reached on a slow store.
@@ -43,6 +43,20 @@ const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 /// The delay after a call that failed shortly after a crash, when a new controller is imminent.
 const FAILOVER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
 
+/// How often a fenced broker that may not register yet reads the metadata, which it still serves to clients.
+const FENCED_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The grounds on which a follower takes shard 0 over.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mandate {
+    /// The controller has asked for it.
+    Requested,
+    /// The controller seems to have stopped. The takeover succeeds only if the journal still ends at this slot.
+    Vacant(Slot),
+    /// The controller still writes, but a majority of the brokers has no contact with it.
+    Outvoted,
+}
+
 /// Follows the controller until this broker takes shard 0 over, or can't stay in the cluster.
 pub(crate) async fn run(
     common: &MemberContext,
@@ -51,35 +65,25 @@ pub(crate) async fn run(
     let mut last_contact = common.env.clock.monotonic();
     let mut seen = follower.next();
     let (mut next_election, log_limit) = (last_contact, LogLimit::once_per_minute());
-    let mut crashes = common.crashes.subscribe();
+    let (mut crashes, mut is_controller_writing) = (common.crashes.subscribe(), false);
+    common.heartbeats.lock().acknowledged = None;
     loop {
         let controller = follower.machine().controller().filter(|id| *id != common.id);
         let sent = common.env.clock.monotonic();
-        let silence = sent.saturating_sub(last_contact);
-        let incarnation = common.registration.incarnation;
-        let has_fields = follower.machine().format_level() >= FormatLevel::CALL_FIELDS;
-        let fields = has_fields.then(|| HeartbeatExtensions {
-            wall_ms: Some(common.settings.clock.local_steady_ms()),
-            loads: common.shard_loads(),
-            reads_fields: true,
-        });
-        let heartbeat = Heartbeat {
-            incarnation,
-            next: follower.next(),
-            silence,
-            store_wait: common.longest_store_wait(),
-            fields,
-        };
+        common.heartbeats.lock().next = follower.next();
         let request = async {
-            match controller {
-                Some(id) => common.call(SendHeartbeat, id, &heartbeat, HEARTBEAT_TIMEOUT).await,
-                None => Err(PeerError::NotSent(Unreachable::NoController)),
+            let no_controller = Err(PeerError::NotSent(Unreachable::NoController));
+            let Some(id) = controller else { return no_controller };
+            tokio::select! { biased;
+                response = heartbeats::send(common, id) => response,
+                () = wait_until_deposed(common, id, last_contact) => no_controller,
             }
         };
         let response = tokio::select! { biased;
-            () = common.succeed.notified(), if !common.has_left() => return take_over_metadata_shard(common, controller, None).await,
+            () = common.succeed.notified(), if !common.has_left() => return take_over_metadata_shard(common, controller, Mandate::Requested).await,
             response = request => response,
         };
+        is_controller_writing &= response.is_err();
         let now = common.env.clock.monotonic();
         let awaits_failover = response.is_err() && common.time_since_confirmed() < FAILOVER_WAIT_MAX;
         common.local_shards.set_unresponsive_controller(controller.filter(|_| awaits_failover));
@@ -103,12 +107,13 @@ pub(crate) async fn run(
                 if slot > follower.next() {
                     replay_metadata(common, &mut follower, Some(slot), last_contact).await?;
                 } else {
+                    *common.reads_metadata_since.lock() = None;
                     common.idle_heartbeat.notify_waiters();
                 }
                 seen = follower.next();
                 let is_recent = common.env.clock.monotonic() < last_contact + CUT_OFF_AFTER;
                 if common.local_shards.is_cut_off() && slot <= seen && is_recent {
-                    common.resume_serving().await;
+                    heartbeats::during(common, common.resume_serving()).await;
                 }
                 continue;
             }
@@ -117,13 +122,14 @@ pub(crate) async fn run(
             Ok(HeartbeatResponse { status: HeartbeatStatus::Unknown, .. }) => {
                 // This broker was fenced, so other brokers have its shards or are about to get them.
                 common.local_shards.set_cut_off(true);
-                common.host.close().await;
-                let is_registered =
-                    common.stores.are_reachable().await && register_again(common, controller).await?;
-                last_contact = common.env.clock.monotonic();
-                if !is_registered {
-                    replay_metadata(common, &mut follower, None, last_contact).await?;
+                common.standing.lock().on_fenced(now);
+                heartbeats::during(common, common.host.close()).await;
+                let is_read = replay_metadata(common, &mut follower, None, now).await?;
+                let may_register = is_read && common.standing.lock().may_register(follower.machine());
+                if !(may_register && register_again(common, controller).await?) {
+                    sleep(FENCED_POLL_INTERVAL).await;
                 }
+                (seen, last_contact) = (follower.next(), common.env.clock.monotonic());
                 continue;
             }
             Err(_) => {}
@@ -141,7 +147,7 @@ pub(crate) async fn run(
         // The entries may have been written just now, however long the read took, so take the time after the read.
         let read_at = common.env.clock.monotonic();
         if follower.machine().controller().filter(|id| *id != common.id) != controller {
-            last_contact = read_at;
+            (last_contact, is_controller_writing) = (read_at, false);
         }
         let election_timeout = match follower.machine().broker(common.id) {
             None => ELECTION_TIMEOUT_LONG_FENCED,
@@ -151,26 +157,38 @@ pub(crate) async fn run(
                 ELECTION_TIMEOUT_LONG_FENCED
             }
             Some(_) if is_port_closed => ELECTION_TIMEOUT_PORT_CLOSED,
-            Some(_) => ELECTION_TIMEOUT,
+            Some(_) => ELECTION_TIMEOUT.max(common.settings.fencing_timeout * 5 / 6),
         };
+        let may_stand = !common.has_left() && !common.is_withdrawn();
+        // The controller of a long-fenced broker writes rarely, and would not notice its replacement in time.
+        if may_stand
+            && is_controller_writing
+            && is_read
+            && now >= next_election
+            && common.time_since_confirmed() + ELECTION_TIMEOUT < ABSENT_AFTER
+            && controller.is_some_and(|id| common.standing.lock().outvotes(follower.machine(), id, read_at))
+        {
+            return take_over_metadata_shard(common, controller, Mandate::Outvoted).await;
+        }
         // A takeover becomes visible in the store after about three times the duration of that read.
         let takeover = ELECTION_STAGGER_MAX.min(3 * read_at.saturating_sub(now));
-        let election_timeout = election_timeout
-            + ELECTION_STAGGER.max(takeover) * election_rank(common, follower.machine(), controller);
-        let should_succeed = is_port_closed
-            && follower.machine().controller() == controller
-            && common.should_succeed(follower.machine());
+        let rank = election_rank(common, follower.machine(), controller);
+        let election_timeout = election_timeout + ELECTION_STAGGER.max(takeover) * rank;
+        let has_resigned =
+            controller.is_some_and(|id| common.standing.lock().has_resigned(id, last_contact, read_at));
+        let should_succeed = follower.machine().controller() == controller
+            && (is_port_closed && common.should_succeed(follower.machine()) || has_resigned && rank == 0);
         if should_succeed {
             // The controller's last entries are no sign of life.
             seen = follower.next();
         }
         if (should_succeed || now > last_contact + election_timeout) && !common.has_left() {
             if planted(Bug::SeizeMetadata) {
-                return take_over_metadata_shard(common, controller, None).await;
+                return take_over_metadata_shard(common, controller, Mandate::Requested).await;
             }
             if follower.next() != seen {
                 // Shard 0 is advancing, so there is a controller, and this broker is cut off from it.
-                (seen, last_contact) = (follower.next(), read_at);
+                (seen, last_contact, is_controller_writing) = (follower.next(), read_at, true);
                 if common.time_since_confirmed() > CUT_OFF_READ_TIMEOUT && log_limit.allows(now) {
                     let broker = controller.and_then(|id| follower.machine().broker(id));
                     tracing::warn!(
@@ -180,9 +198,9 @@ pub(crate) async fn run(
                          the controller's peer.host and peer.listen"
                     );
                 }
-            } else if is_read && now >= next_election {
+            } else if may_stand && is_read && now >= next_election {
                 // This attempt fails if the controller has written since, or if another broker is faster.
-                let cluster = take_over_metadata_shard(common, controller, Some(seen)).await?;
+                let cluster = take_over_metadata_shard(common, controller, Mandate::Vacant(seen)).await?;
                 if matches!(cluster.state(), ShardState::Serving(_)) {
                     return Ok(cluster);
                 }
@@ -194,16 +212,32 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns the number of live brokers that are ahead of this one in the election order.
+/// Completes when a heartbeat is overdue, and the controller has resigned or is silent. Waiting for the timeout would delay its succession.
+async fn wait_until_deposed(common: &MemberContext, controller: BrokerId, last_contact: Duration) {
+    let is_deposed = |now| {
+        let standing = common.standing.lock();
+        standing.has_resigned(controller, last_contact, now) || standing.has_fallen_silent(controller, now)
+    };
+    sleep(PERIOD + BACKOFF.initial()).await;
+    while !is_deposed(common.env.clock.monotonic()) {
+        sleep(BACKOFF.initial()).await;
+    }
+}
+
+/// Returns the number of serving brokers that are ahead of this one in the election order.
 fn election_rank(common: &MemberContext, cluster: &Cluster, controller: Option<BrokerId>) -> u32 {
+    let serving = common.standing.lock().serving(common.env.clock.monotonic());
     let others = cluster.brokers().filter(|broker| {
         let id = broker.registration.id;
-        broker.status == BrokerStatus::Live && Some(id) != controller && id < common.id
+        broker.status != BrokerStatus::Leaving
+            && serving.contains(&id)
+            && Some(id) != controller
+            && id < common.id
     });
     others.count() as u32
 }
 
-/// Replays new metadata entries, up to `end` if that is known. No heartbeats are sent meanwhile. Returns whether the read succeeded, or an
+/// Replays new metadata entries, up to `end` if that is known. Returns whether the read succeeded, or an
 /// error if this broker will never be able to read the metadata.
 async fn replay_metadata(
     common: &MemberContext,
@@ -212,19 +246,20 @@ async fn replay_metadata(
     last_contact: Duration,
 ) -> Result<bool, FatalError> {
     let before = follower.next();
+    common.reads_metadata_since.lock().get_or_insert(common.env.clock.monotonic());
     let until_cut_off = (last_contact + CUT_OFF_AFTER).saturating_sub(common.env.clock.monotonic());
     let read = {
-        let mut read = pin!(async {
+        let mut read = pin!(heartbeats::during(common, async {
             match end {
                 Some(end) => follower.advance_to(end).await,
                 None => follower.advance().await,
             }
-        });
+        }));
         match timeout(until_cut_off, &mut read).await {
             Ok(read) => Some(read),
             Err(_) => {
                 common.local_shards.set_cut_off(true);
-                // A connection to the store may hang for a long time, and heartbeats must resume.
+                // A connection to the store may hang for a long time, and a new one may work.
                 timeout(CUT_OFF_READ_TIMEOUT, read).await.ok()
             }
         }
@@ -239,6 +274,9 @@ async fn replay_metadata(
         }
         None => false,
     };
+    if is_read {
+        *common.reads_metadata_since.lock() = None;
+    }
     if follower.next() != before {
         follower.machine().check_level_support(&common.registration).map_err(FatalError::Unsupported)?;
         common.local_shards.image.publish(Arc::new(follower.machine().clone()));
@@ -257,14 +295,14 @@ async fn register_again(common: &MemberContext, controller: Option<BrokerId>) ->
     }
 }
 
-/// Takes shard 0 over from a controller that is unresponsive or has asked for it. Another broker may take it over again right away. With
-/// `only_at`, the takeover succeeds only if the journal still ends at that slot.
+/// Takes shard 0 over from a controller that is unresponsive or has asked for it. Another broker may take it over again right away.
 async fn take_over_metadata_shard(
     common: &MemberContext,
     previous: Option<BrokerId>,
-    only_at: Option<Slot>,
+    mandate: Mandate,
 ) -> Result<Shard<Cluster>, FatalError> {
     let store = common.stores.meta(ShardId::CLUSTER).await?;
+    let only_at = if let Mandate::Vacant(end) = mandate { Some(end) } else { None };
     let config = ShardConfig { only_at, ..common.host.shard_config(ShardId::CLUSTER, Epoch(0)) };
     let cluster = Shard::start(common.env.clone(), store, config, common.local_shards.image.view());
     if cluster.ready().await.is_err() {
@@ -277,6 +315,9 @@ async fn take_over_metadata_shard(
     if let Err(unsupported) = image.check_level_support(&common.registration) {
         cluster.stop().await;
         return Err(FatalError::Unsupported(unsupported));
+    }
+    if mandate == Mandate::Outvoted {
+        outlast_leases(common, &cluster).await;
     }
     let previous = previous.and_then(|id| image.broker(id)).filter(|broker| broker.is_live());
     let fence = previous.map(|broker| Command::SetBrokerStatus {
@@ -292,4 +333,16 @@ async fn take_over_metadata_shard(
         Err(error) => tracing::info!(%error, "another broker took the metadata over at the same time"),
     }
     Ok(cluster)
+}
+
+/// Waits until a controller that was still writing has noticed its replacement, or its leases have expired. Keepalives hold other
+/// candidates off.
+async fn outlast_leases(common: &MemberContext, cluster: &Shard<Cluster>) {
+    let end = common.env.clock.monotonic() + ELECTION_TIMEOUT;
+    while let Some(left) = end.checked_sub(common.env.clock.monotonic()).filter(|left| !left.is_zero()) {
+        let _ = tokio::join!(
+            cluster.submit_one(Command::ControllerHeartbeat),
+            sleep(left.min(KEEPALIVE_INTERVAL))
+        );
+    }
 }

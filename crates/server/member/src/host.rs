@@ -58,8 +58,8 @@ pub(crate) struct ShardHost {
     settings: Settings,
     local_shards: LocalShards,
     state: Mutex<State>,
-    /// The start time of the longest current wait of a shard for its store.
-    waits_since: parking_lot::Mutex<Option<Duration>>,
+    /// See [`Self::failures`].
+    failures: parking_lot::Mutex<BTreeMap<ShardId, Option<Duration>>>,
     /// The preloaded stores of shards that this broker is about to get, each with the time at which it was prepared.
     prepared: parking_lot::Mutex<BTreeMap<ShardId, (Duration, ShardStore)>>,
     /// The tracker of recent writes that all partition shards share.
@@ -87,9 +87,6 @@ struct RunningShard {
     served_in: Option<Epoch>,
     /// Whether the journal gets end marks. A replicated one needs none.
     is_marked: bool,
-    /// The last time at which no other broker could have served the shard either. Only waiting for the store after this time counts against
-    /// this broker.
-    excused_at: Option<Duration>,
 }
 
 enum ShardHandle {
@@ -125,11 +122,10 @@ impl RunningShard {
     }
 
     fn waits_since(&self) -> Option<Duration> {
-        let since = match &self.handle {
+        match &self.handle {
             ShardHandle::Partitions(shard) => shard.shard.waits_since(),
             ShardHandle::Groups(groups) => groups.shard.waits_since(),
-        };
-        since.map(|since| since.max(self.excused_at.unwrap_or_default()))
+        }
     }
 
     async fn stop(&self) {
@@ -148,13 +144,13 @@ impl ShardHost {
         settings: Settings,
         local_shards: LocalShards,
     ) -> Self {
-        let (state, waits_since, prepared, recent_writes, ends) = Default::default();
-        Self { id, env, stores, settings, local_shards, state, waits_since, prepared, recent_writes, ends }
+        let (state, failures, prepared, recent_writes, ends) = Default::default();
+        Self { id, env, stores, settings, local_shards, state, failures, prepared, recent_writes, ends }
     }
 
-    /// Returns the start time of the longest current wait of a shard for its store.
-    pub(crate) fn waits_since(&self) -> Option<Duration> {
-        *self.waits_since.lock()
+    /// Returns the assigned shards that did not load. A shard whose store has a transient error has the time of its first attempt.
+    pub(crate) fn failures(&self) -> BTreeMap<ShardId, Option<Duration>> {
+        self.failures.lock().clone()
     }
 
     pub(crate) fn shard_config(&self, shard: ShardId, epoch_above: Epoch) -> ShardConfig {
@@ -235,6 +231,7 @@ impl ShardHost {
         let replaced = stopping.into_iter().filter(|(_, is_replaced)| *is_replaced);
         state.backoff_until.extend(replaced.map(|(id, _)| (id, now + RESTART_DELAY_AFTER_RELEASE)));
         state.backoff_until.retain(|id, until| *until > now && assigned.contains_key(id));
+        state.halts.retain(|id, _| assigned.contains_key(id));
         self.prepared.lock().retain(|_, (since, _)| now < *since + PREPARED_STORE_TTL);
         let mut status = HostStatus::default();
         for (id, shard) in assigned {
@@ -249,7 +246,6 @@ impl ShardHost {
                         is_marked: shard.role != ShardRole::Partitions(StorageClass::Memory)
                             && self.stores.replication(id, shard.role).is_none(),
                         handle,
-                        excused_at: None,
                     };
                     state.running.insert(id, running);
                 }
@@ -258,14 +254,6 @@ impl ShardHost {
                 Err(error) => status.failed.push((id, error)),
             }
         }
-        let mut waits = Vec::<Duration>::new();
-        for (id, running) in &mut state.running {
-            match id.is_single() || image.lacks_quorum(*id) {
-                true => running.excused_at = Some(now),
-                false => waits.extend(running.waits_since()),
-            }
-        }
-        *self.waits_since.lock() = waits.into_iter().min();
         let mut halted = Vec::new();
         for (id, running) in &mut state.running {
             match running.state() {
@@ -297,6 +285,10 @@ impl ShardHost {
             }
             self.stop(state, halted.into_iter()).await;
         }
+        let loading = state.running.iter().filter(|(_, running)| running.state() == ShardState::Loading);
+        let retrying = loading.filter_map(|(id, running)| Some((*id, Some(running.waits_since()?))));
+        let failed = status.failed.iter().map(|(id, _)| id).chain(state.halts.keys());
+        *self.failures.lock() = failed.map(|id| (*id, None)).chain(retrying).collect();
         status
     }
 
@@ -314,7 +306,7 @@ impl ShardHost {
         state.is_closed = true;
         let all: Vec<_> = state.running.keys().copied().collect();
         self.stop(state, all.into_iter()).await;
-        *self.waits_since.lock() = None;
+        self.failures.lock().clear();
     }
 
     /// Allows shards to be started again after `close`.

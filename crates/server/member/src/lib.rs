@@ -8,7 +8,7 @@
 //! `follower` are the two roles, and `member` switches between them. `common` is the state that both use. `calls` defines the calls between
 //! brokers, and `timing` decides when the controller wakes. `removal` removes shards whose only disk is leaving or lost.
 //! `failover` detects that another broker's process has ended, and `crashes` holds that evidence. `storage` records the stores in
-//! the metadata.
+//! the metadata. `standing` decides whether a half-working broker withdraws, and `monitor` feeds it.
 
 mod calls;
 mod clocks;
@@ -19,12 +19,15 @@ mod error;
 mod failover;
 mod fenced;
 mod follower;
+mod heartbeats;
 mod host;
 mod joining;
 mod marks;
 mod member;
+mod monitor;
 mod removal;
 mod settings;
+mod standing;
 mod storage;
 mod timing;
 
@@ -34,5 +37,7 @@ pub use host::{HostError, journal_evidence};
 pub use joining::{GROUP_SHARD_COUNT, JoinError, JoinFailure, Joined, find_running_broker, join};
 pub use marks::Marks;
 pub use member::{Member, StartError};
-pub use settings::{JournalEnds, MarkScope, OpenError, Settings, StoreComparison, Stores, VerifyError};
+pub use settings::{
+    Disks, JournalEnds, MarkScope, OpenError, Settings, StoreComparison, Stores, VerifyError,
+};
 pub use storage::{check_metadata_end, with_mark};

@@ -1,4 +1,6 @@
-//! A running member: the tasks for its role and its shards, and the handler for calls from other brokers.
+//! A running member: the tasks for its role and its shards.
+
+mod handler;
 
 use std::{
     error::Error,
@@ -9,16 +11,12 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures_util::FutureExt as _;
-use klamm_broker::{Broker, CALL_KIND_MIN, PeerClient};
+use klamm_broker::{Broker, PeerClient};
 use klamm_cluster::{BrokerStatus, Cluster, Command};
 use klamm_env::{Backoff, ClockAgreement};
-use klamm_machine::PayloadReader;
-use klamm_model::{BrokerId, Replica, ShardId, StorageClass};
-use klamm_peer::{
-    Call as _, PeerError, PeerHandler, PeerServer, Peers, Refusal, Repeated, UnknownKind, phase, serve,
-};
+use klamm_model::{BrokerId, ShardId, StorageClass};
+use klamm_peer::{PeerError, PeerServer, Peers, Repeated, phase};
 use klamm_shard::{Follower, Shard, ShardState};
 use klamm_store::Replication;
 use parking_lot::Mutex;
@@ -28,20 +26,20 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use self::handler::CallHandler;
 use crate::{
     Joined, MarkScope,
-    calls::{
-        CheckStores, CheckStoresResponse, Heartbeat, HeartbeatResponse, Kind, Leave, Prepare, Register,
-        Release, ReportReplicas, ReportServing, SendHeartbeat, ServedShard, Succeed,
-    },
+    calls::{Leave, ReportReplicas, ReportServing, ServedShard, Succeed},
     common::MemberContext,
     controller::Controller,
     crashes::Crashes,
-    error::{FatalError, LoadError, ServeError, is_peer_stopping},
+    error::{FatalError, LoadError, is_peer_stopping},
     failover::{self, Failover},
     follower,
     host::{HostError, ShardHost},
     joining::Role,
+    monitor,
+    standing::Standing,
     storage::{mark_ends, mark_metadata_changes, metadata_end, watch_labels, watch_stores},
     timing::KEEPALIVE_INTERVAL,
 };
@@ -85,8 +83,8 @@ impl State {
         }
     }
 
-    /// Assumes the controller role. If this broker loses its stores meanwhile, also returns the broker that should become the controller.
-    async fn become_controller(&self, cluster: Shard<Cluster>) -> (Arc<Controller>, Option<BrokerId>) {
+    /// Assumes the controller role.
+    async fn become_controller(&self, cluster: Shard<Cluster>) -> Arc<Controller> {
         // A broker that started as the controller already has this state, from heartbeats that arrived while its shards loaded.
         let controller = self.controller().unwrap_or_else(|| Arc::new(Controller::new(cluster.clone())));
         *self.leading.lock() = Some(Arc::clone(&controller));
@@ -95,11 +93,12 @@ impl State {
         self.common.local_shards.set_down_broker(None);
         self.common.resume_serving().await;
         self.common.local_shards.set_metadata_shard(Some(cluster));
-        let next = tokio::select! { biased;
-            () = self.common.broker.start_controller_tasks() => None,
-            next = controller.fence_brokers_without_stores(&self.common), if self.common.stores.are_shared() => Some(next),
-        };
-        (controller, next)
+        *self.common.reads_metadata_since.lock() = None;
+        tokio::select! { biased;
+            () = self.common.broker.start_controller_tasks() => {}
+            () = self.common.withdrawn() => {}
+        }
+        controller
     }
 
     fn resign_as_controller(&self) {
@@ -238,6 +237,10 @@ impl Member {
             settings.clock.set_cluster_time(ClockAgreement::Disputed);
         }
         let common = MemberContext {
+            standing: Mutex::new(Standing::new(id, settings.fencing_timeout)),
+            is_withdrawn: klamm_env::watch::Sender::new(false),
+            reads_metadata_since: Mutex::default(),
+            heartbeats: Mutex::default(),
             id,
             env: env.clone(),
             stores,
@@ -267,6 +270,14 @@ impl Member {
         let server = listener.and_then(|listener| {
             PeerServer::start(&env, listener, me.clone(), CallHandler(Arc::clone(&state))).ok()
         });
+        let mut member = Self { state: Arc::clone(&state), tasks: Vec::new(), server };
+        let tasks = &mut member.tasks;
+        if member.server.is_some() {
+            let state = Arc::clone(&state);
+            tasks.push(tokio::spawn(async move {
+                tokio::join!(monitor::run(&state.common), monitor::release_on_withdrawal(&state.common));
+            }));
+        }
         let first = match &role {
             Role::Controller(cluster) => {
                 load_shards(&state, cluster).await?;
@@ -274,10 +285,8 @@ impl Member {
             }
             Role::Follower(_) => None,
         };
-        let mut tasks = vec![
-            tokio::spawn(reconcile_shards(Arc::clone(&state))),
-            tokio::spawn(run_roles(Arc::clone(&state), role, first)),
-        ];
+        tasks.push(tokio::spawn(reconcile_shards(Arc::clone(&state))));
+        tasks.push(tokio::spawn(run_roles(Arc::clone(&state), role, first)));
         let has_replicas = |class: &StorageClass| class.has_replicas();
         if state.metadata.is_some() || state.common.settings.classes.iter().any(has_replicas) {
             tasks.push(tokio::spawn(report_replicas(Arc::clone(&state))));
@@ -292,7 +301,7 @@ impl Member {
             let state = Arc::clone(&state);
             tasks.push(tokio::spawn(async move { mark_metadata_changes(&state.common).await }));
         }
-        if server.is_some() {
+        if member.server.is_some() {
             let watched = Arc::clone(&state);
             tasks.push(tokio::spawn(async move {
                 watched.fail(watch_stores(&watched.common).await.into()).await
@@ -300,7 +309,7 @@ impl Member {
             let state = Arc::clone(&state);
             tasks.push(tokio::spawn(async move { failover::detect_crashes(&state.common, me).await }));
         }
-        Ok(Self { state, tasks, server })
+        Ok(member)
     }
 
     /// Returns a handle for waiting until a failover is complete.
@@ -481,27 +490,23 @@ async fn reconcile_shards(state: Arc<State>) {
 }
 
 /// Runs the member's current role, and switches between controller and follower.
-async fn run_roles(
-    state: Arc<State>,
-    mut role: Role,
-    mut first: Option<(Arc<Controller>, Option<BrokerId>)>,
-) {
+async fn run_roles(state: Arc<State>, mut role: Role, mut first: Option<Arc<Controller>>) {
     let common = &state.common;
     loop {
         role = match role {
             Role::Controller(cluster) => {
-                let (controller, next) = match first.take() {
+                let controller = match first.take() {
                     Some(first) => first,
                     None => state.become_controller(cluster).await,
                 };
-                let next = if next.is_some() { next } else { controller.run(common).await };
-                state.resign_as_controller();
+                tokio::select! { biased;
+                    () = common.withdrawn() => {}
+                    () = controller.run(common) => {}
+                }
                 // This broker's shards may be stale until it has contact with the next controller.
                 common.local_shards.set_cut_off(common.stores.are_shared());
-                if let Some(next) = next {
-                    let _ = common.call(Succeed, next, &(), CALL_TIMEOUT).await;
-                    tokio::join!(common.host.close(), controller.cluster.stop());
-                }
+                state.resign_as_controller();
+                controller.cluster.stop().await;
                 if let ShardState::Halted(reason) = controller.cluster.state() {
                     state.failure.send_replace(Some(format!("shard {} halted: {reason}", ShardId::CLUSTER)));
                     return;
@@ -528,6 +533,7 @@ async fn run_roles(
 
 /// Loads the cluster's metadata, retrying indefinitely. Returns an error if this broker will never be able to read it.
 async fn load(common: &MemberContext) -> Result<Follower<Cluster>, FatalError> {
+    *common.reads_metadata_since.lock() = Some(common.env.clock.monotonic());
     loop {
         let store = common.stores.meta(ShardId::CLUSTER).await?;
         match Follower::<Cluster>::load(store).await {
@@ -536,141 +542,13 @@ async fn load(common: &MemberContext) -> Result<Follower<Cluster>, FatalError> {
                     .machine()
                     .check_level_support(&common.registration)
                     .map_err(FatalError::Unsupported)?;
+                common.local_shards.image.publish(Arc::new(follower.machine().clone()));
+                *common.reads_metadata_since.lock() = None;
                 return Ok(follower);
             }
             Err(error) if error.is_newer() => return Err(FatalError::Unreadable(error)),
             Err(error) => tracing::warn!(%error, "the cluster's metadata can't be read; trying again"),
         }
         sleep(METADATA_LOAD_BACKOFF.initial()).await;
-    }
-}
-
-/// Returns whether the metadata lists a live controller other than `than`.
-fn has_other_controller(cluster: &Cluster, than: BrokerId) -> bool {
-    let controller = cluster.controller().filter(|id| *id != than);
-    controller.and_then(|id| cluster.broker(id)).is_some_and(|known| known.is_live())
-}
-
-/// Suspends this broker's lease when the connection of another broker's crash detector ends.
-struct WatcherGuard {
-    state: Arc<State>,
-    watcher: BrokerId,
-}
-
-impl Drop for WatcherGuard {
-    fn drop(&mut self) {
-        self.state.common.suspend_lease(self.watcher);
-    }
-}
-
-/// Serves the calls of other brokers.
-struct CallHandler(Arc<State>);
-
-impl PeerHandler for CallHandler {
-    fn connection_guard(&self, from: BrokerId, kind: u16, body: &Bytes) -> Option<Box<dyn Send>> {
-        if !failover::is_keepalive(kind, body) {
-            return None;
-        }
-        Some(Box::new(WatcherGuard { state: Arc::clone(&self.0), watcher: from }))
-    }
-
-    async fn handle(&self, from: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
-        if kind >= CALL_KIND_MIN {
-            return self.0.common.broker.handle_peer_call(kind, body).await;
-        }
-        Ok(self.dispatch(from, kind, PayloadReader::new(body)).await?)
-    }
-}
-
-impl CallHandler {
-    async fn dispatch(&self, from: BrokerId, kind: u16, input: PayloadReader) -> Result<Bytes, ServeError> {
-        let common = &self.0.common;
-        let Some(kind) = Kind::from_number(kind) else {
-            self.controller()?;
-            return Err(UnknownKind(kind).into());
-        };
-        match kind {
-            Kind::SendHeartbeat => serve(SendHeartbeat, input, |request| self.heartbeat(from, request)).await,
-            Kind::Register => {
-                let controller = self.controller()?;
-                let new = Register::decode_request(input).map_err(ServeError::BadRegistration)?;
-                Ok(Register::encode_response(&controller.register(common, new).await?))
-            }
-            Kind::ReportServing => {
-                let controller = self.controller()?;
-                serve(ReportServing, input, |Repeated(shards)| {
-                    controller.record_served_shards(common, from, shards)
-                })
-                .await
-            }
-            Kind::Leave => {
-                let controller = self.controller()?;
-                serve(Leave, input, |()| controller.leave(common, from)).await
-            }
-            Kind::Release => serve(Release, input, |Repeated(shards)| self.release(shards)).await,
-            Kind::Succeed => {
-                serve(Succeed, input, |()| std::future::ready(self.handle_succession_request(from))).await
-            }
-            Kind::Prepare => serve(Prepare, input, |Repeated(shards)| self.prepare(shards)).await,
-            Kind::CheckStores => serve(CheckStores, input, |()| self.check_stores()).await,
-            Kind::ReportReplicas => {
-                serve(ReportReplicas, input, |Repeated(replicas)| self.set_replicas(replicas)).await
-            }
-        }
-    }
-
-    /// Returns the controller's state, or an error if this broker is not the controller.
-    fn controller(&self) -> Result<Arc<Controller>, ServeError> {
-        match self.0.controller() {
-            Some(controller) => Ok(controller),
-            None if self.0.common.has_left() => Err(ServeError::Stopping),
-            None => Err(ServeError::NotController),
-        }
-    }
-
-    async fn heartbeat(&self, from: BrokerId, heartbeat: Heartbeat) -> Result<HeartbeatResponse, ServeError> {
-        let (controller, common) = (self.controller()?, &self.0.common);
-        let status = controller.heartbeat(common, from, &heartbeat).await;
-        let reads_fields = heartbeat.fields.is_some_and(|fields| fields.reads_fields);
-        let time =
-            if reads_fields { common.settings.clock.cluster_time() } else { ClockAgreement::Unchecked };
-        Ok(HeartbeatResponse { status, time })
-    }
-
-    async fn release(&self, shards: Vec<ShardId>) -> Result<(), ServeError> {
-        let state = Arc::clone(&self.0);
-        // The task finishes the release even if the caller stops waiting.
-        Ok(tokio::spawn(async move { state.common.host.release(&shards).await }).await?)
-    }
-
-    fn handle_succession_request(&self, from: BrokerId) -> Result<(), ServeError> {
-        let common = &self.0.common;
-        match self.0.controller() {
-            Some(_) => {}
-            None if common.has_left() => return Err(ServeError::Stopping),
-            // The caller may only be cut off from the controller, which would keep serving reads. So it counts as one witness of a crash.
-            None if has_other_controller(&common.local_shards.image.load(), from) => {
-                common.crashes.send_modify(|crashes| {
-                    crashes.witnesses.insert(from, common.env.clock.monotonic());
-                });
-            }
-            None => common.succeed.notify_one(),
-        }
-        Ok(())
-    }
-
-    async fn prepare(&self, shards: Vec<ShardId>) -> Result<(), ServeError> {
-        self.0.common.prepare(&shards).await;
-        Ok(())
-    }
-
-    async fn check_stores(&self) -> Result<CheckStoresResponse, ServeError> {
-        Ok(CheckStoresResponse(self.0.common.stores.are_reachable().await))
-    }
-
-    async fn set_replicas(&self, replicas: Vec<(ShardId, Vec<Replica>)>) -> Result<(), ServeError> {
-        let controller = self.controller()?;
-        controller.cluster.submit_one(Command::SetReplicas(replicas)).await?;
-        Ok(())
     }
 }

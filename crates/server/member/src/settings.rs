@@ -1,6 +1,10 @@
 //! A member's settings, and the trait through which it opens stores.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use klamm_cluster::{Cluster, Command, Endpoint, JournalEnd, ShardRole, StoreBindings};
@@ -45,6 +49,8 @@ pub struct Settings {
     pub file_bytes: u64,
     /// How long segments that no checkpoint refers to are kept (`klamm.sweep.grace.ms`).
     pub sweep_grace: Duration,
+    /// How long a broker, a link or a disk may be silent before shards move (`klamm.fencing.timeout.ms`).
+    pub fencing_timeout: Duration,
     /// The size of each shard's in-memory tail of newest records, in bytes.
     pub tail_bytes: usize,
     /// The memory budget that all shards share for their newest records.
@@ -118,6 +124,14 @@ pub enum MarkScope {
     OtherStores,
 }
 
+/// The replication over the brokers' own disks.
+pub trait Disks: Send + Sync {
+    /// Names the brokers that should lead the Raft groups.
+    fn set_serving_brokers(&self, brokers: BTreeSet<BrokerId>);
+    /// Returns the monotonic time since which this broker's disk has completed none of its pending writes.
+    fn stalled_since(&self) -> Option<Duration>;
+}
+
 /// Opens the stores of shards, and reports on their state.
 #[async_trait]
 pub trait Stores: Send + Sync + 'static {
@@ -127,8 +141,10 @@ pub trait Stores: Send + Sync + 'static {
     async fn log(&self, shard: ShardId, class: StorageClass) -> Result<Option<ShardStore>, OpenError>;
     /// Returns whether other brokers can reach the metadata's store.
     fn are_shared(&self) -> bool;
-    /// Probes all remote stores, and returns whether they respond to this broker. Waits a few seconds at most.
-    async fn are_reachable(&self) -> bool;
+    /// Probes all remote stores, and names one that does not work for this broker. Waits a few seconds at most.
+    async fn find_unreachable(&self) -> Option<String>;
+    /// Returns the brokers' own disks, if they replicate shards.
+    fn disks(&self) -> Option<&dyn Disks>;
     /// Checks that a starting broker's stores are the cluster's, and have its shards. It is called before anything is written.
     async fn verify(&self, cluster: &Cluster) -> Result<StoreComparison, VerifyError>;
     /// Checks the stores' labels against each other, because the metadata can't be read. Returns their cluster's id.

@@ -13,7 +13,7 @@ use crate::fenced::ABSENT_AFTER;
 /// The interval of heartbeats while the metadata does not change, including their round trip. A healthy broker appears silent for up to two
 /// intervals.
 pub(crate) const PERIOD: Duration = klamm_peer::phase::PERIOD;
-/// The shortest heartbeat silence, or wait for a store, on which the controller acts.
+/// The shortest heartbeat silence on which the controller acts.
 pub(crate) const SUSPECT_BROKER_AFTER: Duration = Duration::from_secs(1);
 /// The interval between the controller's checks while something is urgent.
 pub(crate) const URGENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,8 +23,6 @@ pub(crate) const URGENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct CheckUrgency {
     /// The longest time since the last contact with a live broker.
     pub(crate) silence: Duration,
-    /// The longest time that a broker has been waiting for its stores.
-    pub(crate) store_wait: Duration,
     /// True if the metadata has changed, a broker is leaving or was recently fenced, or the controller is cut off.
     pub(crate) is_unsettled: bool,
 }
@@ -37,7 +35,7 @@ pub(crate) fn time_until_next_check(
     now: Duration,
     urgency: CheckUrgency,
 ) -> Duration {
-    let needed = if urgency.is_unsettled || urgency.store_wait > SUSPECT_BROKER_AFTER {
+    let needed = if urgency.is_unsettled {
         now
     } else {
         phase.min(now + SUSPECT_BROKER_AFTER.saturating_sub(urgency.silence))
@@ -97,24 +95,22 @@ mod tests {
 
     #[test]
     fn controller_ticks_only_while_urgent() {
-        // Columns: the case, the times (last check, now, silence, store wait), `is_unsettled`, and the expected wait. The phase is at 5200
+        // Columns: the case, the times (last check, now, silence), `is_unsettled`, and the expected wait. The phase is at 5200
         // ms.
         let cases = [
-            ("idle: the shared phase", [4800, 4802, 400, 0], false, 398),
-            ("the phase has come", [4800, 5201, 800, 0], false, 0),
-            ("the phase is too close", [5180, 5180, 400, 0], false, 100),
-            ("suspect before the phase", [4800, 4800, 700, 0], false, 300),
-            ("suspect within a tick", [4800, 4800, 960, 0], false, 100),
-            ("suspect", [4800, 4830, 2000, 0], false, 70),
-            ("a heartbeat reports a long silence", [4800, 5000, 1200, 0], false, 0),
-            ("an ordinary write", [4800, 4802, 400, 250], false, 398),
-            ("a store hangs", [4800, 4802, 480, 1001], false, 98),
-            ("a change just after a check", [4800, 4810, 480, 0], true, 90),
-            ("a change later", [4800, 5000, 680, 0], true, 0),
+            ("idle: the shared phase", [4800, 4802, 400], false, 398),
+            ("the phase has come", [4800, 5201, 800], false, 0),
+            ("the phase is too close", [5180, 5180, 400], false, 100),
+            ("suspect before the phase", [4800, 4800, 700], false, 300),
+            ("suspect within a tick", [4800, 4800, 960], false, 100),
+            ("suspect", [4800, 4830, 2000], false, 70),
+            ("a heartbeat reports a long silence", [4800, 5000, 1200], false, 0),
+            ("a change just after a check", [4800, 4810, 480], true, 90),
+            ("a change later", [4800, 5000, 680], true, 0),
         ];
         for (case, times, is_unsettled, wait) in cases {
-            let [last, now, silence, store_wait] = times.map(ms);
-            let urgency = CheckUrgency { silence, store_wait, is_unsettled };
+            let [last, now, silence] = times.map(ms);
+            let urgency = CheckUrgency { silence, is_unsettled };
             assert_eq!(time_until_next_check(last, ms(5200), now, urgency), ms(wait), "{case}");
         }
     }

@@ -26,6 +26,8 @@ pub(crate) enum ReplicaError {
     BlankReplica,
     #[error("the candidate lacks entries that this replica may have acknowledged")]
     CandidateBehind,
+    #[error("the caller's broker does not serve, so another one should lead")]
+    Barred,
     #[error(
         "its leader lacks committed entries, so other disks have lost writes that were durable. Copy this data folder first, because \
          it may have records that the cluster lost"

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The surviving voters campaign in turns, to avoid a split vote. A turn lasts this long, plus [`ROUND_TRIPS_PER_TURN`].
-const TURN_MIN: Duration = Duration::from_millis(50);
+pub(crate) const TURN_MIN: Duration = Duration::from_millis(50);
 /// A pre-vote takes three round trips if it needs a new connection.
 const ROUND_TRIPS_PER_TURN: u32 = 3;
 /// After this many turns, only Raft's election timeout starts campaigns.
@@ -34,10 +34,7 @@ impl Node {
             let Some(crash) = detector.crash_before_next_tick().await else { continue };
             let turn = TURN_MIN + crash.round_trip * ROUND_TRIPS_PER_TURN;
             for group in self.running_groups() {
-                if let Some(vote) = group.vote_if_led_by(crash.key) {
-                    // The task is never aborted, because `openraft` may panic after a cancelled call. It fails only if Raft has stopped.
-                    tokio::spawn(group.replace_leader(crash.key, vote, turn));
-                }
+                group.spawn_replacement_of(crash.key, turn);
             }
         }
     }
@@ -50,6 +47,14 @@ impl Node {
 }
 
 impl Group {
+    /// Starts to replace the leader, if it is this disk.
+    pub(crate) fn spawn_replacement_of(self: &Arc<Self>, disk: u64, turn: Duration) {
+        if let Some(vote) = self.vote_if_led_by(disk) {
+            // The task is never aborted, because `openraft` may panic after a cancelled call. It fails only if Raft has stopped.
+            tokio::spawn(Arc::clone(self).replace_leader(disk, vote, turn));
+        }
+    }
+
     fn vote_if_led_by(&self, disk: u64) -> Option<Vote> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

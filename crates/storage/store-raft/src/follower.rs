@@ -6,6 +6,7 @@ use std::{
     pin::Pin,
     sync::{Arc, atomic::Ordering},
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use futures_util::FutureExt as _;
 use klamm_machine::Corrupt;
 use klamm_peer::{Call as _, Refusal, Response};
 use openraft::{
+    async_runtime::WatchReceiver as _,
     raft::{AppendEntriesRequest, AppendEntriesResponse},
     type_config::{TypeConfigExt as _, alias::InstantOf},
 };
@@ -23,6 +25,7 @@ use crate::{
     group::Group,
     invariants::{are_consecutive, contradicts_committed},
     rpc::AppendEntries,
+    timing::HEARTBEAT_MS,
     types::{LogId, Types},
 };
 
@@ -50,6 +53,14 @@ impl Group {
         let ids = || request.entries.iter().map(|entry| entry.log_id);
         if !are_consecutive(request.prev_log_id, ids()) {
             return Err(Corrupt::Malformed("entries that are not consecutive").into());
+        }
+        // A leader of an earlier term is let through, so that it learns of its replacement.
+        if self.is_barred(request.vote.leader_id.voted_for)
+            && request.vote.leader_id.term >= self.raft.metrics().borrow_watched().current_term
+        {
+            // The leader would retry at once.
+            tokio::time::sleep(Duration::from_millis(HEARTBEAT_MS)).await;
+            return Err(ReplicaError::Barred);
         }
         self.check_leader_log(request.prev_log_id.into_iter().chain(ids()))?;
         let response = self.raft.append_entries(request).await.map_err(ReplicaError::raft)?;

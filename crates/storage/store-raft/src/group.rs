@@ -2,6 +2,7 @@
 //! group's leader when necessary.
 
 use std::{
+    collections::BTreeSet,
     ops::Range,
     sync::{
         Arc, Weak,
@@ -53,8 +54,19 @@ const NO_LEADER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of one call to a leader.
 const LEADER_CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a call to a leader is still awaited after its replacement.
+const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(400);
 /// The shortest time between two requests for leadership.
 const LEADERSHIP_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The voters that may not lead a group: see [`crate::leadership`].
+#[derive(Default)]
+pub(crate) struct LeadershipBar {
+    pub(crate) disks: BTreeSet<u64>,
+    /// The last time at which `disks` changed, or another voter led.
+    pub(crate) renewed_at: Duration,
+    pub(crate) is_lifted: bool,
+}
 
 /// This broker's replica of a Raft group.
 pub(crate) struct Group {
@@ -76,6 +88,7 @@ pub(crate) struct Group {
     purge_requested: Mutex<Option<u64>>,
     /// When this broker last requested leadership.
     leadership_requested: Mutex<Option<Duration>>,
+    pub(crate) bar: Mutex<LeadershipBar>,
     pub(crate) bootstrapped: OnceCell<()>,
     /// The values copied so far for a snapshot that is being received from the leader.
     pub(crate) staged: StagedSnapshot,
@@ -133,6 +146,7 @@ impl Group {
             leader_heard: Default::default(),
             purge_requested: Default::default(),
             leadership_requested: Default::default(),
+            bar: Default::default(),
             bootstrapped: Default::default(),
             staged: Default::default(),
             repair_lock: Default::default(),
@@ -179,6 +193,23 @@ impl Group {
         let metrics = self.raft.metrics();
         let members = metrics.borrow_watched().membership_config.membership().clone();
         members.voter_ids().any(|disk| disk == *self.raft.node_id())
+    }
+
+    pub(crate) fn is_barred(&self, disk: u64) -> bool {
+        let bar = self.bar.lock();
+        !bar.is_lifted && bar.disks.contains(&disk)
+    }
+
+    /// Completes when this replica knows of another leader than `old`.
+    async fn leader_replaced(&self, old: u64) {
+        let mut metrics = self.raft.server_metrics();
+        while metrics.borrow_and_update().current_leader.is_none_or(|leader| leader == old) {
+            if metrics.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+        // After a transfer, the old leader's response is usually on its way, and saves a second proposal.
+        sleep(DEPOSED_LEADER_GRACE).await;
     }
 
     pub(crate) fn is_leader(&self) -> bool {
@@ -276,7 +307,10 @@ impl Group {
                 if let Ok(DoneOrRedirect::Redirect(Some(leader))) = routed
                     && leader != own
                 {
-                    routed = Box::pin(forward(leader)).await.map_err(ReplicaError::Peer);
+                    tokio::select! { biased;
+                        response = Box::pin(forward(leader)) => routed = response.map_err(ReplicaError::Peer),
+                        () = Box::pin(self.leader_replaced(leader)) => {}
+                    }
                 }
                 match routed {
                     Ok(DoneOrRedirect::Done(response)) => return response,
@@ -425,11 +459,14 @@ impl Group {
 
     /// Transfers leadership to the replica with the longest log.
     pub(crate) async fn transfer_leadership(&self) {
+        let barred = self.bar.lock().disks.clone();
         let next = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
             let replicas = metrics.replication.iter().flatten().filter(|(disk, _)| **disk != metrics.id);
-            replicas.max_by_key(|(_, last)| last.map(|last| last.index())).map(|(disk, _)| *disk)
+            replicas
+                .max_by_key(|(disk, last)| (!barred.contains(disk), last.map(|last| last.index())))
+                .map(|(disk, _)| *disk)
         };
         let Some(next) = next.filter(|_| self.raft.is_leader()) else { return };
         let _ = self.raft.trigger().transfer_leader(next).await;

@@ -34,6 +34,7 @@ impl Node {
         loop {
             sleep(phase::until_next_tick(&*self.env.clock)).await;
             for group in self.running_groups() {
+                self.update_bar(&group);
                 group.raft.runtime_config().tick(!group.is_in_contact());
                 // Send a heartbeat even when out of contact: the lease is about to expire then, and the first tick would come later.
                 if group.is_leader() {

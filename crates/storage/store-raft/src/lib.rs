@@ -15,6 +15,7 @@
 //! pipeline          AppendEntries on the leader, several in flight; follower: processes them in order
 //! heartbeats        one timer for all groups, in place of their ticks
 //! failover          starts elections as soon as a leader's process has ended
+//! leadership        keeps the leaders on the brokers that serve
 //! machine, state    applies commands, and tracks where this disk stores the bytes
 //! values, pieces    the map of values with its counts of live bytes; the pieces of one value
 //! piece_table       the on-disk list of a large value's pieces, read on demand
@@ -66,6 +67,7 @@ mod group_log;
 mod heartbeats;
 mod invariants;
 mod joining;
+mod leadership;
 mod log;
 mod machine;
 mod network;
@@ -113,7 +115,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_env::{Env, Listener, MemoryPool, Net};
-use klamm_model::{BrokerId, ShardId};
+use klamm_model::{BrokerId, ShardId, Slot};
 use klamm_peer::{PeerServer, SharedPort};
 use klamm_store::{Backend, Blobs, ConnectError, Driver, Pace, Replication, ShardStore};
 use parking_lot::Mutex;
@@ -187,6 +189,8 @@ pub struct Replicas {
     tasks: Vec<JoinHandle<()>>,
     server: Mutex<Option<PeerServer>>,
     port: SharedPort,
+    /// The first slot of the shared log that was not durable, and when that was first seen.
+    stall: Mutex<Option<(Slot, Duration)>>,
 }
 
 /// Opens the replicas in a directory that no other process uses. `log` is the store for [`SHARED_LOG_SHARD_ID`] in that directory. The other brokers
@@ -223,7 +227,7 @@ pub async fn open(
         tokio::spawn(klamm_env::chained(Arc::clone(&node).report_pressure())),
         tokio::spawn(Arc::clone(&node).run_scrub()),
     ];
-    Ok(Arc::new(Replicas { node, shards: Arc::default(), tasks, server, port }))
+    Ok(Arc::new(Replicas { node, shards: Arc::default(), tasks, server, port, stall: Mutex::default() }))
 }
 
 impl Replicas {
@@ -263,6 +267,14 @@ impl Replicas {
         let mut brokers: Vec<_> = disks.iter().map(|disk| cluster.nodes[disk].broker).collect();
         brokers.sort_unstable();
         brokers
+    }
+
+    /// Returns the monotonic time of the first call since which this disk has completed none of its pending writes.
+    pub fn stalled_since(&self) -> Option<Duration> {
+        let (log, mut stall) = (&self.node.storage.log, self.stall.lock());
+        let durable = log.durable();
+        stall.take_if(|(slot, _)| *slot != durable);
+        (durable < log.next_slot()).then(|| stall.get_or_insert((durable, self.node.env.clock.monotonic())).1)
     }
 
     /// Returns whether the cluster is known and has no disk of `broker`.

@@ -167,6 +167,10 @@ impl SharedLog {
         (start..end.next.slot, self.store.segments.active_bytes())
     }
 
+    pub(crate) fn next_slot(&self) -> Slot {
+        self.end.lock().next.slot
+    }
+
     /// Returns the durable end of the log: all slots below it are synced.
     pub(crate) fn durable(&self) -> Slot {
         *self.durable.borrow()

@@ -56,6 +56,8 @@ pub(crate) struct Node {
     pub(crate) peer_durable_slots: Mutex<BTreeMap<u64, u64>>,
     /// The ends of the peers' logs when this broker started, by group. They include groups that this disk does not know.
     pub(crate) election_floors: Mutex<BTreeMap<u32, ElectionFloor>>,
+    /// The brokers that should lead the groups.
+    pub(crate) serving_brokers: Mutex<BTreeSet<BrokerId>>,
     /// A cache of the disk of each single-replica group. These disks never change.
     pub(crate) single_replica_disks: Mutex<BTreeMap<u32, u64>>,
     /// Serializes large blob puts while disks are short of space.
@@ -97,6 +99,7 @@ impl Node {
             known_addresses: Mutex::new(settings.seeds.iter().cloned().collect()),
             awaited_addresses: Mutex::default(),
             election_floors: Mutex::default(),
+            serving_brokers: Mutex::default(),
             promised: Mutex::default(),
             peer_durable_slots: Mutex::new(identity.peer_durable_slots),
             single_replica_disks: Mutex::default(),

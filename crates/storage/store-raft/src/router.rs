@@ -100,7 +100,7 @@ impl RemoteGroup {
         Self { node: Arc::clone(node), id, cluster }
     }
 
-    /// Tries the brokers in turn and follows redirects, until one serves the call. Brokers that should have a replica are tried first.
+    /// Tries the brokers in turn and follows redirects, until one serves the call. Serving brokers with a replica are tried first.
     pub(crate) async fn call<C, T>(&self, call: C, request: &C::Request) -> Result<T, Failure>
     where
         C: Call<Service = Kind, Response = DoneOrRedirect<T>>,
@@ -108,6 +108,8 @@ impl RemoteGroup {
         let nodes = &self.cluster.nodes;
         let mut disks: Vec<u64> = place_replicas(nodes, self.id).into_iter().collect();
         disks.extend(nodes.keys().filter(|disk| !disks.contains(disk)).collect::<Vec<_>>());
+        let serving = self.node.serving_brokers.lock().clone();
+        disks.sort_by_key(|disk| nodes.get(disk).is_none_or(|info| !serving.contains(&info.broker)));
         if disks.is_empty() {
             return Err(Failure { text: "no other broker has replicas".to_owned(), refused: false });
         }

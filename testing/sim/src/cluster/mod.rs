@@ -9,6 +9,7 @@
 //! - Only the runs of `sim factors` have `factors`, which changes replication factors, and `single`, whose partitions may be lost with a disk.
 //! - Only the runs of `sim machines` have `filler`, which fills all disks, or a `defect` of one machine.
 //! - Only the runs of `sim rollbacks` have `rollbacks`, which takes the last moments from a disk.
+//! - `partial` is a world of its own, which checks liveness during one lasting fault.
 //! - Only the runs of `sim zones` have `zones`, their configuration and final checks, and `pipeliner`, a producer without idempotence.
 
 mod admin;
@@ -27,6 +28,7 @@ mod forker;
 mod keeper;
 mod onlooker;
 mod operator;
+pub mod partial;
 mod pipeliner;
 mod reader;
 mod reassigner;

@@ -122,8 +122,11 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         let took = now.saturating_sub(appended);
         self.context.progress.record_durable_append(took, bytes);
         self.group_commit.on_entry_durable(now, took, entry.waiting.len() + pending_count);
-        let has_more = !self.in_flight.is_empty();
-        self.context.progress.set_store_wait_start(has_more.then_some(now));
+        // An entry excuses a microsecond of waiting for each byte. So a backlog at 1 MB/s or more is no stall, but a trickle is.
+        let excused = self.context.progress.waits_since().unwrap_or(now)
+            + std::time::Duration::from_micros(bytes.into());
+        let waits_since = self.in_flight.front().map(|next| next.appended.0.max(excused.min(now)));
+        self.context.progress.set_store_wait_start(waits_since);
         match entry.content {
             EntryContent::Records(_) if planted(Bug::ServePastHighWatermark) => {}
             EntryContent::Records(records) => {

@@ -14,10 +14,10 @@ use klamm_cluster::Cluster;
 use klamm_model::{BrokerId, Bug, ShardId, planted};
 use klamm_partition::Partitions as PartitionMachine;
 use klamm_records::crc32c;
-use klamm_shard::{Image, Partitions, Replication, Shard, ShardError};
+use klamm_shard::{Image, Partitions, Replication, Shard, ShardError, ShardState};
 use tokio::sync::Notify;
 
-use super::store_waits::StoreWaits;
+use super::{faults::ClusterFault, store_waits::StoreWaits};
 use crate::{GroupShard, PeerClient, Tunables};
 
 /// A sentinel that is not the id of any broker.
@@ -53,6 +53,9 @@ struct ServingState {
     tunables: ArcSwapOption<Tunables>,
     tunables_changed: Notify,
     proxy_waits: StoreWaits,
+    faults: parking_lot::Mutex<Vec<ClusterFault>>,
+    /// See [`LocalShards::is_outdated`].
+    is_outdated: AtomicBool,
     /// Whether this broker has been out of contact with the controller for so long that other brokers may own its shards.
     is_cut_off: AtomicBool,
     /// See [`LocalShards::set_unfenced_until`].
@@ -128,6 +131,31 @@ impl LocalShards {
     /// See [`Self::is_cut_off`].
     pub fn set_cut_off(&self, is_cut_off: bool) {
         self.served.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+    }
+
+    /// Records the cluster's current faults, and whether this broker has withdrawn and can't read the metadata.
+    pub fn set_faults(&self, faults: Vec<ClusterFault>, is_outdated: bool) {
+        *self.served.faults.lock() = faults;
+        self.served.is_outdated.store(is_outdated, Ordering::Relaxed);
+    }
+
+    pub(crate) fn faults(&self) -> Vec<ClusterFault> {
+        self.served.faults.lock().clone()
+    }
+
+    /// Whether other brokers serve, while this one can't learn which of them lead.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.served.is_outdated.load(Ordering::Relaxed)
+    }
+
+    /// Returns the loaded shards that wait for a commit, and shard 0 in any state, each with the monotonic time at which its wait began.
+    pub fn commit_waits(&self) -> Vec<(ShardId, Duration)> {
+        let (partitions, groups) = (self.shards(), self.groups());
+        let partitions = partitions.iter().map(|(id, one)| (*id, one.shard.state(), one.shard.waits_since()));
+        let groups = groups.iter().map(|(id, one)| (*id, one.shard.state(), one.shard.waits_since()));
+        let loaded = partitions.chain(groups).filter(|(_, state, _)| *state != ShardState::Loading);
+        let metadata = self.cluster().ok().and_then(|shard| Some((ShardId::CLUSTER, shard.waits_since()?)));
+        loaded.filter_map(|(id, _, since)| Some((id, since?))).chain(metadata).collect()
     }
 
     /// Records the monotonic time before which the controller will not reassign this broker's shards without its consent.

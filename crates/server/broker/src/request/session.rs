@@ -194,6 +194,13 @@ fn request_span(incoming: &Incoming) -> Span {
 
 /// Forwards the request to the controller, or handles it with state that is known to be current.
 async fn route_request(incoming: &Incoming) -> CompletedRequest {
+    // These APIs have no error that sends a client to another broker.
+    if matches!(incoming.api, ApiKey::Metadata | ApiKey::FindCoordinator)
+        && incoming.broker.local_shards.is_outdated()
+    {
+        let action = ResponseAction::Close("this broker has withdrawn, and its metadata is stale".to_owned());
+        return CompletedRequest { action, error: ErrorCode::BROKER_NOT_AVAILABLE };
+    }
     if let Some(forwarded) = forward_if_needed(incoming).await {
         return forwarded;
     }

@@ -296,6 +296,8 @@ keys! {
     peer_host: String, "peer.host" = "", Kind::Text;
     /// Whether brokers use TLS between them. Their certificates are verified with ssl.ca.location.
     peer_ssl: bool, "peer.ssl" = "false", Kind::Bool;
+    /// How long a broker, a link between brokers or a disk may be silent before shards move. Give all brokers the same value.
+    klamm_fencing_timeout_ms: u64, "klamm.fencing.timeout.ms" = "3000", Kind::Millis { min: 2000, max: 50_000 };
     /// Whether the controller moves shards from busy brokers to less busy ones.
     auto_leader_rebalance_enable: bool, "auto.leader.rebalance.enable" = "true", Kind::Bool;
     /// The window in which load is measured. A shard moves after four unbalanced windows in a row.

@@ -88,6 +88,7 @@ impl StartContext<'_> {
                 erasure_ms => config.klamm_sweep_grace_ms.min(erasure_ms),
             }),
             tail_bytes: config.klamm_tail_bytes,
+            fencing_timeout: Duration::from_millis(config.klamm_fencing_timeout_ms),
             records_memory: self.stores.memory.records.clone(),
             clock,
             groups: GroupConfig {

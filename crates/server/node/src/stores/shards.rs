@@ -1,11 +1,11 @@
 //! The stores as a member, a check and a salvage use them.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use klamm_cluster::{Cluster, ShardRole};
-use klamm_member::{JournalEnds, MarkScope, StoreComparison, VerifyError};
+use klamm_member::{Disks, JournalEnds, MarkScope, StoreComparison, VerifyError};
 use klamm_model::{BrokerId, ShardId, Slot, StorageClass};
 use klamm_recovery::{OpenedShard, RecoveryError, RemoteStores};
 use klamm_store::{Backend, Blobs, ShardStore};
@@ -145,16 +145,31 @@ impl klamm_member::Stores for Stores {
         }
     }
 
-    async fn are_reachable(&self) -> bool {
-        let is_reachable = |backend: &Arc<dyn Backend>| {
-            let backend = Arc::clone(backend);
-            async move { matches!(timeout(STORE_CHECK_TIMEOUT, backend.check()).await, Ok(Ok(()))) }
-        };
-        let needed = self.backends.iter().filter(|(url, _)| !plan::is_tiered(url));
-        join_all(needed.map(|(_, backend)| is_reachable(backend)))
-            .await
-            .into_iter()
-            .all(|reachable| reachable)
+    fn disks(&self) -> Option<&dyn Disks> {
+        self.replicas.as_ref().map(|_| self as _)
+    }
+
+    async fn find_unreachable(&self) -> Option<String> {
+        let remote = self.backends.iter().filter(|(url, backend)| {
+            !plan::is_tiered(url) && backend.replication(ShardId::CLUSTER).is_none()
+        });
+        let checks = Vec::from_iter(remote.map(|(url, backend)| async move {
+            let has_passed = matches!(timeout(STORE_CHECK_TIMEOUT, backend.check()).await, Ok(Ok(())));
+            (!has_passed).then(|| plan::without_secrets(url))
+        }));
+        join_all(checks).await.into_iter().flatten().next()
+    }
+}
+
+impl Disks for Stores {
+    fn set_serving_brokers(&self, brokers: BTreeSet<BrokerId>) {
+        if let Some(replicas) = &self.replicas {
+            replicas.set_serving_brokers(brokers);
+        }
+    }
+
+    fn stalled_since(&self) -> Option<Duration> {
+        self.replicas.as_ref()?.stalled_since()
     }
 }
 

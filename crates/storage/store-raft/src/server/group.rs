@@ -78,6 +78,9 @@ async fn pre_vote(group: &Group, request: VoteRequest<Types>) -> HandlerResult<V
 
 /// Checks that this replica may vote. A replica that was deleted votes only after it has received entries again.
 fn check_may_vote(group: &Group, request: &VoteRequest<Types>) -> HandlerResult<()> {
+    if group.is_barred(request.vote.leader_id.voted_for) {
+        return Err(ReplicaError::Barred);
+    }
     let index = group.machine.log.index.lock();
     if index.is_blank {
         return Err(ReplicaError::BlankReplica);
@@ -136,7 +139,7 @@ async fn serve_value_batch(group: &Group, names: Vec<ValueName>) -> HandlerResul
 /// Transfers leadership to a disk, unless its replica lags: a group accepts no writes until its new leader has caught up.
 async fn transfer_if_caught_up(group: &Group, to: u64) -> HandlerResult<()> {
     let lags = group.voters().into_iter().flatten().any(|(disk, replica)| disk == to && !replica.is_in_sync);
-    if !lags {
+    if !lags && !group.is_barred(to) {
         group.raft.trigger().transfer_leader(to).await.map_err(ReplicaError::raft)?;
     }
     Ok(())

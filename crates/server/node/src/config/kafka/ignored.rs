@@ -67,7 +67,7 @@ pub(super) const IGNORE_REASONS_BY_PREFIX: &[(&[&str], &str)] = &[
             "server.max.startup.",
             "socket.connection.setup.",
         ],
-        "the timeouts between brokers are fixed: docs/operate/clusters.md",
+        "the timeouts between brokers follow klamm.fencing.timeout.ms: docs/operate/clusters.md",
     ),
     (&["controlled.shutdown."], "a broker that shuts down always hands its shards over"),
     (&["inter.broker."], "brokers have a port of their own: peer.listen"),

@@ -1,0 +1,45 @@
+//! The faults of links, disks and stores that the brokers report to each other.
+
+use klamm_model::BrokerId;
+
+/// The kind of a [`ClusterFault`]. Causes sort before their effects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FaultKind {
+    /// The broker's calls to another running broker get no response.
+    LinkDown,
+    /// The broker's disk completes no write.
+    DiskStalled,
+    /// A remote store does not work for the broker.
+    StoreUnavailable,
+    /// The broker can't read new metadata.
+    MetadataStale,
+    /// One of the broker's shards does not load.
+    ShardFailed,
+    /// The broker leaves its shards to the others.
+    BrokerWithdrawn,
+}
+
+impl FaultKind {
+    /// Returns the name in the REST API and in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::LinkDown => "link_down",
+            Self::DiskStalled => "disk_stalled",
+            Self::StoreUnavailable => "store_unavailable",
+            Self::MetadataStale => "metadata_stale",
+            Self::ShardFailed => "shard_failed",
+            Self::BrokerWithdrawn => "broker_withdrawn",
+        }
+    }
+}
+
+/// A fault that one broker has observed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterFault {
+    /// The kind of the fault.
+    pub kind: FaultKind,
+    /// The broker that has observed it.
+    pub broker: BrokerId,
+    /// A sentence for operators.
+    pub message: String,
+}

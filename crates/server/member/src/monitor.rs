@@ -1,0 +1,207 @@
+//! The I/O around [`Standing`]: it probes the other brokers, checks the stores, and applies the decisions.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use klamm_cluster::{Cluster, ShardRole};
+use klamm_model::{BrokerId, ShardId, StorageClass};
+use klamm_peer::{PeerError, phase};
+use tokio::time::sleep;
+
+use crate::{
+    calls::{CheckStores, Probe},
+    common::MemberContext,
+    standing::{
+        Roles, Standing,
+        report::{Report, Reports, Symptom, process_id},
+    },
+};
+
+/// A peer that has been silent for this long has missed a probe, so the others start to relay its reports.
+const REPORTED_SILENCE_MIN: Duration = Duration::from_millis(600);
+/// The shortest time between two checks of the stores.
+const STORE_CHECK_INTERVAL: Duration = Duration::from_millis(700);
+
+struct Link {
+    responded_at: Duration,
+    is_probing: bool,
+}
+
+#[derive(Default)]
+struct StoreChecks {
+    started_at: Duration,
+    /// The start of the first check that has not passed.
+    pending_since: Option<Duration>,
+    passed_at: Option<Duration>,
+    failed_store: String,
+}
+
+struct Monitor<'a> {
+    common: &'a MemberContext,
+    links: BTreeMap<BrokerId, Link>,
+    stores: StoreChecks,
+}
+
+/// Maintains this broker's standing for as long as the member runs.
+pub(crate) async fn run(common: &MemberContext) {
+    let mut monitor = Monitor { common, links: BTreeMap::new(), stores: StoreChecks::default() };
+    let (mut probes, mut checks) = (FuturesUnordered::new(), FuturesUnordered::new());
+    loop {
+        let now = common.env.clock.monotonic();
+        let wants_check = monitor.step(now);
+        for (id, link) in monitor.links.iter_mut().filter(|(_, link)| !link.is_probing) {
+            link.is_probing = true;
+            probes.push(probe(common, *id, wants_check));
+        }
+        if wants_check && checks.is_empty() && now >= monitor.stores.started_at + STORE_CHECK_INTERVAL {
+            monitor.stores.started_at = now;
+            monitor.stores.pending_since.get_or_insert(now);
+            checks.push(common.stores.find_unreachable());
+        }
+        let mut tick = std::pin::pin!(sleep(phase::until_next_tick(&*common.env.clock)));
+        loop {
+            tokio::select! { biased;
+                Some((id, has_responded)) = probes.next() => monitor.on_probed(id, has_responded),
+                Some(failed) = checks.next() => monitor.stores.on_checked(failed),
+                () = &mut tick => break,
+            }
+        }
+    }
+}
+
+/// Exchanges reports with a peer, and returns whether it responded.
+async fn probe(common: &MemberContext, id: BrokerId, wants_check: bool) -> (BrokerId, bool) {
+    let (sent_at, limit) = (common.env.clock.monotonic(), common.settings.fencing_timeout / 2);
+    let own = common.standing.lock().gossip.reports_for(id, sent_at);
+    let reports = match common.call(Probe, id, &own, limit).await {
+        Ok(reports) => reports,
+        // The peer runs a release up to 0.1.3. It can still be a witness for the stores.
+        Err(PeerError::Refused(_)) => {
+            let has_passed =
+                wants_check && common.call(CheckStores, id, &(), limit).await.is_ok_and(|ok| ok.0);
+            let stores_passed_ms = has_passed.then(|| millis_between(sent_at, common.env.clock.monotonic()));
+            Reports { reports: vec![Report { broker: id, stores_passed_ms, ..Report::default() }] }
+        }
+        Err(_) => return (id, false),
+    };
+    common.standing.lock().gossip.receive(reports, common.env.clock.monotonic());
+    (id, true)
+}
+
+/// Serves another broker's probe.
+pub(crate) fn handle_probe(common: &MemberContext, from: BrokerId, reports: Reports) -> Reports {
+    let (now, mut standing) = (common.env.clock.monotonic(), common.standing.lock());
+    standing.gossip.receive(reports, now);
+    apply_to_raft(common, &standing, now);
+    standing.gossip.reports_for(from, now)
+}
+
+fn apply_to_raft(common: &MemberContext, standing: &Standing, now: Duration) {
+    if let Some(disks) = common.stores.disks() {
+        disks.set_serving_brokers(standing.serving(now));
+    }
+}
+
+/// Stops this broker's shards whenever it withdraws, so that their clients look for the new leaders. The controller may not reach it.
+pub(crate) async fn release_on_withdrawal(common: &MemberContext) {
+    let mut is_withdrawn = common.is_withdrawn.subscribe();
+    while is_withdrawn.wait_for(|is_withdrawn| *is_withdrawn).await.is_ok() {
+        let image = common.local_shards.image.load();
+        let movable = image.shards().filter(|(id, shard)| {
+            !id.is_single() && shard.role != ShardRole::Partitions(StorageClass::Memory)
+        });
+        common.host.release(&Vec::from_iter(movable.map(|(id, _)| id))).await;
+        drop(image);
+        let _ = is_withdrawn.wait_for(|is_withdrawn| !is_withdrawn).await;
+    }
+}
+
+fn millis_between(start: Duration, end: Duration) -> u64 {
+    end.saturating_sub(start).as_millis() as u64
+}
+
+impl StoreChecks {
+    fn on_checked(&mut self, failed_store: Option<String>) {
+        if failed_store.is_none() {
+            (self.pending_since, self.passed_at) = (None, Some(self.started_at));
+        }
+        self.failed_store = failed_store.unwrap_or_default();
+    }
+}
+
+impl Monitor<'_> {
+    fn on_probed(&mut self, id: BrokerId, has_responded: bool) {
+        let Some(link) = self.links.get_mut(&id) else { return };
+        link.is_probing = false;
+        if has_responded {
+            link.responded_at = self.common.env.clock.monotonic();
+        }
+    }
+
+    /// Makes this broker's next report, and applies its standing. Returns whether the stores should be checked.
+    fn step(&mut self, now: Duration) -> bool {
+        let (common, image) = (self.common, self.common.local_shards.image.load());
+        let observed = self.observe(now);
+        let is_stale = observed.has(Symptom::Metadata) || observed.storage_failure().is_some();
+        let voters = image.replicas(ShardId::CLUSTER).iter().map(|replica| replica.broker).collect();
+        let mut standing = common.standing.lock();
+        standing.step(observed, &Roles { controller: image.controller(), voters }, now);
+        let cause = standing.withdrawal();
+        if cause.is_some() != common.is_withdrawn() {
+            match cause {
+                Some(cause) => {
+                    // The lease ends before the report leaves, because the lock is still held.
+                    common.local_shards.set_unfenced_until(Duration::ZERO);
+                    tracing::warn!(cause = cause.predicate(), "this broker withdraws; others get its shards");
+                }
+                None => tracing::info!("this broker takes shards again"),
+            }
+            common.is_withdrawn.send_replace(cause.is_some());
+        }
+        apply_to_raft(common, &standing, now);
+        common.local_shards.set_faults(standing.faults(now), cause.is_some() && is_stale);
+        self.update_links(&image, &standing, now);
+        standing.wants_store_check(now)
+    }
+
+    /// Chooses the peers to probe. A fenced broker is one only while it reports, because its address may have been reused.
+    fn update_links(&mut self, image: &Cluster, standing: &Standing, now: Duration) {
+        let present = standing.gossip.present(now).map(|last| last.report.broker);
+        let peers = image.live_brokers_from(0).chain(present);
+        let peers =
+            BTreeSet::from_iter(peers.filter(|id| *id != self.common.id && image.broker(*id).is_some()));
+        self.links.retain(|id, link| peers.contains(id) || link.is_probing);
+        for id in peers {
+            self.links.entry(id).or_insert(Link { responded_at: now, is_probing: false });
+        }
+    }
+
+    fn observe(&self, now: Duration) -> Report {
+        let (common, failures) = (self.common, self.common.host.failures());
+        let onsets = [
+            (Symptom::Disk, common.stores.disks().and_then(|disks| disks.stalled_since())),
+            (Symptom::Store, self.stores.pending_since),
+            (Symptom::Commit, common.commits_wait_since()),
+            (Symptom::Metadata, *common.reads_metadata_since.lock()),
+            (Symptom::Load, failures.values().flatten().min().copied()),
+        ];
+        let lasting = onsets.into_iter().filter_map(|(symptom, onset)| {
+            let onset = onset.filter(|onset| now >= *onset + common.settings.fencing_timeout / 3)?;
+            Some((symptom.into(), millis_between(onset, now)))
+        });
+        let silent = self.links.iter().filter(|(_, link)| now >= link.responded_at + REPORTED_SILENCE_MIN);
+        Report {
+            process: process_id(common.registration.incarnation),
+            is_controller: common.local_shards.cluster().is_ok(),
+            silences_ms: silent.map(|(id, link)| (*id, millis_between(link.responded_at, now))).collect(),
+            symptoms_ms: lasting.collect(),
+            stores_passed_ms: self.stores.passed_at.map(|at| millis_between(at, now)),
+            failed_store: self.stores.failed_store.clone(),
+            failed_shards: failures.keys().map(|id| id.0).collect(),
+            ..Report::default()
+        }
+    }
+}
