@@ -20,6 +20,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-registry-client",
             "klamm-schema",
             "klamm-node",
+            "klamm-broker",
             "klamm-backup",
             "klamm-iceberg-api",
             "klamm-mirror-api",
@@ -40,6 +41,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "klamm-node",
         &[
+            "klamm-peer",
             "klamm-http-client",
             "klamm-registry-client",
             "klamm-net",

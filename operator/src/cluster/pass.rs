@@ -14,13 +14,14 @@ use super::error::ObserveError;
 use super::names::{CLUSTER_LABEL, ClusterNames};
 use super::objects::ClusterApi;
 use super::observed::{BrokerObjects, ObservedBroker, ObservedCluster, Overview};
-use super::plan::{Decision, plan};
+use super::plan::{Decision, Step, plan};
 use super::program::KlammCli;
 use super::spec::{BrokerId, ClusterSpec, ClusterStatus, KlammCluster};
 use super::steps::StepExecutor;
 use super::workload::{StatefulSetBuilder, default_pull_policy};
 use super::{PassError, config, secrets, services};
 use crate::context::Context;
+use crate::rest::RestError;
 
 type ObjectsByBroker = BTreeMap<BrokerId, BrokerObjects>;
 
@@ -117,6 +118,12 @@ pub async fn run(
         spec,
         &ObservedCluster { brokers, overview, levels, has_cluster_id: status.cluster_id.is_some() },
     );
+    if let Decision::Take(Step::Evict(id)) = decision
+        && let Some(reason) =
+            find_stop_blocker(context, names, id).await.unwrap_or_else(|error| Some(error.to_string()))
+    {
+        return Ok(Decision::Wait("BrokerNeeded", format!("broker {id} may not stop yet: {reason}")));
+    }
     match (&decision, expansion_error) {
         (Decision::Take(step), _) => {
             StepExecutor { objects, cli, spec, found: &found, desired: &desired }.execute(step).await?
@@ -132,6 +139,23 @@ pub async fn run(
 async fn fetch_overview(context: &Context, names: &ClusterNames) -> Result<Overview, ObserveError> {
     let rest = connect(context, &names.namespace, &names.cluster).await?;
     Ok(rest.get("/api/v1/overview").await?)
+}
+
+/// Asks the cluster whether a broker may stop now. Releases up to 0.1.3 lack the route, and only the overview decides for them.
+async fn find_stop_blocker(
+    context: &Context,
+    names: &ClusterNames,
+    id: BrokerId,
+) -> Result<Option<String>, ObserveError> {
+    #[derive(serde::Deserialize)]
+    struct MayStop {
+        blockers: Vec<String>,
+    }
+    let rest = connect(context, &names.namespace, &names.cluster).await?;
+    match rest.get::<MayStop>(&format!("/api/v1/brokers/{id}/may-stop")).await {
+        Err(RestError::Refused { status: 404, .. }) => Ok(None),
+        response => Ok(response?.blockers.into_iter().next()),
+    }
 }
 
 fn reject_foreign_volume_claims(names: &ClusterNames, found: &ObjectsByBroker) -> Result<(), PassError> {

@@ -85,6 +85,9 @@ struct Cli {
     /// Kills of a broker over S3, behind a proxy that responds with 409 and 429.
     #[arg(long, value_name = "N")]
     object_errors: Option<u32>,
+    /// Lasting faults of the links around one of three brokers, in network namespaces.
+    #[arg(long, value_name = "N")]
+    links: Option<u32>,
     /// Runs the clusters and pipelines over S3 only, with brokers in three zones and all clients in one of them.
     #[arg(long, conflicts_with_all = ["planted", "upgrade_from", "soak"])]
     zones: bool,
@@ -123,6 +126,7 @@ impl Cli {
             self.restarts,
             self.failovers,
             self.object_errors,
+            self.links,
         ];
         let short = given.iter().all(Option::is_none);
         std::array::from_fn(|row| given[row].unwrap_or(if short { ROWS[row].short } else { 0 }))

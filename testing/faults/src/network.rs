@@ -96,6 +96,13 @@ impl Network {
         }
         Ok(())
     }
+
+    /// Drops or restores the packets of the connections that one broker opens to another's peer port.
+    pub(crate) fn block_calls(&self, from: u64, to: u64, is_blocked: bool) -> Result<(), Stop> {
+        let (host, verb) = (&self.hosts[from as usize], if is_blocked { "add" } else { "del" });
+        ip(&format!("-n {host} rule {verb} to {} ipproto tcp dport 9093 blackhole", self.number(FIRST + to)))
+            .map_err(Stop::Missing)
+    }
 }
 
 impl Drop for Network {

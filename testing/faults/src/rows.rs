@@ -6,6 +6,7 @@ mod failovers;
 mod fsync_errors;
 mod full_disks;
 mod kills;
+mod links;
 mod object_errors;
 mod pauses;
 mod pipelines;
@@ -28,7 +29,7 @@ pub(crate) struct Row {
 }
 
 /// All of them, in the order of the command line.
-pub(crate) const ROWS: [Row; 12] = [
+pub(crate) const ROWS: [Row; 13] = [
     Row { name: "kills", short: 12, run: kills::run },
     Row { name: "pauses", short: 3, run: pauses::run },
     Row { name: "full disks", short: 1, run: full_disks::run },
@@ -41,6 +42,7 @@ pub(crate) const ROWS: [Row; 12] = [
     Row { name: "restarts", short: restarts::SHORT, run: restarts::run },
     Row { name: "failovers", short: 1, run: failovers::run },
     Row { name: "object errors", short: 2, run: object_errors::run },
+    Row { name: "links", short: 1, run: links::run },
 ];
 
 /// Does `count` faults in rounds of at most `at_once`, each with a folder of its own.

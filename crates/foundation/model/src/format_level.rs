@@ -16,7 +16,7 @@ impl FormatLevel {
     /// The formats of commit d0f5763, and the level of every cluster that has recorded none.
     pub const FIRST: Self = Self(1);
     /// The highest level that this release supports. Levels 1 to 3 are released and closed: a new record, file or call needs level 4.
-    pub const NEWEST: Self = Self(3);
+    pub const NEWEST: Self = Self(4);
 
     /// Calls between brokers may end with Protocol Buffers fields.
     pub const CALL_FIELDS: Self = Self(2);
@@ -74,6 +74,8 @@ impl FormatLevel {
     pub const ICEBERG: Self = Self(3);
     /// Streams groups (KIP-1071), and the group configurations `streams.*` (`docs/adr/0076`).
     pub const STREAMS_GROUPS: Self = Self(3);
+    /// The table that says which disks hold each shard's replicas (`docs/adr/0086`).
+    pub const STORED_PLACEMENT: Self = Self(4);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///

@@ -3,6 +3,7 @@
 mod balance;
 mod change;
 mod check;
+mod operations;
 mod served;
 mod upgrade;
 
@@ -57,13 +58,33 @@ Examples:
   klamm cluster check
   klamm cluster check -o json")]
     Check(check::CheckArgs),
-    /// Move partitions until each broker leads as many as the others
+    /// Show the bytes of replicas on each disk, and the replicas that are moving
+    #[command(after_help = "\
+PLANNED is a disk's bytes after the moves. INCOMING lists the shards that it is receiving, and MISSING their remaining bytes.
+
+Examples:
+  klamm cluster disks
+  klamm cluster disks -o json")]
+    Disks {
+        #[command(flatten)]
+        list: OutputArgs,
+    },
+    /// Check whether a broker can stop now without an outage
+    #[command(after_help = "\
+The command exits with 1 while the other brokers could not take all writes. It only warns of what no waiting avoids, such as the outage
+of partitions with one replica. It reserves nothing, so stop one broker at a time.
+
+Examples:
+  klamm cluster may-stop 2
+  klamm cluster may-stop 2 --wait 600")]
+    MayStop(operations::MayStopArgs),
+    /// Move partitions and replicas until the brokers have equal shares
     #[command(after_help = "\
 Clients are not interrupted. New brokers get a share of new topics automatically; this gives them a share of existing topics, whose records
 are copied. The moves continue if the command exits.
 
 Examples:
-  klamm cluster balance --dry-run        only show how many partitions would move
+  klamm cluster balance --dry-run        only show what would move
   klamm cluster balance")]
     Balance(BalanceArgs),
     /// Move a broker's partitions and groups to the other brokers
@@ -98,10 +119,10 @@ Examples:
 /// The arguments of `klamm cluster balance`.
 #[derive(Debug, Args)]
 pub(crate) struct BalanceArgs {
-    /// Only show how many partitions would move
+    /// Only show what would move
     #[arg(long)]
     dry_run: bool,
-    /// Do not wait until the partitions have moved
+    /// Do not wait for the moves
     #[arg(long)]
     no_wait: bool,
 }
@@ -117,7 +138,9 @@ pub(super) async fn run(command: ClusterCommand, remote: &ConnectionArgs) -> Res
         ClusterCommand::Status { list } => print_status(&client, &list).await,
         ClusterCommand::Brokers { list } => list_brokers(&client, &list).await,
         ClusterCommand::Shards { list } => list_shards(&client, &list).await,
-        ClusterCommand::Balance(args) => balance::run(&client, &args).await,
+        ClusterCommand::Disks { list } => operations::list_disks(&client, &list).await,
+        ClusterCommand::MayStop(args) => operations::may_stop(&client, &args).await,
+        ClusterCommand::Balance(args) => Box::pin(balance::run(&client, &args)).await,
         ClusterCommand::Check(args) => Box::pin(check::run(&client, &args)).await,
         ClusterCommand::Upgrade(args) => upgrade::run(&client, &args).await,
         ClusterCommand::Change(_) => unreachable!("it needs no client"),

@@ -14,6 +14,7 @@ mod facade;
 mod frozen;
 mod group_metrics;
 mod group_rest;
+mod healing;
 mod help;
 mod log;
 mod members;

@@ -2,7 +2,7 @@
 
 mod levels;
 mod newer;
-mod probes;
+pub(crate) mod probes;
 
 use std::{
     fs,
@@ -30,32 +30,32 @@ const AT_LEVEL_1: &str = "-c klamm.format.level.initial=1";
 const UP_TO_LEVEL_1: &str = "-c klamm.format.level.max=1";
 
 /// A temporary directory with the data directory and the log of each broker, by broker id.
-struct Site {
+pub(crate) struct Site {
     folder: TempDir,
     /// The command-line flags that every broker is started with.
-    flags: String,
+    pub(crate) flags: String,
 }
 
 /// A broker that has been spawned, but may not be ready yet.
-struct Launched {
+pub(crate) struct Launched {
     process: Process,
     http: String,
 }
 
 impl Launched {
-    fn ready(mut self) -> Broker {
+    pub(crate) fn ready(mut self) -> Broker {
         let address = self.process.ready(LIMIT).expect("it serves");
         Broker { process: self.process, address, http: self.http }
     }
 }
 
 impl Site {
-    fn new(flags: &str) -> Self {
+    pub(crate) fn new(flags: &str) -> Self {
         Self { folder: TempDir::new(), flags: flags.to_owned() }
     }
 
     /// Creates a site for the given number of brokers, which replicate to each other's disks.
-    fn replicated(brokers: usize) -> Self {
+    pub(crate) fn replicated(brokers: usize) -> Self {
         let peers: Vec<_> = (0..brokers).map(|_| format!("127.0.0.1:{}", free_port())).collect();
         Self::new(&format!("--cluster {}", peers.join(",")))
     }
@@ -65,11 +65,11 @@ impl Site {
     }
 
     /// Returns the log of a broker's last start.
-    fn log(&self, id: u32) -> String {
+    pub(crate) fn log(&self, id: u32) -> String {
         fs::read_to_string(self.folder.file(&format!("log-{id}"))).unwrap_or_default()
     }
 
-    fn launch(&self, id: u32, flags: &str) -> Launched {
+    pub(crate) fn launch(&self, id: u32, flags: &str) -> Launched {
         let (mut serve, http) = (command(binary()), format!("127.0.0.1:{}", free_port()));
         serve.args(["serve", "--listen", "127.0.0.1:0", "--http", &http, "-c", &format!("node.id={id}")]);
         serve.args(["-c", "klamm.log=warn,klamm_broker::audit=info", "-c", "klamm.journal.file.bytes=1MiB"]);
@@ -79,7 +79,7 @@ impl Site {
         Launched { process: Process::spawn(&mut serve).expect("it starts"), http }
     }
 
-    fn start(&self, id: u32, flags: &str) -> Broker {
+    pub(crate) fn start(&self, id: u32, flags: &str) -> Broker {
         self.launch(id, flags).ready()
     }
 
@@ -108,13 +108,13 @@ impl Drop for Site {
     }
 }
 
-fn stop(mut broker: Broker) {
+pub(crate) fn stop(mut broker: Broker) {
     broker.process.signal(Signal::TERM).unwrap();
     assert!(broker.process.wait(LIMIT).expect("it ends").success());
 }
 
 /// Polls until the text that `poll` returns contains `expected`.
-fn wait_for(expected: &str, mut poll: impl FnMut() -> String) {
+pub(crate) fn wait_for(expected: &str, mut poll: impl FnMut() -> String) {
     let started = Instant::now();
     loop {
         let found = poll();

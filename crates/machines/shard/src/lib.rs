@@ -37,7 +37,7 @@ pub use handle::{Ack, ReadyError, Shard, ShardError, ShardProgress, ShardState};
 pub use image::{Image, ImageView, Observer};
 pub use inspection::{ShardInspection, inspect, inspect_partitions};
 pub use klamm_store::{
-    Admission, BlobError, Keep, Replication, ShardStore, StagedLocation, Staging, StagingWriter,
+    Admission, BlobError, DriverError, Keep, Replication, ShardStore, StagedLocation, Staging, StagingWriter,
 };
 pub use partitions::{
     ChangeTracker, Compacted, CompactionPlan, DamageCheckStep, DirtyStats, EraseError, Fetched, LiveOffsets,

@@ -15,6 +15,7 @@ pub(crate) mod mover;
 pub(crate) mod nodes;
 pub(crate) mod outbox;
 pub(crate) mod peer_rpc;
+pub(crate) mod placement;
 pub(crate) mod read_barrier;
 mod store_waits;
 pub(crate) mod topics;

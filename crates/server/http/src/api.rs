@@ -12,6 +12,7 @@ mod decoded;
 mod groups;
 mod history;
 mod iceberg;
+mod may_stop;
 mod mirrors;
 mod overview;
 mod page;
@@ -89,10 +90,12 @@ pub(crate) fn router() -> Router<AppState> {
         .routes(routes!(health::live))
         .routes(routes!(health::started))
         .routes(routes!(health::ready))
+        .routes(routes!(health::may_stop))
         .routes(routes!(session::show_session, session::begin_session, session::end_session))
         .routes(routes!(cluster::show))
         .routes(routes!(storage::stores))
         .routes(routes!(check::check_records))
+        .routes(routes!(may_stop::check))
         .routes(routes!(overview::show))
         .routes(routes!(history::show_history))
         .routes(routes!(cost::show_cost))

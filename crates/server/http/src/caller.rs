@@ -26,13 +26,14 @@ pub(crate) const OIDC_LOGIN_PATH: &str = "/api/v1/session/oidc";
 pub(crate) const OIDC_CALLBACK_PATH: &str = "/api/v1/session/oidc/callback";
 /// Routes that need no login, because they reveal no data and change nothing. Health probes can't log in, and some can't choose their
 /// `Host`. The session routes do their own checks.
-const PUBLIC_PATHS: [&str; 8] = [
+const PUBLIC_PATHS: [&str; 9] = [
     "/api/v1/session",
     OIDC_LOGIN_PATH,
     OIDC_CALLBACK_PATH,
     "/livez",
     "/startupz",
     "/readyz",
+    "/stopz",
     "/api/v1/openapi.json",
     "/sql",
 ];

@@ -22,7 +22,7 @@ use klamm_broker::{LoginConfig, registry::ROOTS};
 use self::{cookies::SessionCookie, oidc::IdentityProvider, read_only::ReadOnlyGuard};
 
 /// The first path segments of all routes other than the schema registry's.
-const NON_REGISTRY_PATH_ROOTS: [&str; 6] = ["api", "livez", "metrics", "readyz", "sql", "startupz"];
+const NON_REGISTRY_PATH_ROOTS: [&str; 7] = ["api", "livez", "metrics", "readyz", "sql", "startupz", "stopz"];
 
 /// The values of `http.console`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

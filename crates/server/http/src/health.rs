@@ -1,4 +1,6 @@
-//! The probes `/livez`, `/startupz` and `/readyz`. They need no login, and respond even while the broker is loading.
+//! The probes `/livez`, `/startupz`, `/readyz` and `/stopz`. They need no login, and respond even while the broker is loading.
+
+use std::time::Duration;
 
 use axum::{
     Router,
@@ -11,6 +13,8 @@ use axum::{
 use crate::{AppState, registry};
 
 const OK: &str = "ok\n";
+/// `/stopz` checks this many times, a second apart.
+const STOP_CHECKS_MAX: u32 = 25;
 
 /// Whether the process responds, even while the broker is loading
 #[utoipa::path(get, path = "/livez", tag = "health", responses(
@@ -39,6 +43,23 @@ pub(crate) async fn ready(State(app): State<AppState>) -> Response {
         reasons if reasons.is_empty() => OK.into_response(),
         reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n").into_response(),
     }
+}
+
+/// Wait up to 25 seconds until this broker may stop, as a hook before its shutdown
+#[utoipa::path(get, path = "/stopz", operation_id = "await_stop", tag = "health", responses(
+    (status = 200, description = "The broker may stop", body = String, content_type = "text/plain"),
+    (status = 503, description = "Its stop would cause an outage; one line for each reason", body = String, content_type = "text/plain")
+))]
+pub(crate) async fn may_stop(State(app): State<AppState>) -> Response {
+    let mut blockers = Vec::new();
+    for _ in 0..STOP_CHECKS_MAX {
+        blockers = app.broker.may_stop(app.broker.id()).unwrap_or_default().blockers;
+        if blockers.is_empty() {
+            return OK.into_response();
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    (StatusCode::SERVICE_UNAVAILABLE, blockers.join("\n") + "\n").into_response()
 }
 
 /// Returns a router with only the probes.

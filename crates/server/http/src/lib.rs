@@ -6,6 +6,7 @@
 //! | `/livez` | 200 as long as the process responds, even while the broker is loading |
 //! | `/startupz` | 200 once the broker has started; until then 503, like all paths below |
 //! | `/readyz` | 200 if the broker serves its shards and its replicas have caught up, else 503 and the reasons |
+//! | `/stopz` | 200 as soon as the broker may stop, or 503 and the reasons after 25 s |
 //! | `/metrics` | metrics for Prometheus |
 //! | `/api/v1` | administration, which `/api/v1/openapi.json` describes |
 //! | `/api/v1/sql`, `/sql/` | with the feature `sql`: statements, and the engine for browsers |

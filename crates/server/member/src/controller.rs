@@ -312,6 +312,14 @@ impl Controller {
     /// before the shard has an owner.
     async fn record_replica_placement(&self, common: &MemberContext) -> Result<(), klamm_shard::ShardError> {
         let image = common.local_shards.image.load();
+        let is_new = |id: ShardId, role| {
+            image.replicas(id).is_empty() && common.stores.replication(id, role).is_some()
+        };
+        if let Some(disks) =
+            common.stores.disks().filter(|_| image.shards().any(|(id, shard)| is_new(id, shard.role)))
+        {
+            disks.place_new_shards(&image).await;
+        }
         let mut placed = Vec::new();
         for (id, shard) in image.shards().filter(|(id, _)| image.replicas(*id).is_empty()) {
             let brokers = common.stores.placement(id, shard.role);

@@ -629,6 +629,9 @@ async fn become_controller(
     commands.extend([Command::RecordJournalEnds(marks), set_controller_command(env, registration.id)]);
     cluster.submit(commands, Ack::Durable).await?;
     let image = image.load();
+    if let Some(disks) = stores.disks() {
+        disks.place_new_shards(&image).await;
+    }
     let alone = image.brokers().filter(|broker| broker.is_live()).count() == 1;
     // The other brokers keep their shards. A homed shard waits for a broker that has a replica.
     let own = image.shards().filter(|(id, _)| !id.is_homed() && (alone || image.owner(*id).is_none()));

@@ -6,6 +6,7 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use klamm_broker::ClusterCondition;
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_model::{BrokerId, ShardId, StorageClass};
 use klamm_peer::{PeerError, phase};
@@ -146,6 +147,7 @@ impl Monitor<'_> {
         let (common, image) = (self.common, self.common.local_shards.image.load());
         let observed = self.observe(now);
         let is_stale = observed.has(Symptom::Metadata) || observed.storage_failure().is_some();
+        let silent = BTreeSet::from_iter(observed.silences_ms.keys().copied());
         let voters = image.replicas(ShardId::CLUSTER).iter().map(|replica| replica.broker).collect();
         let mut standing = common.standing.lock();
         standing.step(observed, &Roles { controller: image.controller(), voters }, now);
@@ -162,7 +164,11 @@ impl Monitor<'_> {
             common.is_withdrawn.send_replace(cause.is_some());
         }
         apply_to_raft(common, &standing, now);
-        common.local_shards.set_faults(standing.faults(now), cause.is_some() && is_stale);
+        common.local_shards.set_condition(ClusterCondition {
+            faults: standing.faults(now),
+            unreliable: &standing.withdrawn(now) | &silent,
+            is_outdated: cause.is_some() && is_stale,
+        });
         self.update_links(&image, &standing, now);
         standing.wants_store_check(now)
     }

@@ -125,7 +125,10 @@ pub enum MarkScope {
 }
 
 /// The replication over the brokers' own disks.
+#[async_trait]
 pub trait Disks: Send + Sync {
+    /// Chooses the disks of new shards, before their first use. If that fails, a hash chooses.
+    async fn place_new_shards(&self, cluster: &Cluster);
     /// Names the brokers that should lead the Raft groups.
     fn set_serving_brokers(&self, brokers: BTreeSet<BrokerId>);
     /// Returns the monotonic time since which this broker's disk has completed none of its pending writes.

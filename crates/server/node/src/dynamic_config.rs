@@ -260,7 +260,10 @@ impl DynamicConfigState {
         let mut tunables = tunables(&static_config, &config, self.id, &overrides);
         if let Some(stores) = self.stores.upgrade() {
             tunables.consolidation = stores.consolidation_policy(&config);
-            stores.set_copy_rate(config.follower_replication_throttled_rate);
+            stores.set_copy_rates(
+                config.follower_replication_throttled_rate,
+                config.klamm_placement_bytes_per_second,
+            );
             let image = self.parts.image.load();
             stores.set_put_interval(config.klamm_put_interval_ms, image.has_default_put_budget());
             if config.klamm_put_interval_ms > Some(0)
@@ -314,6 +317,8 @@ fn tunables(static_config: &Config, config: &Config, id: BrokerId, overrides: &C
             bytes_per_s_min: config.klamm_balance_min_bytes,
         },
         consolidation: ConsolidationPolicy::default(),
+        repair_after: config.klamm_repair_after_ms.map(|ms| Duration::from_millis(ms.unsigned_abs())),
+        is_in_maintenance: config.klamm_maintenance,
         copy_rates: overrides.replication_throttles(static_config),
         settings,
         override_validator: Some(Arc::new(StaticConfigValidator(static_config.clone()))),

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod bundling;
+pub(crate) mod disks;
 mod labels;
 mod layout;
 mod marks;
@@ -459,9 +460,9 @@ impl Stores {
     }
 
     /// Limits the rate at which replicas are copied to this broker, in bytes per second.
-    pub(crate) fn set_copy_rate(&self, rate: u64) {
+    pub(crate) fn set_copy_rates(&self, rate: u64, move_rate: u64) {
         if let Some(replicas) = &self.replicas {
-            replicas.set_copy_rate(rate);
+            replicas.set_copy_rates(rate, move_rate);
         }
     }
 

@@ -17,7 +17,7 @@ use crate::{
     command::{Command, ValueName},
     group::{Group, indeterminate_failure},
     node::Node,
-    placement::{Nodes, decode_nodes, encode_nodes, place_replicas},
+    placement::{Nodes, decode_nodes, encode_nodes},
     types::{Entry, LogId},
     wire::to_bytes,
 };
@@ -117,7 +117,8 @@ impl Node {
     pub(crate) async fn founders(self: &Arc<Self>, cluster: &Cluster, id: u32) -> Result<Nodes, Failure> {
         let metadata = Box::pin(self.route(ShardId::CLUSTER.0)).await?;
         let name = ValueName::Blob(format!("{FOUNDERS_BLOB_PREFIX}{id}").into());
-        let mut placed = place_replicas(&cluster.nodes, id);
+        let mut placed = self.placement().disks_of(&cluster.nodes, id);
+        placed.retain(|disk| cluster.nodes.contains_key(disk));
         if ShardId(id).is_single() {
             // The cached cluster may be stale, and a single replica can't move away from a disk that is leaving.
             metadata.ensure_linearizable().await?;

@@ -189,7 +189,7 @@ impl Group {
     }
 
     /// Returns whether this replica is a voter, and so could become the leader.
-    fn is_voter(&self) -> bool {
+    pub(crate) fn is_voter(&self) -> bool {
         let metrics = self.raft.metrics();
         let members = metrics.borrow_watched().membership_config.membership().clone();
         members.voter_ids().any(|disk| disk == *self.raft.node_id())

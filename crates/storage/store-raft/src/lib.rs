@@ -31,6 +31,7 @@
 //! invariants        asserts Raft's safety rules
 //! seed              a process that only exchanges the brokers' addresses
 //! placement         which disks should have a group's replicas; reconciler: the membership changes that get them there
+//! planner           surveys the disks, and stores the placement
 //! single            groups with one replica, which never leave their disk
 //! node              this broker's replicas, and the state that they share
 //! operator          the client that changes a cluster from outside
@@ -78,6 +79,7 @@ mod piece_table;
 mod pieces;
 mod pipeline;
 mod placement;
+mod planner;
 mod pressure;
 mod pressure_reports;
 mod proposal;
@@ -136,6 +138,8 @@ pub use change_requests::ChangeRequest;
 pub use cluster::AmbiguousCluster;
 pub use group_log::forced::OfflineLogReader;
 pub use operator::{ClusterDisk, Operator, OperatorError, ReplicaMoveProgress, VerifyError};
+pub use placement::policy::{Occasion, ShardDemand};
+pub use planner::{PlacementPlan, PlannedDisk};
 pub use seed::Seed;
 pub use survivor::{LocalReplica, RaftLogs, RecoveryWrites, Survivor};
 pub use verification_progress::Verification;
@@ -250,8 +254,10 @@ impl Replicas {
     }
 
     /// Changes [`Settings::copy_rate`], the rate limit for building new replicas on this broker.
-    pub fn set_copy_rate(&self, rate: u64) {
+    /// `move_rate` is a further limit for the replicas that do not vote yet.
+    pub fn set_copy_rates(&self, rate: u64, move_rate: u64) {
         self.node.throttle.set_rate(rate);
+        self.node.move_throttle.set_rate(move_rate);
     }
 
     /// Wraps `net` so that listening on `address` shares the replicas' port. That listener gets the calls that are addressed to a broker
@@ -263,8 +269,9 @@ impl Replicas {
     /// Returns the ids of the brokers that should have a shard's replicas, in order. The list is empty while the cluster is unknown.
     pub fn placement(&self, shard: ShardId) -> Vec<BrokerId> {
         let Some(cluster) = self.node.known_cluster() else { return Vec::new() };
-        let disks = placement::place_replicas(&cluster.nodes, shard.0);
-        let mut brokers: Vec<_> = disks.iter().map(|disk| cluster.nodes[disk].broker).collect();
+        let disks = self.node.placement().disks_of(&cluster.nodes, shard.0);
+        let mut brokers: Vec<_> =
+            disks.iter().filter_map(|disk| Some(cluster.nodes.get(disk)?.broker)).collect();
         brokers.sort_unstable();
         brokers
     }

@@ -28,7 +28,7 @@ use crate::{
     group_log::{GroupIndex, GroupLog},
     machine::ValueStorage,
     network::RaftClientFactory,
-    placement::{NO_BROKER_ID, NodeInfo, place_replicas},
+    placement::{NO_BROKER_ID, NodeInfo, table::PlacementTable},
     verification_progress::VerificationJobsByDisk,
 };
 
@@ -43,6 +43,9 @@ pub(crate) struct Node {
     pub(crate) storage: ValueStorage,
     pub(crate) settings: Settings,
     pub(crate) throttle: Throttle,
+    pub(crate) move_throttle: Throttle,
+    /// The newest stored placement that this broker has read.
+    pub(crate) placement: Mutex<Arc<PlacementTable>>,
     pub(crate) join_state: watch::Sender<JoinState>,
     /// The number of brokers that a new cluster starts with.
     pub(crate) expected_brokers: AtomicUsize,
@@ -90,6 +93,8 @@ impl Node {
         let indexes = replayed.into_iter().map(|(id, index)| (id, Arc::new(Mutex::new(index)))).collect();
         let throttle = Throttle::new(Arc::clone(&env.clock), settings.copy_rate);
         Arc::new(Self {
+            move_throttle: Throttle::new(Arc::clone(&env.clock), settings.copy_rate),
+            placement: Mutex::default(),
             env,
             folder,
             disk: identity.disk,
@@ -132,6 +137,19 @@ impl Node {
         self.join_state.borrow().cluster()
     }
 
+    pub(crate) fn placement(&self) -> Arc<PlacementTable> {
+        Arc::clone(&self.placement.lock())
+    }
+
+    /// Waits until these copied bytes are within the rate limits, because other work needs the disks and the network too.
+    pub(crate) async fn throttle_copy(&self, group: &Group, bytes: usize) {
+        tokio::join!(self.throttle.pass(bytes), async {
+            if !group.is_voter() {
+                self.move_throttle.pass(bytes).await;
+            }
+        });
+    }
+
     /// Builds the introduction that this broker sends to its peers.
     pub(crate) fn introduction(&self) -> Introduction {
         let cluster = self.known_cluster();
@@ -157,6 +175,10 @@ impl Node {
     /// Returns this broker's replica of a group, if it has one that is a member. Bootstraps the group if it has never been used.
     pub(crate) async fn local_group(self: &Arc<Self>, id: u32) -> Result<Option<Arc<Group>>, Failure> {
         let cluster = self.cluster().await?;
+        if id != ShardId::CLUSTER.0 {
+            // A stale placement only makes for a longer route.
+            let _ = self.refresh_placement().await;
+        }
         // A replica that is no longer placed here may already have been removed from its group without knowing it.
         let is_placed = match ShardId(id).is_single() {
             true => self.single_replica_disk(&cluster, id).await? == self.disk,
@@ -187,7 +209,7 @@ impl Node {
 
     /// Returns whether this broker should have a replica of a group. Every broker has a replica of the metadata.
     pub(crate) fn should_have_replica(&self, cluster: &Cluster, id: u32) -> bool {
-        id == 0 || place_replicas(&cluster.nodes, id).contains(&self.disk)
+        id == 0 || self.placement().disks_of(&cluster.nodes, id).contains(&self.disk)
     }
 
     /// Returns this broker's replica of a group, and starts it if necessary.

@@ -1,4 +1,11 @@
 //! Replica placement: the disks of a cluster, and which of them hold each group's replicas. Pure.
+//!
+//! From format level 4 on, a stored `table` names the disks. `policy` revises it, with the search in `layout`. The hash in this file
+//! places the metadata's voters, single replicas, and all groups of a cluster at an earlier level.
+
+mod layout;
+pub(crate) mod policy;
+pub(crate) mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,25 +66,30 @@ pub(crate) fn decode_nodes(input: &mut PayloadReader) -> Result<Nodes, Corrupt> 
 
 /// Returns the disks that should hold a group's replicas, spread over as many racks as possible. Each group ranks the disks by its own
 /// hash, so adding or removing a disk affects few groups. A homed shard ranks its home first, and a single replica is placed nowhere else.
-pub(crate) fn place_replicas(nodes: &Nodes, group: u32) -> BTreeSet<u64> {
-    top_ranked_disks(nodes, group, ShardId(group).replicas())
+pub(crate) fn place_by_hash(nodes: &Nodes, group: u32) -> BTreeSet<u64> {
+    top_ranked_disks(nodes, group, ShardId(group).replicas(), &BTreeSet::new())
 }
 
 /// Returns the voters of the metadata group. No shard is served without that group, so it tolerates as many failures as a group with
 /// `replicas_max` replicas.
-pub(crate) fn place_metadata_voters(nodes: &Nodes, replicas_max: usize) -> BTreeSet<u64> {
+pub(crate) fn place_metadata_voters(
+    nodes: &Nodes,
+    replicas_max: usize,
+    lost: &BTreeSet<u64>,
+) -> BTreeSet<u64> {
     let staying = nodes.values().filter(|info| !info.is_leaving).count();
     let count = replicas_max.min(staying).max(ShardId::REPLICAS_DEFAULT);
     // Round down to an odd count, because an even number of voters tolerates no more failures.
-    top_ranked_disks(nodes, ShardId::CLUSTER.0, (count - 1) | 1)
+    top_ranked_disks(nodes, ShardId::CLUSTER.0, (count - 1) | 1, lost)
 }
 
-fn top_ranked_disks(nodes: &Nodes, group: u32, count: usize) -> BTreeSet<u64> {
+/// A `lost` disk is chosen only if its rack has no other one.
+fn top_ranked_disks(nodes: &Nodes, group: u32, count: usize, lost: &BTreeSet<u64>) -> BTreeSet<u64> {
     let shard = ShardId(group);
     let rank = |disk: u64| XxHash3_64::oneshot_with_seed(disk, &group.to_be_bytes());
     let mut candidates: Vec<_> = nodes.iter().filter(|(_, info)| !info.is_leaving).collect();
     candidates.retain(|(_, info)| !shard.is_single() || shard.has_home(info.broker));
-    candidates.sort_by_key(|(disk, info)| (!shard.has_home(info.broker), rank(**disk)));
+    candidates.sort_by_key(|(disk, info)| (lost.contains(disk), !shard.has_home(info.broker), rank(**disk)));
     let (mut placed, mut racks) = (BTreeSet::new(), BTreeMap::<&str, usize>::new());
     while placed.len() < count && !candidates.is_empty() {
         let used = |info: &NodeInfo| racks.get(info.rack.as_str()).copied().unwrap_or_default();
@@ -122,22 +134,22 @@ mod tests {
 
     #[test]
     fn groups_are_spread_over_disks_and_racks() {
-        assert_eq!(place_replicas(&nodes(&["", ""]), 7), [1, 2].into());
+        assert_eq!(place_by_hash(&nodes(&["", ""]), 7), [1, 2].into());
         let racks = nodes(&["a", "a", "a", "b", "c"]);
         let (mut uses, mut moved) = (BTreeMap::<u64, usize>::new(), 0);
         let mut more = racks.clone();
         more.insert(6, NodeInfo { rack: "a".to_owned(), ..NodeInfo::default() });
         for group in 0..300 {
-            let placed = place_replicas(&racks, group);
+            let placed = place_by_hash(&racks, group);
             assert!(placed.len() == 3 && placed.contains(&4) && placed.contains(&5), "{placed:?}");
             placed.iter().for_each(|disk| *uses.entry(*disk).or_default() += 1);
-            moved += usize::from(place_replicas(&more, group) != placed);
+            moved += usize::from(place_by_hash(&more, group) != placed);
         }
         assert!((1..4).all(|disk| (60..140).contains(&uses[&disk])), "{uses:?}");
         assert!((40..110).contains(&moved), "a quarter of the groups moves: {moved}");
         let mut leaving = racks;
         leaving.get_mut(&4).unwrap().is_leaving = true;
-        assert!((0..50).all(|group| !place_replicas(&leaving, group).contains(&4)));
+        assert!((0..50).all(|group| !place_by_hash(&leaving, group).contains(&4)));
     }
 
     #[test]
@@ -147,18 +159,18 @@ mod tests {
         let id = |replicas, home| ShardId::homed(replicas, home).next().unwrap().0;
         for (replicas, expected) in [(1, 1), (3, 3), (4, 4), (5, 5), (9, 7)] {
             for home in 1..=7 {
-                let placed = place_replicas(&all, id(replicas, home));
+                let placed = place_by_hash(&all, id(replicas, home));
                 assert!(placed.len() == expected && placed.contains(&(home as u64)), "{placed:?}");
             }
         }
         assert_eq!(
-            [1, 3, 4, 5, 6, 9].map(|most| place_metadata_voters(&all, most).len()),
+            [1, 3, 4, 5, 6, 9].map(|most| place_metadata_voters(&all, most, &[].into()).len()),
             [3, 3, 3, 5, 5, 7]
         );
-        assert_eq!(place_metadata_voters(&all, 3), place_replicas(&all, 0));
-        assert_eq!(place_metadata_voters(&nodes(&["", "", "", ""]), 5).len(), 3);
+        assert_eq!(place_metadata_voters(&all, 3, &[].into()), place_by_hash(&all, 0));
+        assert_eq!(place_metadata_voters(&nodes(&["", "", "", ""]), 5, &[].into()).len(), 3);
         all.get_mut(&2).unwrap().is_leaving = true;
-        assert_eq!((place_replicas(&all, id(1, 2)).len(), place_replicas(&all, id(5, 2)).len()), (0, 5));
+        assert_eq!((place_by_hash(&all, id(1, 2)).len(), place_by_hash(&all, id(5, 2)).len()), (0, 5));
     }
 
     #[test]

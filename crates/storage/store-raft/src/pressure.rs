@@ -12,7 +12,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{node::Node, placement::place_replicas, rpc::ReportPressure};
+use crate::{node::Node, rpc::ReportPressure};
 
 /// The interval between reports of space pressure. A change between full and not full is reported immediately.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -51,7 +51,10 @@ impl Node {
         let voters = match self.running_group(id).and_then(|group| group.voters()) {
             Some(voters) => voters.into_iter().map(|(disk, replica)| (disk, replica.is_in_sync)).collect(),
             None => Vec::from_iter(
-                place_replicas(&self.known_cluster()?.nodes, id).into_iter().map(|disk| (disk, true)),
+                self.placement()
+                    .disks_of(&self.known_cluster()?.nodes, id)
+                    .into_iter()
+                    .map(|disk| (disk, true)),
             ),
         };
         let of_disk = |disk: u64| if disk == self.disk { own } else { Some(peer_reports.get(&disk)?.0) };

@@ -10,11 +10,13 @@ use crate::{Replicas, node::Node};
 /// A group that has no leader for this long lacks its quorum. Only other brokers can restore that, so waiting any longer would block their
 /// restart.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(30);
+/// A replica that applies a commit within this time has caught up.
+const LAG_MAX: Duration = Duration::from_secs(1);
 /// The interval between checks of a replica that has not started.
 const REPLICA_START_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Replicas {
-    /// Completes when this broker's replica of a shard has applied everything that its group had committed at the time of the call. It
+    /// Completes when this broker's replica of a shard keeps up with the commits of its group. It
     /// waits as long as the group has a leader. It does not wait if the shard's replicas are on other brokers, if it has only one
     /// replica, or if this replica is paused because its disk is full.
     pub fn caught_up(&self, shard: ShardId) -> impl Future<Output = ()> + Send + use<> {
@@ -26,16 +28,16 @@ pub(crate) async fn wait_until_caught_up(node: Arc<Node>, id: u32) {
     if ShardId(id).is_single() {
         return;
     }
-    let (mut target, mut last_had_leader) = (None, node.env.clock.monotonic());
+    let mut last_had_leader = node.env.clock.monotonic();
     while node.known_cluster().is_some_and(|cluster| node.should_have_replica(&cluster, id)) {
         // On an empty disk, the leader's first message starts the replica.
         let group = node.running_groups().into_iter().find(|group| group.id == id);
         if let Some(group) = group
             && let Ok(index) = group.commit_index().await
         {
-            // Keep the first commit index as the target. Under load, a replica that chased the newest one would never catch up.
-            let index = *target.get_or_insert(index);
-            if group.wait_for_applied(index).await.is_ok() {
+            // Each round's target is newer. The replica keeps up once a round is short, even under load.
+            let started = node.env.clock.monotonic();
+            if group.wait_for_applied(index).await.is_ok() && node.env.clock.monotonic() < started + LAG_MAX {
                 return;
             }
             // A paused replica gets no entries until someone frees space. Its broker still serves reads and deletions.

@@ -13,7 +13,7 @@ use crate::{
     error::{MembershipError, ReplicaError},
     group::Group,
     node::Node,
-    placement::{Membership, NodeInfo, Nodes, next_membership_change, place_metadata_voters, place_replicas},
+    placement::{Membership, NodeInfo, Nodes, next_membership_change, place_metadata_voters},
     router::RemoteGroup,
 };
 
@@ -45,6 +45,8 @@ impl Node {
         loop {
             let Ok(cluster) = self.cluster().await else { return };
             let cluster = self.refresh_cluster(cluster).await;
+            // A leader reads the placement again before it changes a membership.
+            let _ = self.refresh_placement().await;
             self.update_own_info(&cluster).await;
             let groups = self.running_groups();
             join_all(groups.iter().map(|group| self.reconcile_group(group, &cluster))).await;
@@ -127,7 +129,7 @@ impl Node {
     /// Returns the members of the metadata group that should vote, based on the groups that this broker's replica knows.
     fn metadata_voters(&self, members: &Membership) -> BTreeSet<u64> {
         let replicas_max = self.founded_shards().into_iter().map(ShardId::replicas).max().unwrap_or(0);
-        place_metadata_voters(&nodes_of(members), replicas_max)
+        place_metadata_voters(&nodes_of(members), replicas_max, &self.placement().lost)
     }
 
     async fn reconcile_group(self: &Arc<Self>, group: &Arc<Group>, cluster: &Cluster) {
@@ -180,8 +182,9 @@ impl Group {
             // Catch up before removing voters: a new leader may not have applied the founders of the group that needs them.
             Box::pin(self.ensure_linearizable()).await?;
         }
+        let table = node.placement();
         let placed =
-            if is_metadata { node.metadata_voters(&members) } else { place_replicas(nodes, self.id) };
+            if is_metadata { node.metadata_voters(&members) } else { table.disks_of(nodes, self.id) };
         let wanted: Nodes =
             nodes.iter().filter(|(disk, _)| placed.contains(disk)).map(|(d, s)| (*d, s.clone())).collect();
         let (last, replication) = {
@@ -195,8 +198,15 @@ impl Group {
         };
         let change = next_membership_change(&members, &wanted, is_metadata, has_caught_up);
         let are_voters = voters_of(&members) == placed;
-        *self.settled_version.lock() = (change.is_none() && are_voters).then_some(cluster.version);
+        *self.settled_version.lock() =
+            (change.is_none() && are_voters && table.covers(nodes)).then_some(cluster.version);
         if let Some(change) = change {
+            // After a restart or a partition, this broker's placement or its list of disks may be stale.
+            if wanted.len() < placed.len()
+                || Box::pin(node.current_placement()).await?.version != table.version
+            {
+                return Ok(());
+            }
             tracing::info!(shard = self.id, %change, "the replicas move");
             return self.change_membership(change).await;
         }

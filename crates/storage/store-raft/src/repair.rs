@@ -18,7 +18,7 @@ use crate::{
     group::Group,
     node::Node,
     pieces::{Location, Piece, StoredValue},
-    placement::place_replicas,
+    placement::table::{PlacementTable, TABLE_BLOB_PREFIX},
     rpc::{FetchValue, VALUE_TRANSFER_PART_BYTES, ValueRange},
 };
 
@@ -57,6 +57,9 @@ impl Group {
             ValueName::Journal(Name::Entry(_)) => Entry::decode(std::slice::from_ref(value)).is_ok(),
             ValueName::Journal(Name::Head(_)) => Head::decode(value).is_some(),
             ValueName::Blob(name) if name.starts_with(FOUNDERS_BLOB_PREFIX) => is_founders_list(value),
+            ValueName::Blob(name) if name.starts_with(TABLE_BLOB_PREFIX) => {
+                PlacementTable::decode(value).is_ok()
+            }
             // A piece of a blob that is being put has no checksum of its own.
             ValueName::Blob(name) => {
                 name.contains('#') || (node.settings.verify)(name, value, index.as_ref())
@@ -74,7 +77,7 @@ impl Group {
     ) -> Vec<u64> {
         let mut disks: BTreeSet<u64> = members.collect();
         if let Some(cluster) = node.known_cluster() {
-            disks.extend(place_replicas(&cluster.nodes, self.id));
+            disks.extend(node.placement().disks_of(&cluster.nodes, self.id));
             disks.retain(|disk| cluster.nodes.contains_key(disk));
         }
         first
@@ -146,8 +149,7 @@ impl Group {
                 return Err(SnapshotError::Truncated.into());
             }
             value.extend_from_slice(&part);
-            // Throttle the copy, because other work needs the disks and the network too.
-            node.throttle.pass(part.len()).await;
+            node.throttle_copy(self, part.len()).await;
         }
         Ok(value.freeze())
     }

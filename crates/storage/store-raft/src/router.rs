@@ -14,7 +14,7 @@ use crate::{
     error::MembershipError,
     group::Group,
     node::Node,
-    placement::{NodeInfo, place_replicas},
+    placement::NodeInfo,
     rpc::{
         DoneOrRedirect, Get, GroupHeader, Kind, List, Members, SetNode, VALUE_TRANSFER_PART_BYTES, ValueRange,
     },
@@ -106,7 +106,13 @@ impl RemoteGroup {
         C: Call<Service = Kind, Response = DoneOrRedirect<T>>,
     {
         let nodes = &self.cluster.nodes;
-        let mut disks: Vec<u64> = place_replicas(nodes, self.id).into_iter().collect();
+        let mut disks: Vec<u64> = self
+            .node
+            .placement()
+            .disks_of(nodes, self.id)
+            .into_iter()
+            .filter(|disk| nodes.contains_key(disk))
+            .collect();
         disks.extend(nodes.keys().filter(|disk| !disks.contains(disk)).collect::<Vec<_>>());
         let serving = self.node.serving_brokers.lock().clone();
         disks.sort_by_key(|disk| nodes.get(disk).is_none_or(|info| !serving.contains(&info.broker)));

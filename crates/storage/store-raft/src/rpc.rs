@@ -15,7 +15,7 @@ use crate::{
     cluster::{Introduction, PeerStatus},
     command::{Command, Outcome, ValueName},
     election_floor::LogEnd,
-    placement::NodeInfo,
+    placement::{NodeInfo, policy::DiskContents},
     types::{SnapshotMeta, Types, Vote},
     verification_progress::Verification,
     wire::{self, Manifest},
@@ -42,6 +42,8 @@ klamm_peer::calls! {
         Verify = 7: u64 => Verification,
         /// Reports the ends of the callee's logs to the given disk, which has restarted. Releases up to 0.1.3 refuse it.
         LogEnds = 8: u64 => Repeated<LogEnd>,
+        /// Returns the free space and the replicas of the given disk, once its pending write is complete. It needs format level 4.
+        DescribeDisk = 9: u64 => DiskContents,
 
         /// Raft's AppendEntries. Only replicas send this call and the others with numbers below `Propose`.
         AppendEntries = 16: AppendEntriesRequest<Types> => AppendEntriesResponse<Types>,
@@ -286,6 +288,24 @@ impl WireEncoding<Kind> for Verification {
         let (bytes, pending_replicas) = (input.u64()?, input.u32()?);
         let damaged_shards = read_list::<u32>(input, 4)?.into_iter().collect();
         Ok(Self { bytes, pending_replicas, damaged_shards })
+    }
+}
+
+impl WireEncoding<Kind> for DiskContents {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        out.u64(self.free_bytes);
+        out.u32(self.replicas.len() as u32);
+        for (group, (bytes, is_voter)) in &self.replicas {
+            out.u32(*group);
+            out.u64(*bytes);
+            out.u8((*is_voter).into());
+        }
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        let free_bytes = input.u64()?;
+        let replicas = (0..input.count(13)?).map(|_| Ok((input.u32()?, (input.u64()?, input.u8()? != 0))));
+        Ok(Self { free_bytes, replicas: replicas.collect::<Result<_, _>>()? })
     }
 }
 

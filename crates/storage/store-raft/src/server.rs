@@ -15,8 +15,8 @@ use crate::{
     error::ReplicaError,
     node::Node,
     rpc::{
-        AppendEntries, GroupHeader, HasMember, Introduce, Kind, LogEnds, Promise, Propose, ReportPressure,
-        RequiredClusterVersion, Retire, SetExpectedBrokers, Settled, Verify, redirect_to_any,
+        AppendEntries, DescribeDisk, GroupHeader, HasMember, Introduce, Kind, LogEnds, Promise, Propose,
+        ReportPressure, RequiredClusterVersion, Retire, SetExpectedBrokers, Settled, Verify, redirect_to_any,
     },
 };
 
@@ -88,6 +88,9 @@ impl RpcHandler {
                 node.connections.pressure_reports.receive(disk, pressure, node.env.clock.monotonic());
                 Ok(ReportPressure::encode_response(&()))
             }
+            Some(Kind::DescribeDisk) => Ok(DescribeDisk::encode_response(
+                &node.describe_disk(DescribeDisk::decode_request(input)?).await?,
+            )),
             Some(Kind::Verify) => {
                 let leaving = Verify::decode_request(input)?;
                 Ok(Verify::encode_response(&node.verify_step(leaving).await?))

@@ -143,7 +143,7 @@ impl Group {
             Err(error) => return Err(error.into()),
         };
         let response_bytes: usize = batch.iter().flatten().map(|value| size_of::<u32>() + value.len()).sum();
-        node.throttle.pass(response_bytes).await;
+        node.throttle_copy(self, response_bytes).await;
         if batch.as_ref().is_some_and(|batch| batch.len() < values.len()) {
             return Err(PeerError::BadResponse(Corrupt::Malformed("cut short")).into());
         }

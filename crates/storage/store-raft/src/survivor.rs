@@ -32,7 +32,10 @@ use crate::{
     },
     piece_table::PieceTables,
     pieces::Location,
-    placement::{NodeInfo, Nodes, encode_nodes, place_replicas},
+    placement::{
+        NodeInfo, Nodes, encode_nodes,
+        table::{PlacementTable, TABLE_BLOB_PREFIX},
+    },
     single::ABANDONED_GROUP_PREFIX,
     state::State,
     wire::to_bytes,
@@ -62,6 +65,7 @@ pub struct Survivor {
     disk: u64,
     info: NodeInfo,
     cluster: Cluster,
+    placement: PlacementTable,
     groups: BTreeMap<u32, ReplayedGroup>,
     log: Arc<dyn OfflineLogReader>,
     files: Arc<ValueFiles>,
@@ -100,7 +104,24 @@ impl Survivor {
             groups.insert(*id, index.apply_all(&*log).await?);
         }
         let files = Arc::new(ValueFiles::open_read_only(env, &folder.join("values")));
-        Ok(Self { disk: identity.disk, info, cluster, groups, log, files })
+        let mut survivor = Self {
+            disk: identity.disk,
+            info,
+            cluster,
+            placement: PlacementTable::default(),
+            groups,
+            log,
+            files,
+        };
+        let metadata = survivor.replica(ShardId::CLUSTER);
+        // The placement only names brokers in the recovery's report, so a damaged one must not stop it.
+        if let Some((name, _)) =
+            metadata.state.values.range(PlacementTable::names_of(0..u64::MAX)).next_back()
+            && let Ok(Some(value)) = metadata.read(name).await
+        {
+            survivor.placement = PlacementTable::decode(&value).unwrap_or_default();
+        }
+        Ok(survivor)
     }
 
     /// Returns the id of the broker that owns this disk.
@@ -126,9 +147,12 @@ impl Survivor {
 
     /// Returns the other brokers that should have a replica of a shard.
     pub fn placement(&self, shard: ShardId) -> BTreeSet<BrokerId> {
-        let disks =
-            place_replicas(&self.cluster.nodes, shard.0).into_iter().filter(|disk| *disk != self.disk);
-        disks.map(|disk| self.cluster.nodes[&disk].broker).collect()
+        let disks = self
+            .placement
+            .disks_of(&self.cluster.nodes, shard.0)
+            .into_iter()
+            .filter(|disk| *disk != self.disk);
+        disks.filter_map(|disk| Some(self.cluster.nodes.get(&disk)?.broker)).collect()
     }
 
     /// Returns the shards for which this disk has a journal.
@@ -177,8 +201,11 @@ impl Survivor {
         }
         let metadata = self.groups.entry(0).or_default();
         // Drop the given-up marks too, or the controller would discard shards that this disk now has.
-        let is_stale =
-            |name: &str| name.starts_with(FOUNDERS_BLOB_PREFIX) || name.starts_with(ABANDONED_GROUP_PREFIX);
+        let is_stale = |name: &str| {
+            [FOUNDERS_BLOB_PREFIX, ABANDONED_GROUP_PREFIX, TABLE_BLOB_PREFIX]
+                .iter()
+                .any(|prefix| name.starts_with(prefix))
+        };
         metadata.state.values.retain(|name, _| !matches!(name, ValueName::Blob(name) if is_stale(name)));
         let version = metadata.index + LOG_INDEX_GAP;
 

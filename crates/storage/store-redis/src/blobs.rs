@@ -23,6 +23,13 @@ const COMMIT_BLOB_SCRIPT: &str = "if redis.call('EXISTS', KEYS[1]) == 0 then ret
     redis.call('RENAME', KEYS[1], KEYS[2]) redis.call('PERSIST', KEYS[2]) \
     redis.call('ZADD', KEYS[3], 0, ARGV[1]) return 1";
 
+const OVERDRAWING_PUT_SCRIPT: &str =
+    "#!lua flags=allow-oom\nredis.call('SET', KEYS[1], ARGV[1]) redis.call('ZADD', KEYS[2], 0, ARGV[2])";
+
+/// A script that deletes blobs and their lines in the listing, even on a full server. '!' is the character after the space before the size.
+const DELETE_BLOBS_SCRIPT: &str = "for index, name in ipairs(ARGV) do \
+    redis.call('ZREMRANGEBYLEX', KEYS[1], '[' .. name .. ' ', '(' .. name .. '!') redis.call('UNLINK', KEYS[index + 1]) end";
+
 /// The blob store under one key prefix.
 pub(crate) struct RedisBlobs(pub(crate) Arc<Server>);
 
@@ -32,12 +39,6 @@ impl RedisBlobs {
         let response =
             with_deadline(BLOB_CHUNK_BYTES as u64, command.query_async(&mut connection.connection)).await;
         self.0.convert_response(&connection, response)
-    }
-
-    /// Runs several commands as one atomic transaction.
-    async fn query_atomic<T: FromRedisValue>(&self, commands: &mut Pipeline) -> Result<T, Failure> {
-        let mut connection = self.0.connection_for(TrafficKind::Other).await?;
-        self.query_on(&mut connection, commands.atomic()).await
     }
 
     async fn query_on<T: FromRedisValue>(
@@ -75,6 +76,18 @@ impl RedisBlobs {
     ) -> Result<(), Failure> {
         let (index, key, listed) =
             (self.listing_key(name), self.key(name), format!("{name} {}", value.len()));
+        if self.0.may_overdraw(value.len()) {
+            let mut put = pipe();
+            put.cmd("EVAL")
+                .arg(OVERDRAWING_PUT_SCRIPT)
+                .arg(2)
+                .arg(key)
+                .arg(index)
+                .arg(value)
+                .arg(listed)
+                .ignore();
+            return self.query_on(connection, &put).await;
+        }
         if value.len() <= BLOB_CHUNK_BYTES {
             return self
                 .query_on(
@@ -118,9 +131,15 @@ impl RedisBlobs {
             let end = range.end.min(offset + BLOB_CHUNK_BYTES as u64);
             // GETRANGE includes its end. An end before the start selects an empty range.
             let (first, last) = if offset < end { (offset, end - 1) } else { (1, 0) };
-            let (exists, piece): (bool, Vec<u8>) =
-                self.query_atomic(pipe().exists(&key).getrange(&key, first as isize, last as isize)).await?;
-            if !exists {
+            // A full server refuses every transaction, so the read is enclosed in two checks instead.
+            let mut connection = self.0.connection_for(TrafficKind::Other).await?;
+            let (existed, piece, exists): (bool, Vec<u8>, bool) = self
+                .query_on(
+                    &mut connection,
+                    pipe().exists(&key).getrange(&key, first as isize, last as isize).exists(&key),
+                )
+                .await?;
+            if !(existed && exists) {
                 return Ok(None);
             }
             value.extend_from_slice(&piece);
@@ -144,14 +163,16 @@ impl RedisBlobs {
     }
 
     async fn delete_once(&self, names: &[String]) -> Result<(), Failure> {
-        let mut delete = pipe();
-        for name in names {
-            // '!' is the character after the space before the size.
-            let (from, to) = (format!("[{name} "), format!("({name}!"));
-            delete.cmd("ZREMRANGEBYLEX").arg(self.listing_key(name)).arg(from).arg(to).ignore();
-            delete.unlink(self.key(name)).ignore();
-        }
-        self.query_atomic(&mut delete).await
+        let keys = Vec::from_iter(names.iter().map(|name| self.key(name)));
+        self.query(
+            cmd("EVAL")
+                .arg(DELETE_BLOBS_SCRIPT)
+                .arg(1 + keys.len())
+                .arg(self.listing_key(&names[0]))
+                .arg(keys)
+                .arg(names),
+        )
+        .await
     }
 }
 

@@ -6,7 +6,9 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use futures_util::future::try_join;
 use klamm_model::{Epoch, ShardId, Slot};
-use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten};
+use klamm_store::{
+    Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value, Written, flatten,
+};
 use klamm_store_remote::{
     Failure, NewestEntry, READ_AHEAD_ENTRIES, append_max, backoff, retry, with_deadline,
 };
@@ -23,6 +25,9 @@ const CONFIRM_DURABLE_SCRIPT: &str = "local value = redis.call('HGET', KEYS[1], 
     if not value or string.sub(value, 1, #ARGV[2]) ~= ARGV[2] then return 0 end \
     redis.call('HDEL', KEYS[1], 'confirm') redis.call('HSET', KEYS[1], 'confirm', '') \
     return redis.call('HDEL', KEYS[1], 'confirm')";
+
+const OVERDRAWING_PUT_SCRIPT: &str =
+    "#!lua flags=allow-oom\nreturn redis.call('HSETNX', KEYS[1], ARGV[1], ARGV[2])";
 
 /// The journal driver of one shard, with the keys of its two hashes: one for entries and one for head markers.
 pub(crate) struct RedisDriver {
@@ -121,7 +126,10 @@ fn name(field: &str) -> Option<Name> {
 impl Driver for RedisDriver {
     async fn put(&self, name: Name, value: Value, _: Written) -> Result<(), PutError> {
         let value = flatten(value);
-        let mut put = cmd("HSETNX");
+        let mut put = match self.server.may_overdraw(value.len()) {
+            true => cmd("EVAL").arg(OVERDRAWING_PUT_SCRIPT).arg(1).clone(),
+            false => cmd("HSETNX"),
+        };
         put.arg(self.hash_key_for(name)).arg(field(name)).arg(&value[..]);
         let newest = self.newest.get();
         let mut lookup = cmd("HSTRLEN");
@@ -167,6 +175,10 @@ impl Driver for RedisDriver {
             }
         }
         Ok(())
+    }
+
+    fn pressure(&self) -> Option<SpacePressure> {
+        self.server.pressure()
     }
 
     fn gets_ahead(&self) -> usize {

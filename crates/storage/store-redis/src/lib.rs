@@ -13,11 +13,12 @@
 //! The braces are hash tags, which select the node of a Redis cluster. Each command stays within one node.
 //!
 //! Code map: `address` reads the URL; `server` manages the connections and makes the calls; `safety` has the checks that each connection
-//! runs before its first use.
+//! runs before its first use; `memory` handles a full server.
 
 mod address;
 mod blobs;
 mod driver;
+mod memory;
 mod safety;
 mod server;
 

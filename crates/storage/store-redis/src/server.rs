@@ -26,8 +26,18 @@ pub(crate) struct Server {
     replicas: u16,
     display_url: String,
     pub(crate) prefix: String,
+    /// Present while the server is full.
+    pub(crate) overdraft: parking_lot::Mutex<Option<Overdraft>>,
     appends: RoundRobinPool<MultiplexedConnection>,
     others: RoundRobinPool<MultiplexedConnection>,
+}
+
+/// The memory beyond `maxmemory` that writes may still use.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Overdraft {
+    pub(crate) remaining_bytes: u64,
+    /// Whether a task measures the server.
+    pub(crate) is_watched: bool,
 }
 
 /// The kind of traffic that a connection carries.
@@ -41,7 +51,16 @@ impl Server {
     pub(crate) fn new(address: ConnectionSettings) -> Self {
         let ConnectionSettings { client, prefix, relaxed, replicas, display_url } = address;
         let [appends, others] = [APPEND_CONNECTIONS, OTHER_CONNECTIONS].map(RoundRobinPool::new);
-        Self { client, relaxed, replicas, display_url, prefix, appends, others }
+        Self {
+            client,
+            relaxed,
+            replicas,
+            display_url,
+            prefix,
+            appends,
+            others,
+            overdraft: Default::default(),
+        }
     }
 
     /// Checks that the server is reachable and safe to use.
@@ -127,6 +146,9 @@ impl Server {
             if error.is_io_error() || error.kind() == ErrorKind::Server(ServerErrorKind::ReadOnly) {
                 connection.mark_broken();
             }
+            if is_out_of_memory(&error) {
+                self.overdraft.lock().get_or_insert_default();
+            }
             self.failure(&error)
         })
     }
@@ -153,6 +175,11 @@ fn is_at_client_limit(error: &RedisError) -> bool {
     error.to_string().contains("max number of clients")
 }
 
+/// Returns whether the server has reached `maxmemory`. In a transaction, only the text has that code.
+fn is_out_of_memory(error: &RedisError) -> bool {
+    error.code() == Some("OOM") || error.to_string().contains("'maxmemory'")
+}
+
 /// Returns whether an error is permanent, and advice for the user.
 fn classify_error(error: &RedisError) -> (bool, &'static str) {
     match (error.kind(), error.code()) {
@@ -161,7 +188,7 @@ fn classify_error(error: &RedisError) -> (bool, &'static str) {
             (true, "set the right user and password in the URL")
         }
         (_, Some("NOPERM")) => (true, "grant the user its permissions with ACL SETUSER"),
-        (_, Some("OOM")) => (false, "raise maxmemory, or delete topics"),
+        _ if is_out_of_memory(error) => (false, "raise maxmemory, or delete topics"),
         (_, Some("MISCONF")) => (false, "free space on the server's disk"),
         (_, Some("MOVED" | "CROSSSLOT")) => {
             (true, "the server is one of a cluster; name one that has all keys")

@@ -42,7 +42,7 @@ spec:
       {{- end }}
     spec:
       # A broker that stops gives its partitions to the others first.
-      terminationGracePeriodSeconds: 90
+      terminationGracePeriodSeconds: 115
       {{- with (include "klamm.serviceAccount" . | fromJson).name }}
       serviceAccountName: {{ quote . }}
       {{- end }}
@@ -79,6 +79,8 @@ spec:
           # A rolling update goes on once this broker's replicas have caught up.
           readinessProbe: { httpGet: { path: /readyz, port: http, scheme: {{ $scheme }} }, periodSeconds: 5 }
           livenessProbe: { httpGet: { path: /livez, port: http, scheme: {{ $scheme }} }, periodSeconds: 20, failureThreshold: 6 }
+          # A broker delays its shutdown by up to 25 s while the others could not do without it.
+          lifecycle: { preStop: { httpGet: { path: /stopz, port: http, scheme: {{ $scheme }} } } }
           # The pod's status says why a broker did not start.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{ .Values.resources | default dict | toJson }}

@@ -1,4 +1,6 @@
-//! `klamm cluster balance`: moves partitions until each broker leads as many as the others. The pure function [`plan_leader_moves`] chooses the moves.
+//! `klamm cluster balance`: moves partitions until each broker leads as many as the others, and then replicas until the disks are even.
+
+mod sizes;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,18 +8,25 @@ use std::{
     time::Duration,
 };
 
+use klamm_broker::operations::{DiskPlan, PlacementAction};
 use klamm_client::{Client, ConfigOwner, TopicPartition};
-use klamm_model::ShardId;
+use klamm_model::{ShardId, StorageClass};
 
-use super::{BalanceArgs, served::served_shards};
+use super::{
+    BalanceArgs,
+    operations::{disk_table, placement},
+    served::served_shards,
+};
 use crate::cli::{
     CliError,
     listing::print,
-    say::{plural, print_stderr},
+    say::{format_size, plural, print_stderr},
 };
 
 /// The interval between polls of the reassignments' progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The progress of replicas is printed once in this many polls.
+const POLLS_PER_REPORT: u64 = 10;
 
 /// The notice that balancing pins shards. The controller can't distinguish this command from an operator's own reassignment.
 const PINNING_NOTICE: &str = "from format level 2 on, durable shards that get partitions are pinned, and do not move for load or to new brokers; \
@@ -76,6 +85,65 @@ fn plan_leader_moves(leaders: &PartitionLeaders, brokers: &BTreeSet<i32>) -> Par
 }
 
 pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), CliError> {
+    let preview = placement(client, PlacementAction::Preview).await?.unwrap_or_default();
+    let moves_partitions = balance_partitions(client, args, stays_uneven(&preview.disks)).await?;
+    if preview.disks.is_empty() {
+        preview.level_too_low.into_iter().for_each(print_stderr);
+        return Ok(());
+    }
+    if moves_partitions && args.no_wait && !args.dry_run {
+        return print("run this command again when they have moved, to balance the disks\n");
+    }
+    let request =
+        async |action| placement(client, action).await.map(|response| response.unwrap_or_default().disks);
+    let mut disks = if args.dry_run { preview.disks } else { request(PlacementAction::Balance).await? };
+    let Some(moving) = describe_moves(&disks) else { return print("no replica has to move\n") };
+    if args.dry_run || args.no_wait {
+        let verb = if args.dry_run { "would move" } else { "move" };
+        let caveat = if moves_partitions { ", at the shards' present sizes" } else { "" };
+        return print(&format!("{moving} {verb}{caveat}:\n{}", disk_table(&disks).table()));
+    }
+    let receivers =
+        Vec::from_iter(disks.iter().filter(|disk| !disk.incoming.is_empty()).map(|disk| disk.broker));
+    let (mut polls, mut silent_polls) = (0_u64, 0);
+    loop {
+        let silent = disks.iter().find(|disk| disk.bytes.is_none() && receivers.contains(&disk.broker));
+        silent_polls = silent.map_or(0, |_| silent_polls + 1);
+        match (describe_moves(&disks), silent) {
+            (None, None) => return print(&format!("{moving} moved\n")),
+            (_, Some(disk)) if silent_polls > POLLS_PER_REPORT => {
+                return Err(CliError::failed(format!(
+                    "broker {} does not respond; its moves continue when it is back",
+                    disk.broker
+                )));
+            }
+            (Some(remaining), _) if polls % POLLS_PER_REPORT == 0 => {
+                print_stderr(format!("{remaining} to go"))
+            }
+            _ => {}
+        }
+        tokio::time::sleep(2 * POLL_INTERVAL).await;
+        (disks, polls) = (request(PlacementAction::Describe).await?, polls + 1);
+    }
+}
+
+fn describe_moves(disks: &[DiskPlan]) -> Option<String> {
+    let missing = Vec::from_iter(disks.iter().flat_map(|disk| disk.incoming.values().copied()));
+    (!missing.is_empty())
+        .then(|| format!("{} with {}", plural(missing.len(), "replica"), format_size(missing.iter().sum())))
+}
+
+/// Returns whether the planned moves of whole replicas leave a disk 15 % fuller than the mean.
+fn stays_uneven(disks: &[DiskPlan]) -> bool {
+    let fill =
+        |disk: &DiskPlan| Some(disk.planned_bytes as f64 / (disk.bytes? as f64 + disk.free_bytes? as f64));
+    let fills = Vec::from_iter(disks.iter().filter_map(fill));
+    fills.iter().any(|fill| fill * fills.len() as f64 > 1.15 * fills.iter().sum::<f64>())
+}
+
+/// Returns whether any partition moves, or would move.
+async fn balance_partitions(client: &Client, args: &BalanceArgs, is_by_size: bool) -> Result<bool, CliError> {
+    let mut sizes = BTreeMap::<usize, BTreeMap<TopicPartition, u64>>::new();
     let mut brokers = BTreeMap::<String, BTreeSet<i32>>::new();
     for broker in client.refresh(Some(&[]), false).await?.brokers.keys() {
         let shards = served_shards(client, *broker).await.unwrap_or_default();
@@ -90,6 +158,15 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), CliEr
         let class = configs.into_iter().find(|config| config.name == "klamm.storage.class");
         // Only Klamm has storage classes.
         let Some(class) = class.and_then(|config| config.value) else { continue };
+        if is_by_size && class == StorageClass::Replicated.name() {
+            let of_factor =
+                sizes.entry(topic.partitions.first().map_or(0, |first| first.replicas.len())).or_default();
+            let places =
+                client.places(Some(&topic.name)).await?.into_iter().filter(|place| place.arriving.is_none());
+            of_factor.extend(
+                places.map(|place| (TopicPartition::new(topic.name.clone(), place.partition), place.bytes)),
+            );
+        }
         for partition in topic.partitions {
             let topic_partition = TopicPartition::new(topic.name.clone(), partition.index);
             leaders.entry(class.clone()).or_default().insert(topic_partition.clone(), partition.leader);
@@ -97,18 +174,24 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), CliEr
         }
     }
     let of_class = |(class, leaders): (&String, &PartitionLeaders)| {
-        brokers.get(class).map(|brokers| plan_leader_moves(leaders, brokers)).unwrap_or_default()
+        let Some(brokers) = brokers.get(class) else { return PartitionLeaders::new() };
+        let mut planned = leaders.clone();
+        planned.retain(|_, leader| brokers.contains(leader));
+        planned.extend(plan_leader_moves(leaders, brokers));
+        sizes.values().for_each(|sizes| planned.extend(sizes::plan_swaps(&planned, sizes)));
+        planned.retain(|partition, leader| leaders[partition] != *leader);
+        planned
     };
     let moves: PartitionLeaders = leaders.iter().flat_map(of_class).collect();
     if moves.is_empty() {
-        return print("the partitions are spread evenly already\n");
+        return print("the partitions are spread evenly already\n").map(|()| false);
     }
     let mut counts = BTreeMap::<i32, usize>::new();
     moves.values().for_each(|broker| *counts.entry(*broker).or_default() += 1);
     let counts: Vec<_> = counts.iter().map(|(broker, count)| format!("{count} to broker {broker}")).collect();
     let (total, counts) = (plural(replicas.len(), "partition"), counts.join(", "));
     if args.dry_run {
-        return print(&format!("{} of {total} would move: {counts}\n", moves.len()));
+        return print(&format!("{} of {total} would move: {counts}\n", moves.len())).map(|()| true);
     }
     let replica_lists = moves.iter().map(|(topic_partition, leader)| {
         let others = replicas[topic_partition].iter().copied().filter(|broker| broker != leader);
@@ -121,7 +204,7 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), CliEr
     client.reassign(&replica_lists.collect()).await?;
     print_stderr(PINNING_NOTICE);
     if args.no_wait {
-        return print(&format!("{} of {total} move: {counts}\n", moves.len()));
+        return print(&format!("{} of {total} move: {counts}\n", moves.len())).map(|()| true);
     }
     let shows_progress = std::io::stderr().is_terminal();
     loop {
@@ -137,7 +220,7 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), CliEr
     if shows_progress {
         print_stderr("");
     }
-    print(&format!("{} of {total} moved: {counts}\n", moves.len()))
+    print(&format!("{} of {total} moved: {counts}\n", moves.len())).map(|()| true)
 }
 
 #[cfg(test)]

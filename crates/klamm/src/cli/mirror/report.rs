@@ -5,7 +5,10 @@
 use klamm_mirror_api::{DEFAULT_NAME, Difference, Discrepancy, Plan, Promotion, Verification};
 use serde_json::json;
 
-use crate::cli::{listing::OutputTable, say::plural};
+use crate::cli::{
+    listing::OutputTable,
+    say::{format_size, plural},
+};
 
 /// Replaces the control characters in text from a cluster, so that it is safe to print on a terminal.
 pub(super) fn printable(text: &str) -> String {
@@ -28,15 +31,6 @@ pub(super) fn command_hint(words: &str, name: &str) -> String {
 /// Formats a `u64` count with its noun: `1 offset`, `2 offsets`.
 pub(super) fn count(count: u64, noun: &str) -> String {
     plural(usize::try_from(count).unwrap_or(usize::MAX), noun)
-}
-
-/// Formats a size in the largest binary unit that gives a value of at least 1.
-pub(super) fn format_size(bytes: u64) -> String {
-    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
-    match units.into_iter().find(|(_, shift)| bytes >> shift > 0) {
-        Some((unit, shift)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << shift) as f64),
-        None => format!("{bytes} B"),
-    }
 }
 
 /// Formats the table, or returns an empty string if it has no rows.

@@ -8,12 +8,12 @@ use serde_json::json;
 
 use super::{
     progress::ProgressPoller,
-    report::{advice_after_stop, command_hint, count, format_size, labeled_lines, printable, table},
+    report::{advice_after_stop, command_hint, count, labeled_lines, printable, table},
 };
 use crate::cli::{
     CliError,
     listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
-    say::{plural, print_stderr},
+    say::{format_size, plural, print_stderr},
 };
 
 /// The reason why a mirror has not caught up.

@@ -133,7 +133,7 @@ fn follower_stops_on_newer_data_in_an_object_store() {
     drop(site.start(2, UP_TO_LEVEL_1));
     wait_for("broker 2 is fenced", || controller.run("! klamm cluster upgrade 2>&1"));
     let output = controller.run("klamm cluster upgrade --unregister 2");
-    assert!(output.contains("raised from 1 to 3"), "{output}");
+    assert!(output.contains("raised from 1 to 4"), "{output}");
     site.check_start_fails_on_newer_data(2, UP_TO_LEVEL_1);
 
     let follower = site.start(3, "");

@@ -13,7 +13,7 @@ const STARTING: &str = "503 the broker is starting\n";
 const LAST_RECORD: &str = "the-last-record-of-all";
 
 /// Sends a GET request. Returns the status and the body as one string, or the I/O error's text if there is no response.
-fn get(address: &str, path: &str) -> String {
+pub(crate) fn get(address: &str, path: &str) -> String {
     let request = || -> io::Result<String> {
         let (mut stream, mut response) = (TcpStream::connect(address)?, String::new());
         stream.set_read_timeout(Some(LIMIT))?;

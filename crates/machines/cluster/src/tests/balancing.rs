@@ -174,3 +174,30 @@ fn consolidation_leaves_pinned_shards_and_other_classes_alone() {
         Controller { consolidation: controller.consolidation, ..Controller::with_two_brokers() };
     assert_eq!(on_disks.run(600, [0; 3]), [2, 1, 1]);
 }
+
+#[test]
+fn a_shard_that_does_not_load_visits_the_other_brokers_ever_more_rarely() {
+    let mut controller = Controller::with_two_brokers();
+    let (mut owner, mut moved_at) = (2, Vec::new());
+    for second in 0..100 {
+        controller.balancer.avoid(
+            &controller.harness.0,
+            [].into(),
+            &[(SHARDS[0], owner)].into(),
+            controller.now,
+        );
+        if std::mem::replace(&mut owner, controller.run(1, [0; 3])[0]) != owner {
+            moved_at.push(second);
+        }
+    }
+    assert_eq!(moved_at, [3, 10, 23, 48, 97]);
+}
+
+#[test]
+fn a_withdrawn_broker_that_stays_registered_owns_nothing_until_it_returns() {
+    let mut controller = Controller::with_two_brokers();
+    for (withdrawn, owners) in [(BTreeSet::from([2]), [1, 1, 1]), (BTreeSet::new(), [2, 1, 1])] {
+        controller.balancer.avoid(&controller.harness.0, withdrawn, &[].into(), controller.now);
+        assert_eq!(controller.run(5, [0; 3]), owners);
+    }
+}

@@ -1,5 +1,7 @@
 //! The faults of links, disks and stores that the brokers report to each other.
 
+use std::collections::BTreeSet;
+
 use klamm_model::BrokerId;
 
 /// The kind of a [`ClusterFault`]. Causes sort before their effects.
@@ -20,7 +22,7 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// Returns the name in the REST API and in metrics.
+    /// Returns the name in the REST API.
     pub fn name(self) -> &'static str {
         match self {
             Self::LinkDown => "link_down",
@@ -42,4 +44,15 @@ pub struct ClusterFault {
     pub broker: BrokerId,
     /// A sentence for operators.
     pub message: String,
+}
+
+/// This broker's conclusions from the latest reports. A broker without peers has the default.
+#[derive(Debug, Default)]
+pub struct ClusterCondition {
+    /// The current faults of all brokers.
+    pub faults: Vec<ClusterFault>,
+    /// The live brokers that have withdrawn, or miss this broker's probes.
+    pub unreliable: BTreeSet<BrokerId>,
+    /// Whether other brokers serve, while this one can't learn which of them lead.
+    pub is_outdated: bool,
 }

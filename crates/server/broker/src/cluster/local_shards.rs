@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicI32, Ordering},
     },
     time::Duration,
@@ -17,7 +17,7 @@ use klamm_records::crc32c;
 use klamm_shard::{Image, Partitions, Replication, Shard, ShardError, ShardState};
 use tokio::sync::Notify;
 
-use super::{faults::ClusterFault, store_waits::StoreWaits};
+use super::{faults::ClusterCondition, placement::ReplicaPlacement, store_waits::StoreWaits};
 use crate::{GroupShard, PeerClient, Tunables};
 
 /// A sentinel that is not the id of any broker.
@@ -53,9 +53,8 @@ struct ServingState {
     tunables: ArcSwapOption<Tunables>,
     tunables_changed: Notify,
     proxy_waits: StoreWaits,
-    faults: parking_lot::Mutex<Vec<ClusterFault>>,
-    /// See [`LocalShards::is_outdated`].
-    is_outdated: AtomicBool,
+    condition: ArcSwap<ClusterCondition>,
+    placement: OnceLock<Weak<dyn ReplicaPlacement>>,
     /// Whether this broker has been out of contact with the controller for so long that other brokers may own its shards.
     is_cut_off: AtomicBool,
     /// See [`LocalShards::set_unfenced_until`].
@@ -133,19 +132,22 @@ impl LocalShards {
         self.served.is_cut_off.store(is_cut_off, Ordering::Relaxed);
     }
 
-    /// Records the cluster's current faults, and whether this broker has withdrawn and can't read the metadata.
-    pub fn set_faults(&self, faults: Vec<ClusterFault>, is_outdated: bool) {
-        *self.served.faults.lock() = faults;
-        self.served.is_outdated.store(is_outdated, Ordering::Relaxed);
+    /// Records the conclusions from the brokers' latest reports.
+    pub fn set_condition(&self, condition: ClusterCondition) {
+        self.served.condition.store(Arc::new(condition));
     }
 
-    pub(crate) fn faults(&self) -> Vec<ClusterFault> {
-        self.served.faults.lock().clone()
+    pub(crate) fn condition(&self) -> Arc<ClusterCondition> {
+        self.served.condition.load_full()
     }
 
-    /// Whether other brokers serve, while this one can't learn which of them lead.
-    pub(crate) fn is_outdated(&self) -> bool {
-        self.served.is_outdated.load(Ordering::Relaxed)
+    /// Gives the broker access to the placement of replicas. Only the first call has an effect.
+    pub fn set_replica_placement(&self, placement: Weak<dyn ReplicaPlacement>) {
+        self.served.placement.get_or_init(|| placement);
+    }
+
+    pub(crate) fn replica_placement(&self) -> Option<Arc<dyn ReplicaPlacement>> {
+        self.served.placement.get()?.upgrade()
     }
 
     /// Returns the loaded shards that wait for a commit, and shard 0 in any state, each with the monotonic time at which its wait began.

@@ -41,6 +41,10 @@ pub struct Tunables {
     pub balancing: Policy,
     /// The policy for keeping an object store's shards on one broker. Applies while this broker is the controller.
     pub consolidation: ConsolidationPolicy,
+    /// How long a broker may be gone before others get its replicas (`klamm.repair.after.ms`).
+    pub repair_after: Option<Duration>,
+    /// Whether repairs and the automatic balancing of disks are suspended (`klamm.maintenance`).
+    pub is_in_maintenance: bool,
     /// The rate limits for copying partitions. They apply while this broker is the controller.
     pub copy_rates: CopyRates,
     /// All keys of the broker's configuration, as DescribeConfigs reports them.
@@ -84,6 +88,8 @@ impl Default for Tunables {
             write_interval: Duration::ZERO,
             balancing: Policy::default(),
             consolidation: ConsolidationPolicy::default(),
+            repair_after: None,
+            is_in_maintenance: false,
             copy_rates: CopyRates::default(),
             settings: Vec::new(),
             override_validator: None,

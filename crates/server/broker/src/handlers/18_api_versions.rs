@@ -22,7 +22,8 @@ use crate::{
 /// The node id that a client sends if it expects no particular broker.
 const ANY_NODE: i32 = -1;
 /// The private APIs that are advertised only to one client id, each with its key and version.
-const PRIVATE_APIS: [(&str, (i16, i16)); 5] = [
+const PRIVATE_APIS: [(&str, (i16, i16)); 6] = [
+    (crate::operations::CLIENT_ID, crate::operations::API),
     (klamm_backup_api::CLIENT_ID, (klamm_backup_api::API_KEY, klamm_backup_api::API_VERSION)),
     (snapshot::CLIENT_ID, snapshot::API),
     (mirror::wire::CLIENT_ID, mirror::wire::API),

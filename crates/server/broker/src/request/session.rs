@@ -59,6 +59,7 @@ const PRIVATE_APIS: &[PrivateApi] = &[
     mirror::wire::PRIVATE_API,
     access_api::PRIVATE_API,
     crate::iceberg::PRIVATE_API,
+    crate::operations::PRIVATE_API,
 ];
 
 /// The APIs that only the controller handles; other brokers forward them. A Metadata request is forwarded too if it may create a topic.
@@ -196,7 +197,7 @@ fn request_span(incoming: &Incoming) -> Span {
 async fn route_request(incoming: &Incoming) -> CompletedRequest {
     // These APIs have no error that sends a client to another broker.
     if matches!(incoming.api, ApiKey::Metadata | ApiKey::FindCoordinator)
-        && incoming.broker.local_shards.is_outdated()
+        && incoming.broker.local_shards.condition().is_outdated
     {
         let action = ResponseAction::Close("this broker has withdrawn, and its metadata is stale".to_owned());
         return CompletedRequest { action, error: ErrorCode::BROKER_NOT_AVAILABLE };

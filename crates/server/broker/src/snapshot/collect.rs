@@ -82,6 +82,7 @@ impl Broker {
             groups: self.group_offsets(can_describe),
             is_disk_full: self.is_disk_full(),
             lost_records,
+            stalled_shards: self.stalled_shards(),
             ..Snapshot::default()
         };
         for traffic in self.traffic_metrics() {
@@ -93,6 +94,21 @@ impl Broker {
             }
         }
         snapshot
+    }
+
+    fn stalled_shards(&self) -> Vec<u32> {
+        const STALLED_AFTER: std::time::Duration = std::time::Duration::from_secs(3);
+        let (now, partitions, groups) =
+            (self.env.clock.monotonic(), self.local_shards.shards(), self.local_shards.groups());
+        let states = partitions
+            .iter()
+            .map(|(id, one)| (id, one.shard.state()))
+            .chain(groups.iter().map(|(id, one)| (id, one.shard.state())));
+        let reloading =
+            states.filter(|(_, state)| *state == klamm_shard::ShardState::Loading).map(|(id, _)| id.0);
+        let waiting =
+            self.local_shards.commit_waits().into_iter().filter(|(_, since)| now > *since + STALLED_AFTER);
+        waiting.map(|(id, _)| id.0).chain(reloading).collect()
     }
 
     async fn fullest_disk(&self, data_dir_space: Option<Space>) -> Option<DiskSpace> {

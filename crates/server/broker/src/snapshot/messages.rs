@@ -58,6 +58,9 @@ pub struct Snapshot {
     /// Set only in the response to a usage request, which has no other field.
     #[prost(message, optional, tag = "17")]
     pub usage: Option<BrokerUsage>,
+    /// The shards that the broker leads, and whose writes do not commit.
+    #[prost(uint32, repeated, tag = "18")]
+    pub stalled_shards: Vec<u32>,
 }
 
 /// One broker's input to the cost estimate. Rates are averages over the window.

@@ -6,7 +6,7 @@ use klamm_model::{BrokerId, PartitionId};
 use klamm_protocol::Uuid;
 
 use super::collect::FirstListener;
-use crate::{Broker, Operation, Principal, Resource};
+use crate::{Broker, ClusterFault, Operation, Principal, Resource};
 
 /// The cluster's brokers and partition counts. The counts cover only the topics that the caller may describe.
 #[derive(Debug, Clone, Default)]
@@ -27,6 +27,12 @@ pub struct Topology {
     pub offline: usize,
     /// The number of partitions with a replica that is not in sync.
     pub under_replicated: usize,
+    /// The number of partitions with fewer replicas than their factor, because the cluster has too few brokers.
+    pub short_of_replicas: usize,
+    /// The number of partitions in each shard that has a leader, and whether a majority of its replicas is in sync.
+    pub led_shards: BTreeMap<u32, (usize, bool)>,
+    /// The faults that the brokers have reported to each other.
+    pub faults: Vec<ClusterFault>,
 }
 
 /// A registered broker.
@@ -51,6 +57,7 @@ impl Broker {
         let id = image.id().map(|id| Uuid(id).to_string());
         let listener = self.host.get().map(|host| host().listener).unwrap_or_default();
         let mut topology = Topology { id, listener, controller: self.controller_id(), ..Topology::default() };
+        topology.faults.clone_from(&self.local_shards.condition().faults);
         // The partitions of a shard have the same leader and the same replicas.
         let (mut shards, mut leaders) = (BTreeMap::new(), BTreeMap::<_, usize>::new());
         for topic in image.topics() {
@@ -70,8 +77,18 @@ impl Broker {
                     )
                 });
                 topology.under_replicated += usize::from(lacks_replica);
+                let shard = location.shard;
+                topology.short_of_replicas +=
+                    usize::from((1..shard.replicas()).contains(&image.replicas(shard).len()));
                 match leader {
-                    Some(leader) => *leaders.entry(leader).or_default() += 1,
+                    Some(leader) => {
+                        *leaders.entry(leader).or_default() += 1;
+                        topology
+                            .led_shards
+                            .entry(shard.0)
+                            .or_insert_with(|| (0, image.has_quorum_in_sync(shard)))
+                            .0 += 1;
+                    }
                     None => topology.offline += 1,
                 }
             }

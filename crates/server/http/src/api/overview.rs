@@ -28,6 +28,7 @@ pub(super) async fn show(caller: Caller) -> Json<Overview> {
 
     let snapshots: Vec<_> = polled.values().flatten().collect();
     let (totals, storage) = (lag::totals(&snapshots), storage(&snapshots));
+    let stalled_shards = snapshots.iter().flat_map(|snapshot| &snapshot.stalled_shards).copied().collect();
     let storage_faults = polled
         .iter()
         .flat_map(|(id, polled)| polled.iter().flat_map(|snapshot| health::storage_problems(*id, snapshot)))
@@ -37,7 +38,7 @@ pub(super) async fn show(caller: Caller) -> Json<Overview> {
         members.into_iter().map(|member| broker_overview(polled.remove(&member.id), member)).collect();
     let is_silent = |one: &BrokerOverview| one.metrics.is_none() && one.state != BrokerState::Gone;
     Json(Overview {
-        health: health::assess(&topology, &brokers, storage_faults),
+        health: health::assess(&topology, &brokers, &stalled_shards, storage_faults),
         partial: topology.offline > 0 || brokers.iter().any(is_silent),
         cluster_id: topology.id,
         controller: topology.controller,

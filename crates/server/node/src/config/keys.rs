@@ -298,6 +298,12 @@ keys! {
     peer_ssl: bool, "peer.ssl" = "false", Kind::Bool;
     /// How long a broker, a link between brokers or a disk may be silent before shards move. Give all brokers the same value.
     klamm_fencing_timeout_ms: u64, "klamm.fencing.timeout.ms" = "3000", Kind::Millis { min: 2000, max: 50_000 };
+    /// How long a broker may be gone before others get its replicas; 0 for ever. Empty: 15 minutes, but 0 if the cluster began below format level 4.
+    klamm_repair_after_ms: Option<i64>, "klamm.repair.after.ms" = "", Kind::Optional(&Kind::Millis { min: 0, max: MILLIS_MAX });
+    /// Whether repairs and the automatic balancing of disks are suspended. Set it for the whole cluster.
+    klamm_maintenance: bool, "klamm.maintenance" = "false", Kind::Bool;
+    /// The limit, in bytes per second, for copying the replicas that move to this broker.
+    klamm_placement_bytes_per_second: u64, "klamm.placement.bytes.per.second" = "100MiB", Kind::Bytes { min: 1, max: i64::MAX };
     /// Whether the controller moves shards from busy brokers to less busy ones.
     auto_leader_rebalance_enable: bool, "auto.leader.rebalance.enable" = "true", Kind::Bool;
     /// The window in which load is measured. A shard moves after four unbalanced windows in a row.

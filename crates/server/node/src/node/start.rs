@@ -249,9 +249,10 @@ impl Klamm {
         let scrub = (!interval.is_zero())
             .then(|| Scrub::start(Arc::clone(&broker), interval, config.klamm_scrub_bytes_per_second));
         let server = Arc::new(server);
+        crate::stores::disks::start_placement(&stores, &parts, &broker, &mut tasks);
         // Only health checks read the readiness, so skip it if no listener serves them.
         if http.is_some() || registry.is_some() || !config.grpc.is_empty() {
-            readiness::track_replica_catch_up(&stores, &parts, &mut tasks);
+            readiness::track_replica_catch_up(id, &stores, &parts, &mut tasks);
         }
         let cluster = parts.image.load().id().map_or(0, u128::from_be_bytes);
         let console = Arc::new(Console::new(console_mode, path_prefix, logins, cluster, provider));

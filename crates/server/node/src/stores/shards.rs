@@ -1,6 +1,6 @@
 //! The stores as a member, a check and a salvage use them.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
@@ -158,18 +158,6 @@ impl klamm_member::Stores for Stores {
             (!has_passed).then(|| plan::without_secrets(url))
         }));
         join_all(checks).await.into_iter().flatten().next()
-    }
-}
-
-impl Disks for Stores {
-    fn set_serving_brokers(&self, brokers: BTreeSet<BrokerId>) {
-        if let Some(replicas) = &self.replicas {
-            replicas.set_serving_brokers(brokers);
-        }
-    }
-
-    fn stalled_since(&self) -> Option<Duration> {
-        self.replicas.as_ref()?.stalled_since()
     }
 }
 

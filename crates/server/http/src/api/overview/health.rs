@@ -1,5 +1,7 @@
 //! Pure functions that assess the cluster's health.
 
+use std::collections::BTreeSet;
+
 use klamm_broker::snapshot::{Snapshot, Topology};
 
 use super::types::{BrokerOverview, BrokerState, ClusterHealth, HealthReason, HealthStatus};
@@ -11,12 +13,28 @@ const DISK_FREE_PERCENT_MIN: u128 = 5;
 pub(super) fn assess(
     topology: &Topology,
     brokers: &[BrokerOverview],
+    stalled_shards: &BTreeSet<u32>,
     mut reasons: Vec<HealthReason>,
 ) -> ClusterHealth {
+    reasons.extend(topology.faults.iter().map(|fault| HealthReason {
+        kind: fault.kind.name(),
+        broker: Some(fault.broker),
+        message: fault.message.clone(),
+    }));
+    let stalled =
+        topology.led_shards.iter().filter(|(id, (_, has_quorum))| !has_quorum || stalled_shards.contains(id));
+    let stalled: usize = stalled.map(|(_, (partitions, _))| partitions).sum();
+    let unwritable = topology.offline + stalled;
     reasons.extend(brokers.iter().flat_map(|one| [state_problem(one), disk_problem(one)]).flatten());
     for (kind, count, condition) in [
         ("offline_partitions", topology.offline, "offline"),
+        ("stalled_partitions", stalled, "not committing writes"),
         ("under_replicated_partitions", topology.under_replicated, "under-replicated"),
+        (
+            "missing_replicas",
+            topology.short_of_replicas,
+            "short of replicas, because the cluster has too few brokers",
+        ),
     ] {
         let message = match count {
             0 => continue,
@@ -29,7 +47,7 @@ pub(super) fn assess(
         brokers.iter().any(|one| matches!(one.state, BrokerState::Ready | BrokerState::Unknown));
     let status = if reasons.is_empty() {
         HealthStatus::Healthy
-    } else if !is_any_ready || (topology.offline > 0 && topology.offline == topology.partitions) {
+    } else if !is_any_ready || (unwritable > 0 && unwritable == topology.partitions) {
         HealthStatus::Down
     } else {
         HealthStatus::Degraded
@@ -37,13 +55,20 @@ pub(super) fn assess(
     ClusterHealth { status, reasons }
 }
 
-/// Returns the problems that a broker's snapshot reports: full disks and lost records.
+/// Returns the problems that a broker's snapshot reports: full disks, stalled shards and lost records.
 pub(super) fn storage_problems(id: i32, snapshot: &Snapshot) -> Vec<HealthReason> {
     let reason = |kind, message| HealthReason { kind, broker: Some(id), message };
     let full = snapshot
         .is_disk_full
         .then(|| reason("disk_full", format!("Broker {id} refuses records, because disks are full")));
+    let stalled = (!snapshot.stalled_shards.is_empty()).then(|| {
+        reason(
+            "commits_stalled",
+            format!("Broker {id} commits nothing in the shards {:?}", snapshot.stalled_shards),
+        )
+    });
     full.into_iter()
+        .chain(stalled)
         .chain(snapshot.lost_records.iter().map(|lost| reason("records_lost", lost.clone())))
         .collect()
 }

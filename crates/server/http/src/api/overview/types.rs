@@ -59,7 +59,7 @@ pub(super) struct ClusterHealth {
     pub(super) reasons: Vec<HealthReason>,
 }
 
-/// `down` if no broker is ready or all partitions are offline; `degraded` if anything else is wrong.
+/// `down` if no broker is ready or no partition takes writes; `degraded` if anything else is wrong.
 #[derive(Debug, PartialEq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum HealthStatus {
@@ -71,8 +71,9 @@ pub(super) enum HealthStatus {
 /// A problem that affects the cluster's health.
 #[derive(Serialize, ToSchema)]
 pub(super) struct HealthReason {
-    /// `broker_gone`, `broker_unresponsive`, `broker_unready`, `disk_nearly_full`, `disk_full`, `records_lost`,
-    /// `offline_partitions` or `under_replicated_partitions`.
+    /// `broker_gone`, `broker_unresponsive`, `broker_unready`, `disk_nearly_full`, `disk_full`, `records_lost`, `link_down`, `disk_stalled`,
+    /// `store_unavailable`, `metadata_stale`, `shard_failed`, `broker_withdrawn`, `commits_stalled`, `offline_partitions`,
+    /// `stalled_partitions`, `under_replicated_partitions` or `missing_replicas`.
     pub(super) kind: &'static str,
     /// The id of the affected broker.
     pub(super) broker: Option<i32>,

@@ -1,0 +1,115 @@
+//! `klamm cluster may-stop` and `klamm cluster disks`, and the client of the brokers' private API for them.
+
+use std::time::Duration;
+
+use clap::Args;
+use klamm_broker::operations::{API, CLIENT_ID, DiskPlan, PlacementAction, Request, Response, StopVerdict};
+use klamm_client::Client;
+use prost::Message as _;
+use serde_json::json;
+
+use crate::cli::{
+    CliError,
+    listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
+    say::print_stderr,
+};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const UNSUPPORTED: &str = "no broker supports this command; it needs one of Klamm 0.1.4 or later";
+
+/// The arguments of `klamm cluster may-stop`.
+#[derive(Debug, Args)]
+pub(crate) struct MayStopArgs {
+    /// The broker's id
+    broker: i32,
+    /// Wait up to this many seconds until the broker may stop
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    wait: u32,
+    #[command(flatten)]
+    list: OutputArgs,
+}
+
+/// Sends a request to the controller, or else to another broker that supports it. Returns None if none does.
+async fn call(client: &Client, request: Request) -> Result<Option<Response>, CliError> {
+    let (metadata, client) = (client.refresh(Some(&[]), false).await?, client.with_id(CLIENT_ID));
+    let mut brokers = Vec::from_iter(metadata.brokers.keys().copied());
+    brokers.sort_by_key(|id| *id != metadata.controller);
+    let mut result = Ok(None);
+    for id in brokers {
+        match client.call_extension(id, API, vec![request.encode_to_vec().into()], CALL_TIMEOUT).await {
+            Ok(Some(body)) => {
+                let mut response = Response::decode(body).map_err(CliError::failed)?;
+                return response
+                    .error
+                    .take()
+                    .map_or(Ok(Some(response)), |error| Err(CliError::failed(error)));
+            }
+            Ok(None) => {}
+            Err(error) => result = Err(error.into()),
+        }
+    }
+    result
+}
+
+pub(super) async fn placement(
+    client: &Client,
+    action: PlacementAction,
+) -> Result<Option<Response>, CliError> {
+    call(client, Request { placement: Some(action.into()), may_stop: None }).await
+}
+
+pub(super) async fn may_stop(
+    client: &Client,
+    MayStopArgs { broker, wait, list }: &MayStopArgs,
+) -> Result<(), CliError> {
+    let clock = &client.env().clock;
+    let deadline = clock.monotonic() + Duration::from_secs((*wait).into());
+    let StopVerdict { blockers, warnings } = loop {
+        let response = call(client, Request { may_stop: Some(*broker), placement: None }).await?;
+        let verdict =
+            response.and_then(|response| response.verdict).ok_or_else(|| CliError::failed(UNSUPPORTED))?;
+        if verdict.blockers.is_empty() || clock.monotonic() >= deadline {
+            break verdict;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    if list.output == OutputFormat::Json {
+        print_json(&json!({ "may_stop": blockers.is_empty(), "blockers": blockers, "warnings": warnings }))?;
+    } else if blockers.is_empty() {
+        warnings.iter().for_each(|warning| print_stderr(format!("warning: {warning}")));
+        print(&format!("broker {broker} may stop\n"))?;
+    }
+    match blockers.is_empty() {
+        true => Ok(()),
+        false => {
+            Err(CliError::failed(format!("broker {broker} should not stop now: {}", blockers.join("; "))))
+        }
+    }
+}
+
+pub(super) async fn list_disks(client: &Client, args: &OutputArgs) -> Result<(), CliError> {
+    let response =
+        placement(client, PlacementAction::Describe).await?.ok_or_else(|| CliError::failed(UNSUPPORTED))?;
+    if response.disks.is_empty() {
+        let no_replicas = || "this cluster does not replicate to its brokers' disks".to_owned();
+        return Err(CliError::failed(response.level_too_low.unwrap_or_else(no_replicas)));
+    }
+    disk_table(&response.disks).print(args)
+}
+
+pub(super) fn disk_table(disks: &[DiskPlan]) -> OutputTable {
+    let mut table = OutputTable::new(&["broker", "rack", "bytes", "free", "planned", "incoming", "missing"]);
+    for disk in disks {
+        table.push(vec![
+            json!(disk.broker),
+            json!(Some(&disk.rack).filter(|rack| !rack.is_empty())),
+            json!(disk.bytes),
+            json!(disk.free_bytes),
+            json!(disk.planned_bytes),
+            json!(Vec::from_iter(disk.incoming.keys())),
+            json!(disk.incoming.values().sum::<u64>()),
+        ]);
+    }
+    table
+}

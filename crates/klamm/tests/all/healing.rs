@@ -1,0 +1,127 @@
+//! Tests of placement, repair, health and `may-stop`, with the real binary. `sim partial` and `faults` have the partial failures.
+
+use std::{thread::sleep, time::Duration};
+
+use klamm_testing::{Signal, servers::Server};
+use serde_json::Value;
+
+use crate::{
+    common::stores::Broker,
+    upgrading::{Launched, Site, probes::get, stop, wait_for},
+};
+
+const FILL: &str = "head -c 3000000 /dev/urandom | base64 -w 1000 | klamm produce events -q";
+
+fn start_all<const N: usize>(site: &Site, flags: &str) -> [Broker; N] {
+    let brokers = std::array::from_fn(|index| site.launch(index as u32 + 1, flags)).map(Launched::ready);
+    wait_for("\"healthy\"", || get(&brokers[0].http, "/api/v1/overview"));
+    brokers
+}
+
+/// Returns the number of the topic's replicas on each of four brokers.
+fn replica_counts(broker: &Broker) -> String {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let options = klamm_client::Options { bootstrap: vec![broker.address.clone()], ..Default::default() };
+    let topic = runtime
+        .block_on(async { klamm_client::Client::new(klamm::Env::os(), options).topic("events", false).await })
+        .unwrap();
+    format!(
+        "{:?}",
+        [1, 2, 3, 4].map(|id| topic.partitions.iter().filter(|one| one.replicas.contains(&id)).count())
+    )
+}
+
+fn count_records(broker: &Broker) -> usize {
+    broker.run("klamm consume events -e").lines().count()
+}
+
+#[test]
+fn a_lost_broker_is_replaced_except_in_maintenance_and_drops_its_replicas_when_it_returns() {
+    let (site, flags) = (Site::replicated(4), "-c klamm.shards.min=4 -c klamm.repair.after.ms=2s");
+    let [one, two, _three, four] = start_all(&site, flags);
+    one.run(&format!("klamm config set klamm.maintenance=true && klamm topic create events -p 4 && {FILL}"));
+    wait_for("[3, 3, 3, 3]", || replica_counts(&one));
+    stop(four);
+    sleep(Duration::from_secs(4));
+    assert_eq!(replica_counts(&one), "[3, 3, 3, 3]");
+    let refusal = one.run("klamm cluster may-stop 2 2>&1 || echo refused");
+    assert!(refusal.contains("broker 4 does not serve") && refusal.contains("refused"), "{refusal}");
+
+    one.run("klamm config set klamm.maintenance=false");
+    wait_for("[4, 4, 4, 0]", || replica_counts(&one));
+    one.run("klamm cluster may-stop 2 --wait 30 && klamm config set klamm.maintenance=true");
+    stop(two);
+    one.run(FILL);
+    assert_eq!(count_records(&one), 8000);
+
+    let _four = site.start(4, flags);
+    wait_for("true", || {
+        let disks: Value = serde_json::from_str(&one.run("klamm cluster disks -o json")).unwrap();
+        format!("{} in {disks}", disks[3]["bytes"].as_u64().is_some_and(|bytes| bytes < 200_000))
+    });
+}
+
+#[test]
+fn an_upgrade_moves_no_replica_and_a_balance_evens_them_out() {
+    let site = Site::replicated(4);
+    let brokers = start_all::<4>(&site, "-c klamm.shards.min=8 -c klamm.format.level.initial=3");
+    let one = &brokers[0];
+    one.run("klamm topic create events -p 8 && seq 1 100 | klamm produce events -q");
+    assert!(one.run("klamm cluster disks 2>&1 || true").contains("needs format level 4"));
+    let before = replica_counts(one);
+    one.run("klamm cluster upgrade && klamm cluster balance --dry-run");
+    sleep(Duration::from_secs(2));
+    assert_eq!(replica_counts(one), before);
+
+    one.run("klamm cluster balance");
+    let disks: Vec<Value> = serde_json::from_str(&one.run("klamm cluster disks -o json")).unwrap();
+    assert!(disks.iter().all(|disk| disk["incoming"] == serde_json::json!([])), "{disks:?}");
+    wait_for("true", || {
+        let counts: Vec<usize> = serde_json::from_str(&replica_counts(one)).unwrap();
+        format!("{} for {counts:?}", counts.iter().all(|count| (4..=7).contains(count)))
+    });
+    assert_eq!(count_records(one), 100);
+}
+
+#[test]
+fn health_and_may_stop_follow_the_replicas() {
+    let site = Site::replicated(3);
+    let [one, mut two, mut three] = start_all(&site, "");
+    let overview = || get(&one.http, "/api/v1/overview");
+    one.run("klamm topic create events -p 3 && klamm topic create scratch -p 3 --replicas 1");
+    wait_for("warning: 1 partition has too few other replicas", || {
+        one.run("klamm cluster may-stop 2 --wait 30 2>&1")
+    });
+    wait_for("200 ok", || get(&two.http, "/stopz"));
+    assert!(get(&one.http, "/api/v1/brokers/9/may-stop").starts_with("404"));
+
+    three.process.signal(Signal::STOP).unwrap();
+    wait_for("broker 3 does not serve", || get(&one.http, "/api/v1/brokers/2/may-stop"));
+    two.process.signal(Signal::STOP).unwrap();
+    wait_for("\"down\"", overview);
+    for broker in [&mut two, &mut three] {
+        broker.process.signal(Signal::CONT).unwrap();
+    }
+    wait_for("\"healthy\"", overview);
+
+    let seeds = site.flags.replace("--cluster", "--seeds");
+    one.run(&format!("klamm cluster remove 3 {seeds}"));
+    wait_for("3 partitions are short of replicas", overview);
+}
+
+#[test]
+#[ignore = "needs Redis: ./test main"]
+fn a_full_redis_serves_reads_restarts_and_the_deletion_that_frees_it() {
+    let redis = Server::redis(&["--maxmemory=12mb"]).unwrap();
+    let site = Site::new(&format!("--store {}", redis.url()));
+    let broker = site.start(1, "");
+    broker.run(&format!("klamm topic create events && klamm topic create large && {FILL}"));
+    wait_for("disk_full", || {
+        broker.run("head -c 3000000 /dev/urandom | base64 -w 1000 | timeout -s KILL 3 klamm produce large -q || true");
+        get(&broker.http, "/api/v1/overview")
+    });
+    stop(broker);
+    let broker = site.start(1, "");
+    assert_eq!(count_records(&broker), 4000);
+    broker.run("klamm topic delete large && echo again | klamm produce events -q");
+}

@@ -1,0 +1,88 @@
+//! The private API of `klamm cluster may-stop`, `disks` and `balance`. Its bodies are a [`Request`] and a [`Response`].
+//!
+//! Contract: any broker serves it. A balance needs Alter on the cluster, and all else Describe.
+
+mod may_stop;
+
+use klamm_model::FormatLevel;
+use prost::Message;
+
+pub use self::may_stop::StopVerdict;
+pub use crate::cluster::placement::{DiskPlan, PlacementAction, ReplicaPlacement};
+use crate::{
+    Operation, Resource,
+    request::private_api::{self, Caller, PrivateApi},
+};
+
+/// The API key, which is the bytes `KO`, and its only version.
+pub const API: (i16, i16) = (0x4b4f, 0);
+/// ApiVersions lists this API only for clients with this client id.
+pub const CLIENT_ID: &str = "klamm-operations";
+
+pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
+    key_and_version: API,
+    call_name: "call about the cluster",
+    response_name: "the response",
+    handle,
+};
+
+/// A request. Exactly one field is set.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Request {
+    /// The broker that is about to stop.
+    #[prost(int32, optional, tag = "1")]
+    pub may_stop: Option<i32>,
+    /// What to do with the placement of the replicas.
+    #[prost(enumeration = "PlacementAction", optional, tag = "2")]
+    pub placement: Option<i32>,
+}
+
+/// A response.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Response {
+    /// The reason why the request failed.
+    #[prost(string, optional, tag = "1")]
+    pub error: Option<String>,
+    /// The response to `may_stop`.
+    #[prost(message, optional, tag = "2")]
+    pub verdict: Option<StopVerdict>,
+    /// The response to `placement`. It is empty if the cluster has no replicas, or its level is too low.
+    #[prost(message, repeated, tag = "3")]
+    pub disks: Vec<DiskPlan>,
+    /// The advice for a cluster whose format level allows no stored placement.
+    #[prost(string, optional, tag = "4")]
+    pub level_too_low: Option<String>,
+}
+
+fn handle(caller: Caller, request: private_api::Request) -> Option<private_api::Response> {
+    let request = Request::decode(request.body).ok()?;
+    request.placement.map(PlacementAction::try_from).transpose().ok()?;
+    Some(Box::pin(async move { vec![respond(caller, request).await.encode_to_vec().into()] }))
+}
+
+async fn respond(Caller { broker, principal, peer }: Caller, request: Request) -> Response {
+    let failed = |error| Response { error: Some(error), ..Response::default() };
+    let operation =
+        if request.placement() == PlacementAction::Balance { Operation::Alter } else { Operation::Describe };
+    if !broker.authorize(&principal, peer, operation, Resource::Cluster) {
+        return failed(format!("not authorized: this needs {operation:?} on the cluster"));
+    }
+    if let Some(id) = request.may_stop {
+        return match broker.may_stop(id) {
+            None => failed(format!("the cluster has no broker {id}; `klamm cluster brokers` lists them")),
+            verdict => Response { verdict, ..Response::default() },
+        };
+    }
+    let (Some(placement), image) =
+        (broker.local_shards.replica_placement(), broker.local_shards.image.load())
+    else {
+        return Response::default();
+    };
+    if let Err(error) = image.format_level().require(FormatLevel::STORED_PLACEMENT, "placement by size") {
+        return Response { level_too_low: Some(error.to_string()), ..Response::default() };
+    }
+    match placement.plan(&image, request.placement()).await {
+        Ok(disks) => Response { disks, ..Response::default() },
+        Err(error) => failed(error.to_string()),
+    }
+}

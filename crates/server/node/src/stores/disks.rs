@@ -1,0 +1,153 @@
+//! Connects the replicas on the brokers' disks with the cluster's metadata, which says what to place and which brokers are gone.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use klamm_broker::{
+    Broker, LocalShards,
+    operations::{DiskPlan, PlacementAction, ReplicaPlacement},
+};
+use klamm_cluster::{Cluster, ShardRole};
+use klamm_env::LogLimit;
+use klamm_member::Disks;
+use klamm_model::{BrokerId, FormatLevel};
+use klamm_peer::phase;
+use klamm_store::DriverError;
+use klamm_store_raft::{Occasion, ShardDemand};
+use tokio::{task::JoinSet, time::sleep};
+
+use super::Stores;
+
+/// How often the controller measures the disks, unless one joins, leaves or is lost.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Stores {
+    /// Returns the replicated shards, or none if the cluster's level allows no stored placement.
+    fn demand(&self, cluster: &Cluster) -> Vec<ShardDemand> {
+        let is_allowed = cluster.format_level() >= FormatLevel::STORED_PLACEMENT;
+        let replicated =
+            cluster.shards().filter(|(_, shard)| is_allowed && self.replicas_for(shard.role).is_some());
+        replicated
+            .map(|(id, shard)| ShardDemand {
+                id,
+                partitions: (shard.role != ShardRole::Groups).then_some(shard.partitions),
+                owner: shard.owner,
+                pin: cluster.pin_of(id),
+            })
+            .collect()
+    }
+}
+
+#[async_trait]
+impl Disks for Stores {
+    async fn place_new_shards(&self, cluster: &Cluster) {
+        let shards = self.demand(cluster);
+        if let Some(replicas) = self.replicas.as_ref().filter(|replicas| replicas.lacks_placement(&shards))
+            && let Err(error) = replicas.revise_placement(&shards, &Occasion::Change, false).await
+        {
+            tracing::info!(%error, "new shards are placed by their hashes");
+        }
+    }
+
+    fn set_serving_brokers(&self, brokers: BTreeSet<BrokerId>) {
+        if let Some(replicas) = &self.replicas {
+            replicas.set_serving_brokers(brokers);
+        }
+    }
+
+    fn stalled_since(&self) -> Option<Duration> {
+        self.replicas.as_ref()?.stalled_since()
+    }
+}
+
+#[async_trait]
+impl ReplicaPlacement for Stores {
+    async fn plan(&self, cluster: &Cluster, action: PlacementAction) -> Result<Vec<DiskPlan>, DriverError> {
+        let Some(replicas) = &self.replicas else { return Ok(Vec::new()) };
+        let occasion = if action == PlacementAction::Describe { Occasion::Change } else { Occasion::Balance };
+        let plan = replicas
+            .revise_placement(&self.demand(cluster), &occasion, action != PlacementAction::Balance)
+            .await?;
+        let disks = plan.disks.into_iter().map(|disk| DiskPlan {
+            broker: disk.broker,
+            rack: disk.rack,
+            bytes: disk.used_and_free_bytes.map(|(used, _)| used),
+            free_bytes: disk.used_and_free_bytes.map(|(_, free)| free),
+            planned_bytes: disk.planned_bytes,
+            incoming: disk.incoming.into_iter().map(|(shard, bytes)| (shard.0, bytes)).collect(),
+        });
+        Ok(disks.collect())
+    }
+}
+
+/// Offers the placement to operators, and revises it whenever this broker is the controller.
+pub(crate) fn start_placement(
+    stores: &Arc<Stores>,
+    parts: &LocalShards,
+    broker: &Arc<Broker>,
+    tasks: &mut JoinSet<()>,
+) {
+    if stores.replicas.is_some() {
+        parts.set_replica_placement(Arc::downgrade(stores) as _);
+        tasks.spawn(maintain_placement(Arc::downgrade(stores), parts.clone(), Arc::downgrade(broker)));
+    }
+}
+
+async fn maintain_placement(stores: Weak<Stores>, parts: LocalShards, broker: Weak<Broker>) {
+    let Some(clock) = stores.upgrade().map(|stores| Arc::clone(&stores.env.clock)) else { return };
+    let (mut surveyed_at, log_limit) = (clock.monotonic(), LogLimit::once_per_minute());
+    // All brokers keep these times, so that a new controller need not start them again.
+    let mut changes = BTreeMap::<BrokerId, (bool, Duration)>::new();
+    loop {
+        sleep(phase::until_next_tick(&*clock)).await;
+        let (image, now) = (parts.image.load(), clock.monotonic());
+        let opened =
+            stores.upgrade().and_then(|stores| Some((stores.replicas.clone()?, stores.demand(&image))));
+        let (Some((replicas, shards)), Some(tunables)) =
+            (opened, broker.upgrade().map(|broker| broker.tunables()))
+        else {
+            return;
+        };
+        let last_change = |id: BrokerId| {
+            let is_live = image.broker(id).is_some_and(|broker| broker.is_live());
+            (
+                id,
+                changes
+                    .get(&id)
+                    .copied()
+                    .filter(|(was_live, _)| *was_live == is_live)
+                    .unwrap_or((is_live, now)),
+            )
+        };
+        changes = replicas.brokers().into_iter().map(last_change).collect();
+        if parts.cluster().is_err() || shards.is_empty() {
+            continue;
+        }
+        let liveness = changes.iter().map(|(id, (is_live, since))| (*id, (*is_live, now - *since))).collect();
+        let occasion = match tunables.is_in_maintenance {
+            true => Occasion::Change,
+            false => Occasion::Routine { liveness, repair_after: tunables.repair_after },
+        };
+        if now < surveyed_at + SURVEY_INTERVAL
+            && !replicas.lacks_placement(&shards)
+            && !replicas.have_disks_changed(&occasion)
+        {
+            continue;
+        }
+        surveyed_at = now;
+        match replicas.revise_placement(&shards, &occasion, false).await {
+            Ok(plan) if plan.stranded > 0 && log_limit.allows(now) => tracing::warn!(
+                replicas = plan.stranded,
+                "lost replicas can't be rebuilt; they need a quorum, and another broker with space in a suitable rack"
+            ),
+            Err(error) if log_limit.allows(now) => {
+                tracing::warn!(%error, "the placement of the replicas can't be revised; trying again")
+            }
+            _ => {}
+        }
+    }
+}
