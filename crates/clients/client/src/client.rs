@@ -15,6 +15,7 @@ use crate::{
     Error, Login, Metadata, Result, TokenSource, Topic, TopicPartition,
     backoff::Backoff,
     connection::{Answer, Connection},
+    suspects::{Attempt, Suspects},
 };
 
 /// The maximum time to wait until all partitions of a topic have a leader.
@@ -61,6 +62,7 @@ pub struct Client {
 }
 
 struct SharedClientState {
+    suspects: Suspects,
     env: Env,
     options: Options,
     metadata: Mutex<Arc<Metadata>>,
@@ -73,7 +75,8 @@ impl Client {
     /// Creates a client. It does not connect until the first call.
     pub fn new(env: Env, options: Options) -> Self {
         let id = options.client_id.as_str().into();
-        let inner = SharedClientState { env, options, metadata: Mutex::default() };
+        let inner =
+            SharedClientState { suspects: Suspects::default(), env, options, metadata: Mutex::default() };
         Self {
             inner: Arc::new(inner),
             id,
@@ -165,15 +168,25 @@ impl Client {
         }
     }
 
-    /// Returns a connection to the first reachable bootstrap address, or else to a broker from the cached metadata.
-    #[klamm_env::boxed]
+    /// Returns a connection to the first reachable bootstrap address, or else to a broker from the cached metadata. Addresses that have
+    /// left a request without a response come last.
     pub(crate) async fn any_connection(&self) -> Result<Arc<Connection>> {
+        let (connection, attempt) = Box::pin(self.begin_attempt()).await?;
+        attempt.dismiss();
+        Ok(connection)
+    }
+
+    async fn begin_attempt(&self) -> Result<(Arc<Connection>, Attempt<'_>)> {
         let mut first_error = None;
         let metadata = self.known();
         let advertised = metadata.brokers.values().map(|broker| &broker.address);
-        for address in self.inner.options.bootstrap.iter().chain(advertised) {
+        for address in self.inner.suspects.order(self.inner.options.bootstrap.iter().chain(advertised)) {
+            let attempt = self.inner.suspects.attempt(address);
             match self.connection(address).await {
-                Ok(connection) => return Ok(connection),
+                Ok(connection) => return Ok((connection, attempt)),
+                Err(error) if Some(address) == self.inner.options.bootstrap.first() => {
+                    first_error = Some(error)
+                }
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
@@ -216,7 +229,8 @@ impl Client {
 
     /// Sends a request once to any reachable broker.
     pub(crate) async fn send_to_any<R: Request>(&self, request: &R) -> Result<Answer<R>> {
-        self.any_connection().await?.request(request, i16::MAX, self.timeout()).await
+        let (connection, attempt) = Box::pin(self.begin_attempt()).await?;
+        connection.request(request, i16::MAX, self.timeout()).await.inspect(|_| attempt.dismiss())
     }
 
     /// Returns the backoff for an operation that starts now. Its deadline is the client's timeout.

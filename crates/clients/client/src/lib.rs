@@ -65,6 +65,7 @@ mod refused;
 mod registry;
 mod sender;
 mod share;
+mod suspects;
 mod tail;
 mod transaction;
 mod versions;

@@ -1,6 +1,9 @@
 //! Tests of placement, repair, health and `may-stop`, with the real binary. `sim partial` and `faults` have the partial failures.
 
-use std::{thread::sleep, time::Duration};
+use std::{
+    thread::sleep,
+    time::{Duration, Instant},
+};
 
 use klamm_testing::{Signal, servers::Server};
 use serde_json::Value;
@@ -107,6 +110,18 @@ fn health_and_may_stop_follow_the_replicas() {
     let seeds = site.flags.replace("--cluster", "--seeds");
     one.run(&format!("klamm cluster remove 3 {seeds}"));
     wait_for("3 partitions are short of replicas", overview);
+}
+
+#[test]
+fn a_broker_without_recent_requests_still_lists_one_that_has_just_stopped() {
+    let site = Site::replicated(3);
+    let [one, _two, three] = start_all(&site, "");
+    sleep(Duration::from_secs(6));
+    let stopping = Instant::now();
+    stop(three);
+    let status = || one.run("klamm cluster status -o json");
+    wait_for("\"brokers\": 2", status);
+    assert!(stopping.elapsed() > Duration::from_secs(4));
 }
 
 #[test]

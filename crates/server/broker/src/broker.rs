@@ -120,7 +120,8 @@ pub struct Broker {
     /// On the controller: how far each other broker has read the metadata journal.
     pub followers: MetadataFollowers,
     pub(crate) read_barrier: ReadBarrier,
-    pub(crate) departed: DepartedBrokers,
+    /// The brokers that have just stopped.
+    pub departed: DepartedBrokers,
     pub(crate) request_log: RequestLog,
     pub(crate) requests: RequestCounters,
     pub(crate) traffic: TopicTrafficCounters,

@@ -40,6 +40,7 @@ pub use auth::sessions::LogoutError;
 pub use backup::tables::{TableStore, TableStoreError};
 pub use broker::{Broker, BrokerConfig};
 pub use cluster::calls::CALL_KIND_MIN;
+pub use cluster::departed::DepartedBrokers;
 pub use cluster::faults::{ClusterCondition, ClusterFault, FaultKind};
 pub use cluster::followers::MetadataFollowers;
 pub use cluster::local_shards::{LocalShards, PartitionShard};

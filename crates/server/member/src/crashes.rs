@@ -29,6 +29,14 @@ impl Crashes {
         (image.broker(id)?.registration.incarnation == incarnation && now < at + EVIDENCE_TTL).then_some(at)
     }
 
+    /// Returns the live brokers whose end this broker has not seen.
+    pub(crate) fn survivors(&self, image: &Cluster) -> Vec<BrokerId> {
+        let live = image.brokers().filter(|broker| broker.is_live()).map(|broker| &broker.registration);
+        live.filter(|one| self.detected.get(&one.id).is_none_or(|(ended, _)| *ended != one.incarnation))
+            .map(|one| one.id)
+            .collect()
+    }
+
     /// Returns the time of the latest crash, if that was recently.
     pub(crate) fn latest(&self, now: Duration) -> Option<Duration> {
         self.detected.values().map(|(_, at)| *at).max().filter(|at| now < *at + EVIDENCE_TTL)

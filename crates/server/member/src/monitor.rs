@@ -146,7 +146,8 @@ impl Monitor<'_> {
     fn step(&mut self, now: Duration) -> bool {
         let (common, image) = (self.common, self.common.local_shards.image.load());
         let observed = self.observe(now);
-        let is_stale = observed.has(Symptom::Metadata) || observed.storage_failure().is_some();
+        common.broker.departed.update(&image, now);
+        let running = common.crashes.borrow().survivors(&image);
         let silent = BTreeSet::from_iter(observed.silences_ms.keys().copied());
         let voters = image.replicas(ShardId::CLUSTER).iter().map(|replica| replica.broker).collect();
         let mut standing = common.standing.lock();
@@ -167,7 +168,7 @@ impl Monitor<'_> {
         common.local_shards.set_condition(ClusterCondition {
             faults: standing.faults(now),
             unreliable: &standing.withdrawn(now) | &silent,
-            is_outdated: cause.is_some() && is_stale,
+            is_outdated: standing.is_outdated(&running, now),
         });
         self.update_links(&image, &standing, now);
         standing.wants_store_check(now)

@@ -264,7 +264,7 @@ impl Standing {
         let deadline = match symptom {
             Symptom::Disk | Symptom::Store => onset + self.timeout,
             // These may be the effect of another broker's fault, which is then found first.
-            Symptom::Commit | Symptom::Metadata => onset.max(self.last_serving.1) + self.timeout * 5 / 3,
+            Symptom::Commit | Symptom::Metadata => onset.max(self.last_serving.1) + self.timeout * 3 / 2,
             // The shard moves alone, because it may be damaged.
             _ => return false,
         };

@@ -53,6 +53,6 @@ pub struct ClusterCondition {
     pub faults: Vec<ClusterFault>,
     /// The live brokers that have withdrawn, or miss this broker's probes.
     pub unreliable: BTreeSet<BrokerId>,
-    /// Whether other brokers serve, while this one can't learn which of them lead.
+    /// Whether other brokers may serve, while this one can't learn which of them lead.
     pub is_outdated: bool,
 }

@@ -157,6 +157,16 @@ impl Broker {
         live.into_iter().map(|broker| Node::registered(broker, endpoint)).collect()
     }
 
+    /// Returns the live brokers, and those that have just stopped.
+    pub(crate) fn recent_nodes(&self, endpoint: &Endpoint) -> Vec<Node> {
+        let mut nodes = self.nodes(endpoint);
+        let departed = self.departed.update(&self.local_shards.image.load(), self.env.clock.monotonic());
+        nodes.extend(departed.iter().map(|broker| Node::registered(broker, endpoint)));
+        nodes.sort_by_key(|node| node.id);
+        nodes.dedup_by_key(|node| node.id);
+        nodes
+    }
+
     /// Returns the brokers that are registered, but not live.
     pub(crate) fn fenced_nodes(&self, endpoint: &Endpoint) -> Vec<Node> {
         let image = self.local_shards.image.load();

@@ -82,8 +82,7 @@ pub(crate) async fn handle<'a>(
         port: node.port,
         rack: node.rack.map(Into::into),
     };
-    let brokers =
-        broker.departed.merge_with_live(broker.nodes(&incoming.endpoint), broker.env.clock.monotonic());
+    let brokers = broker.recent_nodes(&incoming.endpoint);
     let cluster_id = broker.local_shards.image.load().id().map(|id| Uuid(id).to_string().into());
     Ok(MetadataResponse {
         brokers: brokers.into_iter().map(node).collect(),

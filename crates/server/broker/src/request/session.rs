@@ -198,8 +198,9 @@ async fn route_request(incoming: &Incoming) -> CompletedRequest {
     // These APIs have no error that sends a client to another broker.
     if matches!(incoming.api, ApiKey::Metadata | ApiKey::FindCoordinator)
         && incoming.broker.local_shards.condition().is_outdated
+        && *incoming.client.name != *snapshot::CLIENT_ID
     {
-        let action = ResponseAction::Close("this broker has withdrawn, and its metadata is stale".to_owned());
+        let action = ResponseAction::Close("its metadata is stale, and other brokers may lead".to_owned());
         return CompletedRequest { action, error: ErrorCode::BROKER_NOT_AVAILABLE };
     }
     if let Some(forwarded) = forward_if_needed(incoming).await {

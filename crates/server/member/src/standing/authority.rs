@@ -31,6 +31,17 @@ impl Standing {
         self.withdrawn_at.is_some_and(|at| now < at + 2 * self.timeout)
     }
 
+    /// Returns whether this broker can't follow the metadata, while it has withdrawn or most of the `running` brokers are out of its reach.
+    pub(crate) fn is_outdated(&self, running: &[BrokerId], now: Duration) -> bool {
+        let Some(Received { report, .. }) = self.gossip.last(self.own) else { return false };
+        let is_beyond_reach = |id: &&BrokerId| {
+            report.silence_of(**id) >= self.timeout && self.gossip.current(**id, now).is_none()
+        };
+        let is_outnumbered = 2 * running.iter().filter(is_beyond_reach).count() > running.len();
+        let is_stale = report.has(if report.is_controller { Symptom::Commit } else { Symptom::Metadata });
+        (is_stale || report.storage_failure().is_some()) && (is_outnumbered || !report.is_serving())
+    }
+
     /// Returns whether this broker, which is fenced, should register again.
     pub(crate) fn may_register(&self, image: &Cluster) -> bool {
         self.cause().is_none_or(|cause| is_needed(image, self.own, cause))

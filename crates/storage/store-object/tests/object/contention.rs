@@ -136,6 +136,7 @@ async fn works_at_one_write_a_second() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto: ./test main"]
 async fn rate_limit_does_not_hide_overwrites() {
     let Some(server) = started(Server::careless_s3) else { return };
     let error = open(&rate_limited_proxy_url(&server)).unwrap().check().await.unwrap_err();

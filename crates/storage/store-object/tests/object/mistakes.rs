@@ -145,6 +145,7 @@ async fn gcs() {
 }
 
 #[tokio::test]
+#[ignore = "needs moto: ./test main"]
 async fn a_store_without_conditional_puts_is_refused() {
     let Some(server) = started(Server::careless_s3) else { return };
     let store = open(&server.url(), &environment()).unwrap();
