@@ -13,7 +13,11 @@
 #[cfg(test)]
 mod tests;
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use klamm_model::{BrokerId, ShardId};
 
@@ -59,7 +63,8 @@ pub enum OwnerPreference {
     OneOf(Vec<BrokerId>),
 }
 
-/// Returns the shards that get a new owner, sorted by id. At most `moves_max` of them move only to improve the balance.
+/// Returns the shards that get a new owner, sorted by id. At most `moves_max` of them move only to improve the balance; a chain of
+/// moves toward an idle broker counts as one.
 ///
 /// If all brokers are leaving, they keep their shards. The running time is proportional to shards * brokers * moves: 1,000 shards on 100
 /// brokers take about half a millisecond for each move, and 2 ms in total if no shard has an owner.
@@ -201,8 +206,32 @@ impl<'a> Plan<'a> {
     /// Applies the best move repeatedly, until no move is worthwhile or `moves_max` is reached.
     fn balance(&mut self, moves_max: usize) {
         for _ in 0..moves_max {
-            let Some((item, to)) = self.best_move() else { return };
+            let Some((item, to)) = self.best_move() else { return self.shift_toward_idle_broker() };
             self.assign_to(item, to);
+        }
+    }
+
+    /// Gives a shard to a broker without one, by the shortest chain of allowed moves that starts at a broker with several.
+    fn shift_toward_idle_broker(&mut self) {
+        let mut queue = VecDeque::from_iter((0..self.nodes.len()).filter(|node| self.nodes[*node].load == 0));
+        let mut handed_on = BTreeMap::new();
+        while let Some(to) = queue.pop_front() {
+            for (item, shard) in
+                self.items.iter().enumerate().filter(|(_, shard)| shard.allowed.contains(&to))
+            {
+                let Some(mut from) = shard.node.filter(|from| !handed_on.contains_key(from)) else {
+                    continue;
+                };
+                handed_on.insert(from, (item, to));
+                if self.nodes[from].load > shard.weight + self.slack {
+                    while let Some(&(item, to)) = handed_on.get(&from) {
+                        self.assign_to(item, to);
+                        from = to;
+                    }
+                    return;
+                }
+                queue.push_back(from);
+            }
         }
     }
 

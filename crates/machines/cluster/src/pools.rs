@@ -117,15 +117,18 @@ impl Cluster {
         replicas.is_empty() || 2 * self.in_sync(replicas).count() > replicas.len()
     }
 
-    /// Returns true if a shard that is in use has a replica on this broker, and no majority on the other live ones.
+    /// Returns true if a majority of a shard's replicas is on other live brokers than this one.
+    pub fn has_quorum_without(&self, shard: ShardId, broker: BrokerId) -> bool {
+        2 * self.live_replicas(shard).filter(|other| *other != broker).count() > self.replicas(shard).len()
+    }
+
+    /// Returns true if a shard that is in use has a replica on this broker, and no quorum without it.
     pub fn completes_a_quorum(&self, broker: BrokerId) -> bool {
-        self.shards().filter(|(_, shard)| shard.partitions > 0 || shard.role == ShardRole::Groups).any(
-            |(id, _)| {
-                let others = self.live_replicas(id).filter(|other| *other != broker).count();
-                let replicas = self.replicas(id);
-                replicas.iter().any(|replica| replica.broker == broker) && 2 * others <= replicas.len()
-            },
-        )
+        let mut used =
+            self.shards().filter(|(_, shard)| shard.partitions > 0 || shard.role == ShardRole::Groups);
+        used.any(|(id, _)| {
+            self.replicas(id).iter().any(|one| one.broker == broker) && !self.has_quorum_without(id, broker)
+        })
     }
 
     fn live_replicas(&self, shard: ShardId) -> impl Iterator<Item = BrokerId> {

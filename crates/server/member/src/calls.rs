@@ -11,7 +11,7 @@ use klamm_cluster::{IdTaken, Registration};
 use klamm_env::ClockAgreement;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{BrokerId, Epoch, FormatLevel, Replica, ShardId, Slot, record_format_level_use};
-use klamm_peer::{Repeated, WireEncoding};
+use klamm_peer::{Raw, Repeated, WireEncoding};
 use prost::Message;
 
 use crate::standing::report::Reports;
@@ -43,6 +43,8 @@ klamm_peer::calls! {
         ReportReplicas = 9: Repeated<(ShardId, Vec<Replica>)> => (),
         /// To every broker: exchange reports. Releases up to 0.1.3 refuse it.
         Probe = 10: Reports => Reports,
+        /// Returns the request, as a test of bandwidth. Releases up to 0.1.3 refuse it.
+        Echo = 11: Raw => Raw,
     }
 }
 

@@ -80,7 +80,7 @@ impl MemberContext {
         self.peers.request(call, &address, request, within).await
     }
 
-    fn address_of(&self, id: BrokerId) -> Result<PeerAddress, PeerError> {
+    pub(crate) fn address_of(&self, id: BrokerId) -> Result<PeerAddress, PeerError> {
         let image = self.local_shards.image.load();
         let broker = image.broker(id).ok_or(PeerError::NotSent(Unreachable::UnknownBroker(id)))?;
         Ok(PeerAddress { id, address: broker.registration.peer.clone() })
@@ -103,6 +103,9 @@ impl MemberContext {
         let image = self.local_shards.image.load();
         let waits = self.local_shards.commit_waits().into_iter();
         let waits = waits.filter(|(id, _)| !id.is_single() && image.has_quorum_in_sync(*id));
+        // A group also waits while its shard loads, or has another owner.
+        let led = self.stores.disks().into_iter().flat_map(|disks| disks.stalled_groups());
+        let waits = waits.chain(led.filter(|(id, _)| image.has_quorum_without(*id, self.id)));
         waits
             .map(|(_, since)| since)
             .chain(self.local_shards.proxy_waits_since(self.env.clock.monotonic()))

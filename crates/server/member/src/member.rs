@@ -273,9 +273,9 @@ impl Member {
         let mut member = Self { state: Arc::clone(&state), tasks: Vec::new(), server };
         let tasks = &mut member.tasks;
         if member.server.is_some() {
-            let state = Arc::clone(&state);
+            let (state, me) = (Arc::clone(&state), me.clone());
             tasks.push(tokio::spawn(async move {
-                tokio::join!(monitor::run(&state.common), monitor::release_on_withdrawal(&state.common));
+                tokio::join!(monitor::run(&state.common, me), monitor::release_on_withdrawal(&state.common));
             }));
         }
         let first = match &role {

@@ -5,15 +5,15 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use klamm_broker::ClusterCondition;
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_model::{BrokerId, ShardId, StorageClass};
-use klamm_peer::{PeerError, phase};
+use klamm_peer::{Member, PeerError, Peers, Raw, phase};
 use tokio::time::sleep;
 
 use crate::{
-    calls::{CheckStores, Probe},
+    calls::{CheckStores, Echo, Probe},
     common::MemberContext,
     standing::{
         Roles, Standing,
@@ -25,6 +25,10 @@ use crate::{
 const REPORTED_SILENCE_MIN: Duration = Duration::from_millis(600);
 /// The shortest time between two checks of the stores.
 const STORE_CHECK_INTERVAL: Duration = Duration::from_millis(700);
+const BANDWIDTH_TEST_INTERVAL: Duration = Duration::from_secs(10);
+/// A test of the bandwidth sends and receives these bytes within this time, plus round trips for TCP's slow start.
+const BANDWIDTH_TEST: (usize, Duration) = (2 << 20, Duration::from_secs(2));
+const SLOW_START_ROUND_TRIPS: u32 = 20;
 
 struct Link {
     responded_at: Duration,
@@ -44,12 +48,16 @@ struct Monitor<'a> {
     common: &'a MemberContext,
     links: BTreeMap<BrokerId, Link>,
     stores: StoreChecks,
+    /// The start of the last test of the bandwidth, if it failed.
+    slow_since: Option<Duration>,
 }
 
 /// Maintains this broker's standing for as long as the member runs.
-pub(crate) async fn run(common: &MemberContext) {
-    let mut monitor = Monitor { common, links: BTreeMap::new(), stores: StoreChecks::default() };
+pub(crate) async fn run(common: &MemberContext, me: Member) {
+    let mut monitor =
+        Monitor { common, links: BTreeMap::new(), stores: StoreChecks::default(), slow_since: None };
     let (mut probes, mut checks) = (FuturesUnordered::new(), FuturesUnordered::new());
+    let (mut transfers, mut next_transfer) = (FuturesUnordered::new(), Duration::ZERO);
     loop {
         let now = common.env.clock.monotonic();
         let wants_check = monitor.step(now);
@@ -62,11 +70,21 @@ pub(crate) async fn run(common: &MemberContext) {
             monitor.stores.pending_since.get_or_insert(now);
             checks.push(common.stores.find_unreachable());
         }
+        if !matches!(
+            common.standing.lock().withdrawal(),
+            Some(Symptom::Commit | Symptom::Metadata | Symptom::Bandwidth)
+        ) {
+            monitor.slow_since = None;
+        } else if transfers.is_empty() && now >= next_transfer {
+            next_transfer = now + BANDWIDTH_TEST_INTERVAL;
+            transfers.push(lacks_bandwidth(common, me.clone()).map(move |is_slow| is_slow.then_some(now)));
+        }
         let mut tick = std::pin::pin!(sleep(phase::until_next_tick(&*common.env.clock)));
         loop {
             tokio::select! { biased;
                 Some((id, has_responded)) = probes.next() => monitor.on_probed(id, has_responded),
                 Some(failed) = checks.next() => monitor.stores.on_checked(failed),
+                Some(failed_at) = transfers.next() => monitor.slow_since = failed_at,
                 () = &mut tick => break,
             }
         }
@@ -90,6 +108,21 @@ async fn probe(common: &MemberContext, id: BrokerId, wants_check: bool) -> (Brok
     };
     common.standing.lock().gossip.receive(reports, common.env.clock.monotonic());
     (id, true)
+}
+
+/// Returns whether the controller responds to a small call, but not in time to a large one. The test has a connection of its own.
+async fn lacks_bandwidth(common: &MemberContext, me: Member) -> bool {
+    let controller = common.local_shards.image.load().controller().filter(|id| *id != common.id);
+    let Some(Ok(address)) = controller.map(|id| common.address_of(id)) else { return false };
+    let ((bytes, limit), started) = (BANDWIDTH_TEST, common.env.clock.monotonic());
+    if common.call(Echo, address.id, &Raw(Default::default()), limit).await.is_err() {
+        return false;
+    }
+    let limit = limit + common.env.clock.monotonic().saturating_sub(started) * SLOW_START_ROUND_TRIPS;
+    Peers::new(common.env.clone(), me)
+        .request(Echo, &address, &Raw(vec![0; bytes].into()), limit)
+        .await
+        .is_err()
 }
 
 /// Serves another broker's probe.
@@ -187,12 +220,15 @@ impl Monitor<'_> {
     }
 
     fn observe(&self, now: Duration) -> Report {
-        let (common, failures) = (self.common, self.common.host.failures());
+        let (common, mut failures) = (self.common, self.common.host.failures());
+        // A broker that is cut off may not know that its shards have moved.
+        failures.retain(|_, _| !common.local_shards.is_cut_off());
         let onsets = [
             (Symptom::Disk, common.stores.disks().and_then(|disks| disks.stalled_since())),
             (Symptom::Store, self.stores.pending_since),
             (Symptom::Commit, common.commits_wait_since()),
             (Symptom::Metadata, *common.reads_metadata_since.lock()),
+            (Symptom::Bandwidth, self.slow_since),
             (Symptom::Load, failures.values().flatten().min().copied()),
         ];
         let lasting = onsets.into_iter().filter_map(|(symptom, onset)| {

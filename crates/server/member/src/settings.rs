@@ -133,6 +133,8 @@ pub trait Disks: Send + Sync {
     fn set_serving_brokers(&self, brokers: BTreeSet<BrokerId>);
     /// Returns the monotonic time since which this broker's disk has completed none of its pending writes.
     fn stalled_since(&self) -> Option<Duration>;
+    /// Returns the Raft groups that this broker leads and that commit nothing, each with the monotonic time at which that began.
+    fn stalled_groups(&self) -> Vec<(ShardId, Duration)>;
 }
 
 /// Opens the stores of shards, and reports on their state.

@@ -36,7 +36,7 @@ use self::{
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// How long a withdrawn broker must be free of symptoms. The count of withdrawals starts again after `BACKOFF_MAX` of service.
 const RETURN_BACKOFF: Backoff = Backoff::exponential(Duration::from_secs(2), BACKOFF_MAX);
-/// The same after slow commits. They show only under load, so each return is an experiment on the clients.
+/// The same after slow commits. Their cause may show only under load, so a return is an experiment on the clients.
 const UNVERIFIED_RETURN_BACKOFF: Backoff = Backoff::exponential(Duration::from_secs(30), BACKOFF_MAX);
 /// How long a shared failure still explains symptoms after its end. A call from that time may wait for its deadline of 10 s.
 const SHARED_FAILURE_AFTERMATH: Duration = Duration::from_secs(12);
@@ -153,7 +153,9 @@ impl Standing {
             Phase::Withdrawn { .. } if !clique.contains(&self.own) => {
                 own.report.storage_failure().or(Some(Symptom::Link))
             }
-            Phase::Withdrawn { .. } => Some(Symptom::Metadata).filter(|symptom| own.report.has(*symptom)),
+            Phase::Withdrawn { .. } => {
+                [Symptom::Bandwidth, Symptom::Metadata].into_iter().find(|symptom| own.report.has(*symptom))
+            }
             _ if clique.iter().any(|other| self.is_link_down(own, *other)) => Some(Symptom::Link),
             _ => self.root_symptom(now).filter(|symptom| self.is_at_fault(own, *symptom, now)),
         };
@@ -278,6 +280,9 @@ impl Standing {
     /// Returns whether this broker should check its remote stores, as a suspect or as a witness.
     pub(crate) fn wants_store_check(&self, now: Duration) -> bool {
         self.root_symptom(now).is_some()
-            || self.gossip.last(self.own).is_some_and(|own| !own.report.symptoms_ms.is_empty())
+            || self
+                .gossip
+                .last(self.own)
+                .is_some_and(|own| STORAGE_SYMPTOMS.iter().any(|symptom| own.report.has(*symptom)))
     }
 }

@@ -10,6 +10,7 @@
 //! early_ack         `acks=1`: signals a journal entry when the leader has written it
 //! router, replicas  routes calls to a group, even without a local replica; reports which replicas are in sync
 //! readiness         whether this broker's replicas have caught up
+//! stalls            whether the disk, or a group that this broker leads, makes no progress
 //! group             one replica: finds the leader, proposes, reads
 //! snapshot_install  InstallSnapshot on a follower: copies the values that it lacks
 //! pipeline          AppendEntries on the leader, several in flight; follower: processes them in order
@@ -100,6 +101,7 @@ mod shard;
 mod single;
 mod snapshot_install;
 mod staged_snapshot;
+mod stalls;
 mod state;
 mod survivor;
 #[cfg(test)]
@@ -112,12 +114,12 @@ mod verification_progress;
 mod watching;
 mod wire;
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_env::{Env, Listener, MemoryPool, Net};
-use klamm_model::{BrokerId, ShardId, Slot};
+use klamm_model::{BrokerId, ShardId};
 use klamm_peer::{PeerServer, SharedPort};
 use klamm_store::{Backend, Blobs, ConnectError, Driver, Pace, Replication, ShardStore};
 use parking_lot::Mutex;
@@ -193,8 +195,8 @@ pub struct Replicas {
     tasks: Vec<JoinHandle<()>>,
     server: Mutex<Option<PeerServer>>,
     port: SharedPort,
-    /// The first slot of the shared log that was not durable, and when that was first seen.
-    stall: Mutex<Option<(Slot, Duration)>>,
+    /// The position at which each log waited at the last poll, and since when.
+    stalls: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
 }
 
 /// Opens the replicas in a directory that no other process uses. `log` is the store for [`SHARED_LOG_SHARD_ID`] in that directory. The other brokers
@@ -231,7 +233,7 @@ pub async fn open(
         tokio::spawn(klamm_env::chained(Arc::clone(&node).report_pressure())),
         tokio::spawn(Arc::clone(&node).run_scrub()),
     ];
-    Ok(Arc::new(Replicas { node, shards: Arc::default(), tasks, server, port, stall: Mutex::default() }))
+    Ok(Arc::new(Replicas { node, shards: Arc::default(), tasks, server, port, stalls: Mutex::default() }))
 }
 
 impl Replicas {
@@ -274,14 +276,6 @@ impl Replicas {
             disks.iter().filter_map(|disk| Some(cluster.nodes.get(disk)?.broker)).collect();
         brokers.sort_unstable();
         brokers
-    }
-
-    /// Returns the monotonic time of the first call since which this disk has completed none of its pending writes.
-    pub fn stalled_since(&self) -> Option<Duration> {
-        let (log, mut stall) = (&self.node.storage.log, self.stall.lock());
-        let durable = log.durable();
-        stall.take_if(|(slot, _)| *slot != durable);
-        (durable < log.next_slot()).then(|| stall.get_or_insert((durable, self.node.env.clock.monotonic())).1)
     }
 
     /// Returns whether the cluster is known and has no disk of `broker`.

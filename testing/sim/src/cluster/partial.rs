@@ -31,7 +31,7 @@ const OUTAGE_MS_MAX: u64 = 10_000;
 /// The time at the end of a fault in which no shard may move.
 const STABLE_MS: u64 = 6000;
 /// A producer looks for another leader after this time.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A caller and a callee. Brokers are numbered from the controller on.
 type Link = (usize, usize);
@@ -110,7 +110,7 @@ impl Scenario {
     fn limits(&self) -> (u64, u64) {
         match &self.fault {
             Fault::FlappingLinks(..) => (60_000, 5 * SHARDS),
-            Fault::SlowLink(_) => (25_000, 2 * SHARDS),
+            Fault::SlowLink(_) => (43_000, SHARDS),
             Fault::Storage(_) if !self.has_majority() => (15_000, 0),
             _ => (20_000, 3 * SHARDS),
         }
@@ -261,7 +261,6 @@ impl World<'_> {
             Fault::Links(links) | Fault::FlappingLinks(links, _) => block(links),
             Fault::SlowLink(victim) => {
                 self.machines[number(victim)].uplink.limit(is_on.then_some(250_000));
-                self.seen.record_bytes.set(if is_on { 300_000 } else { 0 });
             }
             Fault::Storage(victims) => {
                 for machine in victims.iter().map(|victim| &self.machines[number(victim)]) {
@@ -271,8 +270,8 @@ impl World<'_> {
             Fault::StrandedController => {
                 block(&[(0, 1), (0, 2), (1, 0), (2, 0)]);
                 match is_on {
-                    true => self.sim.partition("client", format!("broker{controller}")),
-                    false => self.sim.repair("client", format!("broker{controller}")),
+                    true => self.sim.hold("client", format!("broker{controller}")),
+                    false => self.sim.release("client", format!("broker{controller}")),
                 }
             }
         }
@@ -289,6 +288,12 @@ impl World<'_> {
             let is_on =
                 !matches!(fault, Fault::FlappingLinks(_, [down, up]) if elapsed % (down + up) >= *down);
             self.apply(fault, controller, is_on);
+            // Large records are costly to simulate, so they stop once the broker should have withdrawn.
+            self.seen.record_bytes.set(if matches!(fault, Fault::SlowLink(_)) && elapsed < 12_000 {
+                300_000
+            } else {
+                0
+            });
             self.run_for(100)?;
             outage_ms = outage_ms.max(self.outage_ms().min(elapsed));
             if elapsed < duration_ms - STABLE_MS {

@@ -244,3 +244,15 @@ fn a_joining_or_leaving_broker_moves_only_its_share() {
         assert_eq!(moved, own, "seed {seed}, broker {gone} goes");
     }
 }
+
+#[test]
+fn an_idle_broker_gets_a_shard_through_a_chain_of_moves() {
+    let brokers = [1, 2, 3].map(|id| Broker { id, rack: None, is_leaving: false });
+    let shards = [(1, 1, [1, 2]), (2, 1, [1, 2]), (3, 2, [2, 3])].map(|(id, owner, allowed)| Shard {
+        id: ShardId(id),
+        load: 1,
+        owner: Some(owner),
+        prefers: Some(OwnerPreference::OneOf(allowed.into())),
+    });
+    assert_eq!(assign(&brokers, &shards, 1), [(ShardId(1), 2), (ShardId(3), 3)]);
+}

@@ -13,7 +13,7 @@ use klamm_peer::{Call as _, PeerHandler, Refusal, Repeated, UnknownKind, serve};
 use super::State;
 use crate::{
     calls::{
-        CheckStores, CheckStoresResponse, Heartbeat, HeartbeatResponse, Kind, Leave, Prepare, Probe,
+        CheckStores, CheckStoresResponse, Echo, Heartbeat, HeartbeatResponse, Kind, Leave, Prepare, Probe,
         Register, Release, ReportReplicas, ReportServing, SendHeartbeat, Succeed,
     },
     controller::Controller,
@@ -92,6 +92,7 @@ impl CallHandler {
                 from,
                 Probe::decode_request(input)?,
             ))),
+            Kind::Echo => Ok(Echo::encode_response(&Echo::decode_request(input)?)),
             Kind::CheckStores => serve(CheckStores, input, |()| self.check_stores()).await,
             Kind::ReportReplicas => {
                 serve(ReportReplicas, input, |Repeated(replicas)| self.set_replicas(replicas)).await

@@ -16,6 +16,7 @@ impl Symptom {
             Self::Metadata => "can't read the metadata",
             Self::Load => "can't load a shard",
             Self::Link => "has a broken link",
+            Self::Bandwidth => "has a slow network link",
             Self::Fenced => "was fenced",
         }
     }

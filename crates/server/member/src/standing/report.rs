@@ -22,6 +22,8 @@ pub(crate) enum Symptom {
     Link = 5,
     /// The controller has fenced it.
     Fenced = 6,
+    /// It has failed a test of its bandwidth, after it withdrew for slowness.
+    Bandwidth = 7,
 }
 
 /// One broker's observations. All durations end at the moment at which it made the report.
@@ -46,7 +48,7 @@ pub(crate) struct Report {
     /// The time since the last response, for each peer that misses probes.
     #[prost(btree_map = "int32, uint64", tag = "7")]
     pub(crate) silences_ms: BTreeMap<BrokerId, u64>,
-    /// The duration of each current [`Symptom`] of storage.
+    /// The duration of each current [`Symptom`].
     #[prost(btree_map = "int32, uint64", tag = "8")]
     pub(crate) symptoms_ms: BTreeMap<i32, u64>,
     /// The time since the start of the last check that the remote stores passed.

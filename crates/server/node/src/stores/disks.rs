@@ -14,7 +14,7 @@ use klamm_broker::{
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::LogLimit;
 use klamm_member::Disks;
-use klamm_model::{BrokerId, FormatLevel};
+use klamm_model::{BrokerId, FormatLevel, ShardId};
 use klamm_peer::phase;
 use klamm_store::DriverError;
 use klamm_store_raft::{Occasion, ShardDemand};
@@ -57,6 +57,10 @@ impl Disks for Stores {
         if let Some(replicas) = &self.replicas {
             replicas.set_serving_brokers(brokers);
         }
+    }
+
+    fn stalled_groups(&self) -> Vec<(ShardId, Duration)> {
+        self.replicas.iter().flat_map(|replicas| replicas.stalled_groups()).collect()
     }
 
     fn stalled_since(&self) -> Option<Duration> {
