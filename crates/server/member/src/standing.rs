@@ -78,6 +78,8 @@ pub(crate) struct Standing {
     last_serving: (BTreeSet<BrokerId>, Duration),
     /// The last time at which each symptom was too common to be one broker's fault.
     shared_at: BTreeMap<Symptom, Duration>,
+    /// The last time at which commits were still slow after their broker had withdrawn.
+    slowness_moved_at: Option<Duration>,
 }
 
 impl Standing {
@@ -92,6 +94,7 @@ impl Standing {
             withdrawn_at: None,
             last_serving: Default::default(),
             shared_at: BTreeMap::new(),
+            slowness_moved_at: None,
         }
     }
 
@@ -120,6 +123,9 @@ impl Standing {
         }
         if let Some(symptom) = self.root_symptom(now).filter(|symptom| self.is_shared(*symptom, roles, now)) {
             self.shared_at.insert(symptom, now);
+        }
+        if self.has_slowness_moved(now) {
+            self.slowness_moved_at = Some(now);
         }
         let is_alone = self.gossip.present(now).count() == 1;
         let controller = roles.controller.and_then(|id| self.gossip.current(id, now));
@@ -246,8 +252,19 @@ impl Standing {
         match symptom {
             // One broker that reaches the stores can serve all shards.
             Symptom::Store => affected == present,
+            Symptom::Commit if self.slowness_moved_at.is_some_and(|at| now < at + BACKOFF_MAX) => true,
             _ => 2 * affected.len() > present.len() || !roles.has_quorum(&present),
         }
+    }
+
+    /// Returns whether slow commits have followed their shards to another broker. Then the store or the load is their cause.
+    fn has_slowness_moved(&self, now: Duration) -> bool {
+        let is_slow = |last: &Received| {
+            last.onset(Symptom::Commit)
+                .is_some_and(|onset| last.made_at >= onset.max(self.last_serving.1) + self.timeout)
+        };
+        self.gossip.present(now).any(|last| last.report.withdrawal() == Some(Symptom::Commit))
+            && self.gossip.present(now).any(|last| last.report.is_serving() && is_slow(last))
     }
 
     /// Returns the time until which a shared failure explains a symptom.

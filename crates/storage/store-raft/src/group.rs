@@ -2,7 +2,7 @@
 //! group's leader when necessary.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     ops::Range,
     sync::{
         Arc, Weak,
@@ -35,6 +35,7 @@ use crate::{
     error::{ReplicaError, closed},
     group_log::GroupLog,
     invariants::CheckedStorage,
+    lag::Lag,
     machine::{GroupStateMachine, ValueStorage},
     network::RaftClientFactory,
     pieces::StoredValue,
@@ -88,6 +89,8 @@ pub(crate) struct Group {
     purge_requested: Mutex<Option<u64>>,
     /// When this broker last requested leadership.
     leadership_requested: Mutex<Option<Duration>>,
+    /// The followers' lags, while this replica leads.
+    pub(crate) lags: Mutex<BTreeMap<u64, Lag>>,
     pub(crate) bar: Mutex<LeadershipBar>,
     pub(crate) bootstrapped: OnceCell<()>,
     /// The values copied so far for a snapshot that is being received from the leader.
@@ -146,6 +149,7 @@ impl Group {
             leader_heard: Default::default(),
             purge_requested: Default::default(),
             leadership_requested: Default::default(),
+            lags: Default::default(),
             bar: Default::default(),
             bootstrapped: Default::default(),
             staged: Default::default(),

@@ -69,6 +69,7 @@ mod group_log;
 mod heartbeats;
 mod invariants;
 mod joining;
+mod lag;
 mod leadership;
 mod log;
 mod machine;

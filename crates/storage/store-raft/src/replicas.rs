@@ -92,8 +92,10 @@ impl Group {
     /// Returns each voter's disk and sync status. Returns None on a follower, because only the leader knows which voters are in sync.
     pub(crate) fn voters(&self) -> Option<Vec<(u64, Replica)>> {
         if !self.is_leader() {
+            self.lags.lock().clear();
             return None;
         }
+        let now = self.connections().ok()?.clock.monotonic();
         let metrics = self.raft.metrics().borrow_watched().clone();
         let (replication, heartbeat) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
         let last = metrics.last_log_index.unwrap_or_default();
@@ -107,11 +109,13 @@ impl Group {
                 .is_some_and(|at| at.elapsed() < IN_SYNC_SILENCE_MAX);
             let lag_bytes = |matched| self.machine.log.index.lock().entry_bytes_after(matched);
             // A replica that has lost entries matches nothing, until the leader has found the end of its log.
-            let keeps_up = is_heard
-                && matched.is_some_and(|matched| {
-                    matched + IN_SYNC_LAG_ENTRIES_MAX >= last
-                        && lag_bytes(matched).is_some_and(|bytes| bytes <= IN_SYNC_LAG_BYTES_MAX)
-                });
+            let keeps_up =
+                self.lags.lock().entry(disk).or_default().keeps_up(matched.unwrap_or_default(), last, now)
+                    && is_heard
+                    && matched.is_some_and(|matched| {
+                        matched + IN_SYNC_LAG_ENTRIES_MAX >= last
+                            && lag_bytes(matched).is_some_and(|bytes| bytes <= IN_SYNC_LAG_BYTES_MAX)
+                    });
             (disk, Replica { broker: info.broker, is_in_sync: disk == metrics.id || keeps_up })
         };
         Some(voters.map(replica).collect())

@@ -31,32 +31,32 @@ pub(crate) struct MayStopArgs {
 }
 
 /// Sends a request to the controller, or else to another broker that supports it. Returns None if none does.
-async fn call(client: &Client, request: Request) -> Result<Option<Response>, CliError> {
+async fn call(client: &Client, request: Request) -> klamm_client::Result<Option<Vec<u8>>> {
     let (metadata, client) = (client.refresh(Some(&[]), false).await?, client.with_id(CLIENT_ID));
     let mut brokers = Vec::from_iter(metadata.brokers.keys().copied());
     brokers.sort_by_key(|id| *id != metadata.controller);
     let mut result = Ok(None);
     for id in brokers {
         match client.call_extension(id, API, vec![request.encode_to_vec().into()], CALL_TIMEOUT).await {
-            Ok(Some(body)) => {
-                let mut response = Response::decode(body).map_err(CliError::failed)?;
-                return response
-                    .error
-                    .take()
-                    .map_or(Ok(Some(response)), |error| Err(CliError::failed(error)));
-            }
+            Ok(Some(body)) => return Ok(Some(body.into())),
             Ok(None) => {}
-            Err(error) => result = Err(error.into()),
+            Err(error) => result = Err(error),
         }
     }
     result
+}
+
+fn decode(body: Option<Vec<u8>>) -> Result<Option<Response>, CliError> {
+    let Some(body) = body else { return Ok(None) };
+    let mut response = Response::decode(&body[..]).map_err(CliError::failed)?;
+    response.error.take().map_or(Ok(Some(response)), |error| Err(CliError::failed(error)))
 }
 
 pub(super) async fn placement(
     client: &Client,
     action: PlacementAction,
 ) -> Result<Option<Response>, CliError> {
-    call(client, Request { placement: Some(action.into()), may_stop: None }).await
+    decode(call(client, Request { placement: Some(action.into()), may_stop: None }).await?)
 }
 
 pub(super) async fn may_stop(
@@ -66,7 +66,13 @@ pub(super) async fn may_stop(
     let clock = &client.env().clock;
     let deadline = clock.monotonic() + Duration::from_secs((*wait).into());
     let StopVerdict { blockers, warnings } = loop {
-        let response = call(client, Request { may_stop: Some(*broker), placement: None }).await?;
+        let response = match call(client, Request { may_stop: Some(*broker), placement: None }).await {
+            Err(error) if error.is_retriable() && clock.monotonic() < deadline => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            response => decode(response?)?,
+        };
         let verdict =
             response.and_then(|response| response.verdict).ok_or_else(|| CliError::failed(UNSUPPORTED))?;
         if verdict.blockers.is_empty() || clock.monotonic() >= deadline {

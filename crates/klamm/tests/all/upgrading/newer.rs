@@ -64,7 +64,7 @@ fn check_data_directory(site: &Site, journal: &str) {
     broker.run("seq 1 3 | klamm produce numbers -q");
     stop(broker);
     let changes: [(&str, FileEdit); 3] = [
-        ("format", |path| fs::write(path, "klamm data format 5\n").unwrap()),
+        ("format", |path| fs::write(path, "klamm data format 6\n").unwrap()),
         (journal, |path| drop(append(path, |last| with_header_byte(last, 4, 2)))),
         (journal, |path| drop(append(path, |last| with_header_byte(last, 5, 9)))),
     ];

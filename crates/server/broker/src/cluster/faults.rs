@@ -51,7 +51,7 @@ pub struct ClusterFault {
 pub struct ClusterCondition {
     /// The current faults of all brokers.
     pub faults: Vec<ClusterFault>,
-    /// The live brokers that have withdrawn, or miss this broker's probes.
+    /// The brokers that have withdrawn, or miss this broker's probes.
     pub unreliable: BTreeSet<BrokerId>,
     /// Whether other brokers may serve, while this one can't learn which of them lead.
     pub is_outdated: bool,

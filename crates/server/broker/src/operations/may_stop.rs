@@ -46,7 +46,8 @@ fn judge(
     in_sync_min: impl Fn(&Topic) -> usize,
 ) -> StopVerdict {
     let mut verdict = StopVerdict::default();
-    if image.broker(id).is_some_and(|broker| !broker.is_live()) {
+    // A broker that has withdrawn is fenced, but its replicas still vote.
+    if image.broker(id).is_some_and(|broker| !broker.is_live()) && !condition.unreliable.contains(&id) {
         return verdict;
     }
     // A broker that is drained may be about to stop too.

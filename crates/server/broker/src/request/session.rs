@@ -193,13 +193,21 @@ fn request_span(incoming: &Incoming) -> Span {
     trace_span!("request", otel.name = api, otel.kind = "server", version = incoming.version, client, %address, error = Empty, otel.status_code = Empty)
 }
 
+/// Returns whether a broker with stale metadata should close the connection. These APIs have no error that sends a client elsewhere.
+fn must_turn_away(incoming: &Incoming) -> bool {
+    let shards = &incoming.broker.local_shards;
+    let is_affected = match incoming.api {
+        ApiKey::Metadata | ApiKey::FindCoordinator => true,
+        // A client that gets this far spends its retries here. But no other broker can serve a single replica.
+        ApiKey::ApiVersions => !shards.shards().keys().any(|id| id.is_single()),
+        _ => false,
+    };
+    is_affected && shards.condition().is_outdated && *incoming.client.name != *snapshot::CLIENT_ID
+}
+
 /// Forwards the request to the controller, or handles it with state that is known to be current.
 async fn route_request(incoming: &Incoming) -> CompletedRequest {
-    // These APIs have no error that sends a client to another broker.
-    if matches!(incoming.api, ApiKey::Metadata | ApiKey::FindCoordinator)
-        && incoming.broker.local_shards.condition().is_outdated
-        && *incoming.client.name != *snapshot::CLIENT_ID
-    {
+    if must_turn_away(incoming) {
         let action = ResponseAction::Close("its metadata is stale, and other brokers may lead".to_owned());
         return CompletedRequest { action, error: ErrorCode::BROKER_NOT_AVAILABLE };
     }

@@ -29,8 +29,8 @@ pub struct Topology {
     pub under_replicated: usize,
     /// The number of partitions with fewer replicas than their factor, because the cluster has too few brokers.
     pub short_of_replicas: usize,
-    /// The number of partitions in each shard that has a leader, and whether a majority of its replicas is in sync.
-    pub led_shards: BTreeMap<u32, (usize, bool)>,
+    /// The number of partitions in each shard that has a leader, and of those whose writes lack in-sync replicas.
+    pub led_shards: BTreeMap<u32, (usize, usize)>,
     /// The faults that the brokers have reported to each other.
     pub faults: Vec<ClusterFault>,
 }
@@ -66,6 +66,7 @@ impl Broker {
                 continue;
             }
             topology.topics += 1;
+            let replicas_min = self.tunables().log.with(&topic.configs).replicas_min;
             topology.partitions += topic.partitions.len();
             for (index, location) in (0..).zip(&topic.partitions) {
                 let (leader, lacks_replica) = *shards.entry(location.shard).or_insert_with(|| {
@@ -83,11 +84,11 @@ impl Broker {
                 match leader {
                     Some(leader) => {
                         *leaders.entry(leader).or_default() += 1;
-                        topology
-                            .led_shards
-                            .entry(shard.0)
-                            .or_insert_with(|| (0, image.has_quorum_in_sync(shard)))
-                            .0 += 1;
+                        let (led, unwritable) = topology.led_shards.entry(shard.0).or_default();
+                        let replicas = image.replicas(shard);
+                        let needed = replicas_min.max(replicas.len() / 2 + 1).min(replicas.len());
+                        *led += 1;
+                        *unwritable += usize::from(image.in_sync(replicas).count() < needed);
                     }
                     None => topology.offline += 1,
                 }

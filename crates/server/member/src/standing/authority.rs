@@ -13,7 +13,12 @@ use crate::timing::SUSPECT_BROKER_AFTER;
 
 /// Returns whether a withdrawn broker must stay registered, because partitions would go offline without it.
 fn is_needed(image: &Cluster, id: BrokerId, cause: Symptom) -> bool {
-    !matches!(cause, Symptom::Disk | Symptom::Store) && image.completes_a_quorum(id)
+    let has_metadata = match cause {
+        Symptom::Disk => false,
+        Symptom::Store => !image.replicas(ShardId::CLUSTER).is_empty(),
+        _ => true,
+    };
+    has_metadata && image.completes_a_quorum(id)
 }
 
 impl Standing {
@@ -39,7 +44,7 @@ impl Standing {
         };
         let is_outnumbered = 2 * running.iter().filter(is_beyond_reach).count() > running.len();
         let is_stale = report.has(if report.is_controller { Symptom::Commit } else { Symptom::Metadata });
-        (is_stale || report.storage_failure().is_some()) && (is_outnumbered || !report.is_serving())
+        (is_stale || report.has(Symptom::Disk)) && (is_outnumbered || !report.is_serving())
     }
 
     /// Returns whether this broker, which is fenced, should register again.

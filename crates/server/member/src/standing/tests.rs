@@ -1,3 +1,5 @@
+//! Tests of the state machine, with brokers that exchange their reports in lockstep.
+
 use std::ops::Range;
 
 use super::*;
@@ -171,4 +173,15 @@ fn slowness_withdraws_at_most_half_and_a_lost_store_all_but_one() {
     assert_eq!(world.run(10), [0]);
     world.afflict(1..3, Symptom::Store);
     assert_eq!(world.run(5), [1, 2]);
+}
+
+#[test]
+fn slowness_that_follows_its_shards_withdraws_no_second_broker() {
+    let mut world = World::new(5);
+    for id in 0..5 {
+        world.symptoms.clear();
+        world.afflict(id..id + 1, Symptom::Commit);
+        world.run(20);
+    }
+    assert_eq!(world.withdrawals(), 1);
 }

@@ -296,9 +296,9 @@ keys! {
     peer_host: String, "peer.host" = "", Kind::Text;
     /// Whether brokers use TLS between them. Their certificates are verified with ssl.ca.location.
     peer_ssl: bool, "peer.ssl" = "false", Kind::Bool;
-    /// How long a broker, a link between brokers or a disk may be silent before shards move. Give all brokers the same value.
+    /// How long a broker, a link between brokers or a disk may be silent before shards move.
     klamm_fencing_timeout_ms: u64, "klamm.fencing.timeout.ms" = "3000", Kind::Millis { min: 2000, max: 50_000 };
-    /// How long a broker may be gone before others get its replicas; 0 for ever. Empty: 15 minutes, but 0 if the cluster began below format level 4.
+    /// When a lost broker's replicas are rebuilt; 0 for never. Empty: 15 minutes, but 0 in upgraded clusters.
     klamm_repair_after_ms: Option<i64>, "klamm.repair.after.ms" = "", Kind::Optional(&Kind::Millis { min: 0, max: MILLIS_MAX });
     /// Whether repairs and the automatic balancing of disks are suspended. Set it for the whole cluster.
     klamm_maintenance: bool, "klamm.maintenance" = "false", Kind::Bool;

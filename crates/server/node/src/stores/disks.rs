@@ -24,6 +24,7 @@ use super::Stores;
 
 /// How often the controller measures the disks, unless one joins, leaves or is lost.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
+const SURVEY_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 impl Stores {
     /// Returns the replicated shards, or none if the cluster's level allows no stored placement.
@@ -128,7 +129,7 @@ async fn maintain_placement(stores: Weak<Stores>, parts: LocalShards, broker: We
             )
         };
         changes = replicas.brokers().into_iter().map(last_change).collect();
-        if parts.cluster().is_err() || shards.is_empty() {
+        if parts.cluster().is_err() || shards.is_empty() || now < surveyed_at + SURVEY_INTERVAL_MIN {
             continue;
         }
         let liveness = changes.iter().map(|(id, (is_live, since))| (*id, (*is_live, now - *since))).collect();

@@ -20,7 +20,7 @@ use super::{
 const REPAIR_AFTER: Duration = Duration::from_secs(15 * 60);
 /// A lost disk gets replicas again when its broker has been back for this long.
 const RETURN_AFTER: Duration = Duration::from_secs(60);
-/// A cluster balances itself when a disk exceeds its share by both this fraction and these bytes.
+/// A cluster balances itself when a disk differs from its share by both this fraction and these bytes.
 const IMBALANCE_MAX: (f64, f64) = (0.15, (1 << 30) as f64);
 /// The weight of an empty partition. A shard for partitions weighs four more, so that empty ones are spread evenly too.
 const PARTITION_WEIGHT: u64 = 16 << 10;
@@ -134,9 +134,11 @@ pub(crate) fn revise(
     let stranded = layout.rebuild(&gone);
 
     next.racks.retain(|id, _| layout.disks.contains_key(id));
+    // No replica moves while its group lacks a disk, so a new disk waits for its share until then.
+    let are_all_up = layout.disks.values().all(|disk| disk.is_up || disk.is_lost);
     let mut has_grown = table.lost.difference(&next.lost).any(|id| layout.disks.contains_key(id));
     for (id, disk) in &layout.disks {
-        let has_joined = table.version > 0 && disk.is_up && !next.racks.contains_key(id);
+        let has_joined = table.version > 0 && are_all_up && !next.racks.contains_key(id);
         if table.version == 0 || has_joined || is_requested {
             next.racks.insert(*id, disk.rack.clone());
         }
@@ -147,7 +149,7 @@ pub(crate) fn revise(
     let is_due = matches!(occasion, Occasion::Routine { .. })
         && next.is_self_balancing
         && are_racks_final
-        && layout.disks.values().all(|disk| disk.is_up || disk.is_lost)
+        && are_all_up
         && layout
             .groups
             .iter()
@@ -155,7 +157,7 @@ pub(crate) fn revise(
         && layout
             .deviations()
             .iter()
-            .any(|(_, share, bytes)| *share > IMBALANCE_MAX.0 && *bytes > IMBALANCE_MAX.1);
+            .any(|(_, share, bytes)| share.abs() > IMBALANCE_MAX.0 && bytes.abs() > IMBALANCE_MAX.1);
     if is_requested || has_grown || is_due {
         layout.restore_constraints(are_racks_final);
         layout.balance();

@@ -21,9 +21,9 @@ pub(super) fn assess(
         broker: Some(fault.broker),
         message: fault.message.clone(),
     }));
-    let stalled =
-        topology.led_shards.iter().filter(|(id, (_, has_quorum))| !has_quorum || stalled_shards.contains(id));
-    let stalled: usize = stalled.map(|(_, (partitions, _))| partitions).sum();
+    let led = topology.led_shards.iter();
+    let stalled: usize =
+        led.map(|(id, (all, unwritable))| if stalled_shards.contains(id) { all } else { unwritable }).sum();
     let unwritable = topology.offline + stalled;
     reasons.extend(brokers.iter().flat_map(|one| [state_problem(one), disk_problem(one)]).flatten());
     for (kind, count, condition) in [
@@ -58,9 +58,9 @@ pub(super) fn assess(
 /// Returns the problems that a broker's snapshot reports: full disks, stalled shards and lost records.
 pub(super) fn storage_problems(id: i32, snapshot: &Snapshot) -> Vec<HealthReason> {
     let reason = |kind, message| HealthReason { kind, broker: Some(id), message };
-    let full = snapshot
-        .is_disk_full
-        .then(|| reason("disk_full", format!("Broker {id} refuses records, because disks are full")));
+    let full = snapshot.is_disk_full.then(|| {
+        reason("disk_full", format!("Broker {id} refuses records, because disks or stores are full"))
+    });
     let stalled = (!snapshot.stalled_shards.is_empty()).then(|| {
         reason(
             "commits_stalled",

@@ -1,3 +1,5 @@
+//! Tests of when replicas move, and of how even the disks become.
+
 use super::*;
 use crate::placement::{NodeInfo, place_by_hash};
 
@@ -85,7 +87,8 @@ fn the_fullest_disk_stays_within_15_percent_for_3_to_30_brokers() {
     for (brokers, per_broker) in (3..=30).flat_map(|brokers| [(brokers, 1), (brokers, 4)]) {
         let racks = if brokers % 3 == 0 { "abc".repeat(brokers / 3) } else { "a".repeat(brokers) };
         assert_eq!(World::new(&racks, vec![GB; brokers * per_broker], false).fullest_to_mean(), 1.0);
-        let sizes = (0..(brokers * per_broker) as u64).map(|index| (10 + index * index * 7919 % 41) * GB);
+        let sizes = (0..(brokers * per_broker) as u64)
+            .map(|index| (40 / per_broker as u64 + index * index * 7919 % 41) * GB);
         let mut world = World::new(&racks, sizes, false);
         world.routine(HOUR, None);
         assert!(world.fullest_to_mean() <= 1.15, "{brokers} x {per_broker}: {}", world.fullest_to_mean());
@@ -109,7 +112,9 @@ fn an_upgraded_cluster_neither_balances_nor_repairs_until_it_is_told_to() {
 fn only_the_share_of_a_joining_or_leaving_disk_moves() {
     let mut world = World::new("aaaaa", [GB; 10], false);
     world.join('a');
-    assert!(!world.table.covers(&world.nodes));
+    world.down.insert(2);
+    assert_eq!((world.revise(&Occasion::Change), world.table.covers(&world.nodes)), (0, false));
+    world.down.clear();
     assert_eq!(world.revise(&Occasion::Change), 5);
     world.nodes.get_mut(&1).unwrap().is_leaving = true;
     assert_eq!((world.revise(&Occasion::Change), world.table.covers(&world.nodes)), (5, true));
