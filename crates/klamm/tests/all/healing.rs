@@ -76,7 +76,10 @@ fn an_upgrade_moves_no_replica_and_a_balance_evens_them_out() {
     sleep(Duration::from_secs(2));
     assert_eq!(replica_counts(one), before);
 
+    let log = || (1..=4).map(|id| site.log(id)).collect::<String>();
+    assert!(!log().contains("disk balance requested"), "a dry run changes nothing");
     one.run("klamm cluster balance");
+    wait_for("disk balance requested principal=User:ANONYMOUS", log);
     let disks: Vec<Value> = serde_json::from_str(&one.run("klamm cluster disks -o json")).unwrap();
     assert!(disks.iter().all(|disk| disk["incoming"] == serde_json::json!([])), "{disks:?}");
     wait_for("true", || {

@@ -11,6 +11,7 @@ pub use self::may_stop::StopVerdict;
 pub use crate::cluster::placement::{DiskPlan, PlacementAction, ReplicaPlacement};
 use crate::{
     Operation, Resource,
+    observability::audit,
     request::private_api::{self, Caller, PrivateApi},
 };
 
@@ -62,8 +63,8 @@ fn handle(caller: Caller, request: private_api::Request) -> Option<private_api::
 
 async fn respond(Caller { broker, principal, peer }: Caller, request: Request) -> Response {
     let failed = |error| Response { error: Some(error), ..Response::default() };
-    let operation =
-        if request.placement() == PlacementAction::Balance { Operation::Alter } else { Operation::Describe };
+    let is_balance = request.placement() == PlacementAction::Balance;
+    let operation = if is_balance { Operation::Alter } else { Operation::Describe };
     if !broker.authorize(&principal, peer, operation, Resource::Cluster) {
         return failed(format!("not authorized: this needs {operation:?} on the cluster"));
     }
@@ -80,6 +81,9 @@ async fn respond(Caller { broker, principal, peer }: Caller, request: Request) -
     };
     if let Err(error) = image.format_level().require(FormatLevel::STORED_PLACEMENT, "placement by size") {
         return Response { level_too_low: Some(error.to_string()), ..Response::default() };
+    }
+    if is_balance {
+        audit::disks_balanced(&broker, &principal, peer);
     }
     match placement.plan(&image, request.placement()).await {
         Ok(disks) => Response { disks, ..Response::default() },

@@ -216,6 +216,18 @@ pub(crate) fn role_changed(
     );
 }
 
+/// Audits that replicas were told to move, to even out the disks.
+pub(crate) fn disks_balanced(broker: &Broker, principal: &Principal, address: SocketAddr) {
+    report!(
+        broker.audit,
+        info,
+        Change,
+        "disk balance requested",
+        principal = display(principal),
+        address = display(address)
+    );
+}
+
 /// Audits a user's logout from the console.
 pub(crate) fn logged_out(broker: &Broker, principal: &Principal, address: SocketAddr) {
     report!(

@@ -27,7 +27,7 @@ fn anonymous_callers_need_an_allowed_host() {
     for route in routes(&broker).iter().map(String::as_str).chain(["GET /metrics"]) {
         assert_eq!(status("other.example", &with_names(route)), 403, "{route}");
     }
-    for probe in ["GET /livez", "GET /startupz", "GET /readyz"] {
+    for probe in ["GET /livez", "GET /startupz", "GET /readyz", "GET /stopz"] {
         assert_eq!(status("other.example", probe), 200, "{probe}");
     }
     assert!(broker.server.whole_log().contains("add it to http.allowed.hosts"));

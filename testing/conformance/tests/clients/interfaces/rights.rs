@@ -28,6 +28,7 @@ const HTTP: &[(&str, &str, &str, &str)] = &[
     ("GET /metrics", "", "billing", "describe:group"),
     ("GET /metrics", "", "kafka_consumergroup_lag{", "describe:topic describe:group"),
     ("GET /api/v1/cluster", "", "", ""),
+    ("GET /api/v1/brokers/{id}/may-stop", "", "blockers", ""),
     ("GET /api/v1/storage", "", "", ""),
     ("GET /api/v1/check", "", r#""partitions":1"#, "describe:topic clusteraction:cluster|alter:cluster"),
     ("GET /api/v1/storage/classes", "", "memory", ""),
@@ -104,7 +105,7 @@ pub(super) fn routes(broker: &Fixture) -> BTreeSet<String> {
     let mut routes = BTreeSet::new();
     let paths = description["paths"].as_object().unwrap().iter();
     for (path, methods) in
-        paths.filter(|(path, _)| !["/livez", "/startupz", "/readyz"].contains(&path.as_str()))
+        paths.filter(|(path, _)| !["/livez", "/startupz", "/readyz", "/stopz"].contains(&path.as_str()))
     {
         routes.extend(
             methods.as_object().unwrap().keys().map(|method| format!("{} {path}", method.to_uppercase())),
@@ -118,6 +119,7 @@ pub(super) fn with_names(route: &str) -> String {
         ("{topic}", "orders"),
         ("{partition}", "0"),
         ("{offset}", "0"),
+        ("{id}", "1"),
         ("{group}", "billing"),
         ("{user}", "alice"),
         ("{role}", "auditors"),

@@ -87,9 +87,18 @@ fn each_private_api_is_classified() {
     let modules: Vec<_> =
         session.lines().filter_map(|line| line.trim().strip_suffix("::PRIVATE_API,")).collect();
     // `registry::wire` carries the registry's routes, which `registry` classifies. The only call of `snapshot::wire` reads metrics.
+    // The only change of `operations` is a balance. It needs replicas, so klamm's `healing` tests check its event.
     assert_eq!(
         modules,
-        ["backup", "registry::wire", "snapshot::wire", "mirror::wire", "access_api", "crate::iceberg"]
+        [
+            "backup",
+            "registry::wire",
+            "snapshot::wire",
+            "mirror::wire",
+            "access_api",
+            "crate::iceberg",
+            "crate::operations"
+        ]
     );
     // These calls only read.
     let iceberg = variants(include_str!("../../../../../../crates/clients/iceberg-api/src/messages.rs"));
