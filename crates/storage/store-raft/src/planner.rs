@@ -1,6 +1,6 @@
 //! Reads and revises the stored placement (`docs/adr/0086`). Any broker may revise it: each version is put only if it is absent.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io::ErrorKind, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use klamm_model::{BrokerId, ShardId};
@@ -23,6 +23,8 @@ use crate::{
 
 /// A disk that takes longer to describe itself, or to complete a write, counts as down.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The free space that is assumed for a file system that does not report it.
+const UNREPORTED_FREE_BYTES: u64 = 1 << 40;
 
 /// One disk in a [`PlacementPlan`].
 #[derive(Debug, Clone)]
@@ -89,7 +91,10 @@ impl Node {
         if durable < log.next_slot() {
             log.wait_durable(durable).await?;
         }
-        let free_bytes = self.env.disk.space(&self.folder).await?.usable;
+        let free_bytes = match self.env.disk.space(&self.folder).await {
+            Err(error) if error.kind() == ErrorKind::Unsupported => UNREPORTED_FREE_BYTES,
+            space => space?.usable,
+        };
         let replicas = self.running_groups().into_iter().map(|group| {
             let applied: u64 =
                 group.machine.applied.lock().state.values.values().map(|value| value.bytes()).sum();
