@@ -27,11 +27,17 @@ impl Broker {
             members_max: STREAMS_MEMBERS_MAX.value(&values.tunables.settings).unsigned_abs() as usize,
             standby_replicas: values.number(&STREAMS_STANDBY_REPLICAS).unsigned_abs() as usize,
             initial_rebalance_delay_ms: values.number(&STREAMS_INITIAL_DELAY),
-            assignment_interval_ms: values.number(&STREAMS_ASSIGNMENT_INTERVAL),
+            assignment_interval_ms: self.assignment_interval_ms(values.number(&STREAMS_ASSIGNMENT_INTERVAL)),
             task_offset_interval_ms: values.number(&STREAMS_TASK_OFFSET_INTERVAL),
             acceptable_recovery_lag: values.text(&STREAMS_RECOVERY_LAG).parse().unwrap_or_default(),
             rack_aware_tags: tags.into_iter().map(str::to_owned).collect(),
         }
+    }
+
+    /// Returns the time that a group waits between two assignments. While the clock is unconfirmed, a shard's time may stand still, and
+    /// the configured interval would never end.
+    pub(crate) fn assignment_interval_ms(&self, configured_ms: i32) -> i32 {
+        if self.env.clock.may_expire() { configured_ms } else { 0 }
     }
 
     /// Returns the level of `streams.version` that this broker serves: the finalized level, or 0 if `group.coordinator.rebalance.protocols`

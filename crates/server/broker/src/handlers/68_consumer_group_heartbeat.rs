@@ -75,9 +75,9 @@ async fn heartbeat<'a>(
         assignor,
         owned: request.topic_partitions.as_deref().map(owned_partitions),
         session_timeout_ms,
-        assignment_interval_ms: broker
-            .group_config_values(&request.group_id)
-            .number(&CONSUMER_ASSIGNMENT_INTERVAL),
+        assignment_interval_ms: broker.assignment_interval_ms(
+            broker.group_config_values(&request.group_id).number(&CONSUMER_ASSIGNMENT_INTERVAL),
+        ),
     };
     let is_leaving = request.member_epoch < 0;
     if !is_leaving {
