@@ -257,9 +257,13 @@ impl Replicas {
     }
 
     /// Changes [`Settings::copy_rate`], the rate limit for building new replicas on this broker.
-    /// `move_rate` is a further limit for the replicas that do not vote yet.
-    pub fn set_copy_rates(&self, rate: u64, move_rate: u64) {
+    pub fn set_copy_rate(&self, rate: u64) {
         self.node.throttle.set_rate(rate);
+    }
+
+    /// Like [`Self::set_copy_rate`], with a further limit for the replicas that do not vote yet.
+    pub fn set_copy_rates(&self, rate: u64, move_rate: u64) {
+        self.set_copy_rate(rate);
         self.node.move_throttle.set_rate(move_rate);
     }
 
