@@ -34,7 +34,7 @@ pub fn batch_of<V: AsRef<[u8]>>(producer: Option<(i64, i16, i32)>, values: &[V])
     builder.build().expect("a batch")
 }
 
-/// Offset and value of each record in what a fetch gave.
+/// Returns the offset and the value of each fetched record. Like a client, it skips markers, which also stand in for compacted batches.
 pub fn records(data: &PartitionData<'_>) -> Vec<(i64, String)> {
     let bytes: Vec<u8> = data
         .records
@@ -45,6 +45,9 @@ pub fn records(data: &PartitionData<'_>) -> Vec<(i64, String)> {
     for raw in batches_lenient(&bytes.into()) {
         let raw = raw.expect("a batch");
         let header = raw.header();
+        if header.attributes.is_control() {
+            continue;
+        }
         let codec = header.attributes.codec().expect("a codec");
         let payload = decompress(codec, &raw.payload(), Default::default()).expect("its records");
         for record in RecordIter::new(&payload, header.record_count) {

@@ -165,11 +165,12 @@ pub(super) const TRIMMED: &[&str] = &[
     "b leaves",
 ];
 
-/// Gaps inside a batch, at its end, and between batches.
+/// Gaps inside a batch, at its end, and between batches. The first compaction ends a segment with the batch that the second one empties.
 pub(super) const COMPACTED: &[&str] = &[
     "create cleanup.policy=compact max.compaction.lag.ms=1",
-    "append abc",
+    "append acc",
     "append xy",
+    "compacted 0,2-4",
     "append def",
     "append bxyf",
     "append z",
