@@ -33,7 +33,7 @@ pub struct Request {
     /// The broker that is about to stop.
     #[prost(int32, optional, tag = "1")]
     pub may_stop: Option<i32>,
-    /// What to do with the placement of the replicas.
+    /// The requested operation on the placement of replicas.
     #[prost(enumeration = "PlacementAction", optional, tag = "2")]
     pub placement: Option<i32>,
 }

@@ -110,6 +110,15 @@ async fn broker_in_rack(
     authorizer: Arc<dyn Authorizer>,
     rack: Option<&str>,
 ) -> Arc<Broker> {
+    broker_in(Env::os(), parts, authorizer, rack).await
+}
+
+async fn broker_in(
+    env: Env,
+    parts: LocalShards,
+    authorizer: Arc<dyn Authorizer>,
+    rack: Option<&str>,
+) -> Arc<Broker> {
     let config = BrokerConfig {
         id: 1,
         rack: rack.map(str::to_owned),
@@ -123,7 +132,7 @@ async fn broker_in_rack(
         replica_dir: None,
         check_change: |_, _| Ok(()),
     };
-    let broker = Arc::new(Broker::new(config, Tunables::default(), Env::os(), authorizer, parts));
+    let broker = Arc::new(Broker::new(config, Tunables::default(), env, authorizer, parts));
     broker.start_controller_tasks().await;
     broker
 }

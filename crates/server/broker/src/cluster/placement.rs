@@ -7,7 +7,7 @@ use klamm_cluster::Cluster;
 use klamm_shard::DriverError;
 use prost::{Enumeration, Message};
 
-/// What to do with the placement.
+/// An operation on the placement of replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Enumeration)]
 pub enum PlacementAction {
     /// Describe the moves that are under way.

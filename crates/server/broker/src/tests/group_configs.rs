@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use klamm_cluster::Command;
+use klamm_env::{ClockAgreement, Env, SteadyClock};
 use klamm_model::FormatLevel;
 use klamm_protocol::{self as kafka, ErrorCode, Str};
 
-use super::{Stores, broker, send_request};
+use super::{Stores, broker, broker_in, send_request};
 use crate::{Broker, ConfigSource, ConfigType, NoAclAuthorizer, Setting, Tunables, config::entries::GROUP};
 
 const SESSION: &str = "consumer.session.timeout.ms";
@@ -217,5 +218,16 @@ async fn rebalance_protocols_can_disable_streams_groups() {
         let settings = vec![setting("group.coordinator.rebalance.protocols", protocols)];
         broker.set_tunables(Tunables { settings, ..Tunables::default() });
         assert_eq!((broker.streams_version(), broker.finalized_streams_version()), (version, 1));
+    }
+}
+
+#[tokio::test]
+async fn no_assignment_waits_for_a_disputed_clock() {
+    let clock = Arc::new(SteadyClock::new(Env::os().clock));
+    let env = Env { clock: Arc::clone(&clock) as _, ..Env::os() };
+    let broker = broker_in(env, Stores::default().start().await, Arc::new(NoAclAuthorizer), None).await;
+    for (agreement, interval_ms) in [(ClockAgreement::Disputed, 0), (ClockAgreement::Agreed(5), 1000)] {
+        clock.set_cluster_time(agreement);
+        assert_eq!(broker.streams_config("g").assignment_interval_ms, interval_ms);
     }
 }
