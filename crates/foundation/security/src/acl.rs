@@ -1,11 +1,11 @@
 //! Access control lists, evaluated as by Kafka's `StandardAuthorizer`: an operation needs an ACL that allows it, and an ACL that denies it
 //! overrides all that allow it.
 
-use std::{collections::BTreeSet, net::IpAddr, ops::Bound, sync::Arc};
+use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use imbl::OrdMap;
 
-use crate::{ANY, Operation, Pattern, Permission, ResourceType, Subject};
+use crate::{ANY, Operation, Pattern, Permission, ResourceType, Subject, hosts};
 
 /// One access control rule: it allows or denies a principal an operation on the matching resources.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,7 +18,7 @@ pub struct Acl {
     pub name: String,
     /// The principal that the ACL applies to, such as `User:alice`, or `User:*` for everyone.
     pub principal: String,
-    /// The address from which the principal connects, or `*`.
+    /// The address from which the principal connects, a range such as `10.0.0.0/8`, or `*`.
     pub host: String,
     /// The operation that the ACL allows or denies.
     pub operation: Operation,
@@ -77,23 +77,16 @@ impl Acl {
     }
 
     fn matches_subject(&self, subject: Subject<'_>) -> bool {
-        subject.matches(&self.principal)
-            && (self.host == ANY || self.host == subject.host || is_same_address(&self.host, subject.host))
+        subject.matches(&self.principal) && hosts::matches(&self.host, subject.host)
     }
 
     /// Returns whether the ACL applies to the operation. Only an `Allow` ACL extends to implied operations, as `Read` implies `Describe`.
-    fn covers_operation(&self, operation: Operation) -> bool {
+    pub(crate) fn covers_operation(&self, operation: Operation) -> bool {
         match self.permission {
             Permission::Deny => self.operation == operation || self.operation == Operation::All,
             Permission::Allow => self.operation.implies(operation),
         }
     }
-}
-
-/// Compares two hosts as IP addresses, because an IPv6 address can be written in several ways.
-fn is_same_address(one: &str, other: &str) -> bool {
-    let address = |text: &str| text.parse::<IpAddr>().ok().map(|address| address.to_canonical());
-    one.contains(':') && address(one).is_some_and(|one| address(other) == Some(one))
 }
 
 /// The principal and host of a caller that has no groups or roles.

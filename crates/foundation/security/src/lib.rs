@@ -12,7 +12,9 @@
 mod acl;
 mod codes;
 mod credential;
+mod defects;
 mod delegation;
+mod hosts;
 pub mod msk;
 mod names;
 mod notation;
@@ -27,6 +29,7 @@ mod tests;
 pub use acl::{Acl, AclFilter, Acls, PrincipalAndHost, Verdict};
 pub use codes::{Operation, Pattern, Permission, ResourceType};
 pub use credential::{Credential, Mechanism};
+pub use defects::AclDefect;
 pub use delegation::DelegationToken;
 pub use names::{InvalidMappingRule, KerberosRules, PrincipalMapper, UnmappedPrincipal};
 pub use notation::resource;

@@ -37,6 +37,28 @@ fn assert_verdict(rules: &[&str], operation: Operation, topic: &str, expected: V
 }
 
 #[test]
+fn ineffective_rules_are_recognised() {
+    use crate::AclDefect::{Host, Operation, PrincipalName, PrincipalType, Range, ResourceName};
+    for (text, expected) in [
+        ("deny User:CN=*.example.com,O=a Read Topic:t* fd00::/8", None),
+        ("deny Role:* All Group:* 10.1.2.3/0", None),
+        ("deny User:a Read Topic:t 10.0.0.0/33", Some(Range)),
+        ("deny User:a Read Topic:t ::ffff:10.0.0.0/104", Some(Range)),
+        ("deny User:a Read Topic:t localhost", Some(Host)),
+        ("deny User:a Read Topic:t 10.0.*", Some(Host)),
+        ("deny user:a Read Topic:t", Some(PrincipalType)),
+        ("deny User:a,b Read Topic:t", Some(PrincipalName)),
+        ("deny User:app-* Read Topic:t", Some(PrincipalName)),
+        ("deny User:a Read Topic:*.pay", Some(ResourceName)),
+        ("deny User:a Read Topic:**", Some(ResourceName)),
+        ("deny User:a Read Group:g,h", Some(ResourceName)),
+        ("deny User:a Write Group:g", Some(Operation)),
+    ] {
+        assert_eq!(acl(text).defect(), expected, "{text}");
+    }
+}
+
+#[test]
 fn rules_allow_and_deny() {
     use Operation::{Alter, AlterConfigs, Describe, DescribeConfigs, Read, Write};
     use Verdict::{Allowed, Denied, NoAcls};

@@ -8,6 +8,7 @@ use serde_json::json;
 use super::{
     CliError, ConnectionArgs,
     listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
+    say::print_stderr,
 };
 
 /// The subcommands of `klamm acl`.
@@ -72,7 +73,7 @@ pub(crate) struct RuleArgs {
     operations: String,
     /// The resource: TYPE:NAME; a trailing * makes NAME a prefix
     resource: String,
-    /// The address from which the user connects
+    /// The IP address from which the user connects, or a range such as 10.0.0.0/8
     #[arg(long, default_value = ANY)]
     host: String,
 }
@@ -116,13 +117,20 @@ pub(super) async fn run(command: AclCommand, remote: &ConnectionArgs) -> Result<
     let add = async |rule: &RuleArgs, permission| {
         let acls = rule.acls(permission)?;
         client.add_acls(&acls).await?;
-        print(&format!("{} {} {} on {}\n", past_tense(permission), rule.user, rule.operations, rule.resource))
+        acls.iter().for_each(warn_if_ineffective);
+        let outcome = if acls.iter().all(|acl| acl.defect().is_some()) {
+            "stored a rule for"
+        } else {
+            past_tense(permission)
+        };
+        print(&format!("{outcome} {} {} on {}\n", rule.user, rule.operations, rule.resource))
     };
     match command {
         AclCommand::List { user, list } => {
             let filter = AclFilter { principal: user.as_deref().map(principal), ..AclFilter::default() };
             let mut listing = OutputTable::new(&["principal", "permission", "operation", "resource", "host"]);
             for acl in client.acls(&filter).await? {
+                warn_if_ineffective(&acl);
                 let operation = acl.operation.name().to_lowercase();
                 listing.push(vec![
                     json!(acl.principal),
@@ -147,6 +155,19 @@ pub(super) async fn run(command: AclCommand, remote: &ConnectionArgs) -> Result<
             client.remove_acls(&to_remove).await?;
             print(&format!("removed {} rules\n", to_remove.len()))
         }
+    }
+}
+
+fn warn_if_ineffective(acl: &Acl) {
+    if let Some(defect) = acl.defect() {
+        let rule = format!(
+            "{} {} {} from {}",
+            acl.principal,
+            acl.operation.name().to_lowercase(),
+            acl.resource_text(),
+            acl.host
+        );
+        print_stderr(format!("warning: the rule {rule:?} probably has no effect: {defect}"));
     }
 }
 

@@ -1,6 +1,8 @@
 //! `klamm team`: creates a role that owns a prefix, with its members and its quota. The cluster has no separate record of a team, so each
 //! step can be repeated.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 use klamm_access_api::AccessClient;
 use klamm_security::{
@@ -32,7 +34,7 @@ Running it again adds members and changes quotas. `klamm role` lists, changes an
 pub(crate) struct Team {
     /// The name of the team's role
     name: String,
-    /// The start of the team's names; NAME and a dot if it is not given
+    /// The start of the team's names; without it, a new team gets NAME and a dot
     #[arg(long)]
     prefix: Option<String>,
     /// A user, or a group as Group:NAME
@@ -55,7 +57,7 @@ pub(super) async fn run(
     remote: &ConnectionArgs,
 ) -> Result<(), CliError> {
     let role = role_principal(&team.name).map_err(CliError::failed)?;
-    let prefix = team.prefix.unwrap_or_else(|| format!("{}.", team.name));
+    let prefix = team.prefix.clone().unwrap_or_else(|| format!("{}.", team.name));
     if prefix.is_empty() || !prefix.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
     {
         return Err(CliError::failed(format!(
@@ -78,7 +80,10 @@ pub(super) async fn run(
     // List the roles only for the error: unlike Kafka's APIs, this call names the remedy if the cluster has no authorizer or no roles API.
     access.roles().await?;
     let existing = client.acls(&AclFilter::default()).await?;
-    if let Some(other) = existing.iter().find(|acl| is_overlapping_team(acl, &role, &prefix)) {
+    let owned = existing.iter().filter(|acl| acl.principal == role && is_team_acl(acl));
+    let mut prefixes = BTreeSet::from_iter(owned.map(|acl| acl.name.as_str()));
+    let adds_prefix = team.prefix.is_some() || prefixes.is_empty();
+    if let Some(other) = existing.iter().find(|acl| adds_prefix && is_overlapping_team(acl, &role, &prefix)) {
         return Err(CliError::failed(format!(
             "the prefix {prefix} overlaps {}, which {} owns; choose another one with --prefix",
             other.resource_text(),
@@ -100,20 +105,27 @@ pub(super) async fn run(
         operation: Operation::All,
         permission: Permission::Allow,
     };
-    client.add_acls(&TEAM_RESOURCE_TYPES.map(acl)).await?;
+    if adds_prefix {
+        client.add_acls(&TEAM_RESOURCE_TYPES.map(acl)).await?;
+        prefixes.insert(&prefix);
+    }
     print(&format!(
-        "team {} owns the topics, groups, transactional ids and subjects that begin with {prefix}\n",
-        team.name
+        "team {} owns the topics, groups, transactional ids and subjects that begin with {}\n",
+        team.name,
+        Vec::from_iter(prefixes).join(" or ")
     ))
+}
+
+fn is_team_acl(acl: &Acl) -> bool {
+    acl.principal.starts_with(ROLE_PREFIX)
+        && TEAM_RESOURCE_TYPES.contains(&acl.resource)
+        && (acl.pattern, acl.operation, acl.permission)
+            == (Pattern::Prefixed, Operation::All, Permission::Allow)
 }
 
 /// Returns true if the ACL gives another role all permissions on a prefix that overlaps this one.
 fn is_overlapping_team(acl: &Acl, role: &str, prefix: &str) -> bool {
-    let is_team = acl.principal.starts_with(ROLE_PREFIX)
-        && TEAM_RESOURCE_TYPES.contains(&acl.resource)
-        && (acl.pattern, acl.operation, acl.permission)
-            == (Pattern::Prefixed, Operation::All, Permission::Allow);
     // Topic names that differ only in '.' and '_' collide.
     let (own, other) = (prefix.replace('.', "_"), acl.name.replace('.', "_"));
-    is_team && acl.principal != role && (other.starts_with(&own) || own.starts_with(&other))
+    is_team_acl(acl) && acl.principal != role && (other.starts_with(&own) || own.starts_with(&other))
 }

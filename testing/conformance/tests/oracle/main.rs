@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods)] // Drives real processes from outside; nothing here is simulated.
 
 mod access;
+mod authorizer;
 mod cluster;
 mod compare;
 mod normal;

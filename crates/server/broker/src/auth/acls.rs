@@ -3,7 +3,7 @@
 use klamm_cluster::{Command, Reply, SecurityChange};
 use klamm_protocol::ErrorCode;
 use klamm_security::{
-    Acl, AclFilter, CLUSTER, Credential, Mechanism, Operation, Pattern, Permission, ResourceType,
+    Acl, AclDefect, AclFilter, CLUSTER, Credential, Mechanism, Operation, Pattern, Permission, ResourceType,
 };
 
 use crate::{Broker, request::errors};
@@ -65,7 +65,7 @@ impl AclFields<'_> {
                 "Could not parse principal from `{principal}` (no colon is present separating the principal type from the principal name)"
             )));
         }
-        Ok(Acl {
+        let acl = Acl {
             resource,
             pattern,
             name: name.to_owned(),
@@ -73,7 +73,13 @@ impl AclFields<'_> {
             host: host.to_owned(),
             operation,
             permission,
-        })
+        };
+        match acl.defect() {
+            Some(defect @ AclDefect::Range) => {
+                Err(invalid(format!("Invalid CIDR notation '{host:.255}': {defect}")))
+            }
+            _ => Ok(acl),
+        }
     }
 
     /// Validates the fields and converts them into an ACL filter.

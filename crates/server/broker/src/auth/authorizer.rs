@@ -31,22 +31,15 @@ pub enum Resource<'a> {
 impl Resource<'_> {
     /// Returns the operations that exist for this resource type, from which responses report `authorized_operations`, as in Kafka.
     pub(crate) fn operations(self) -> &'static [Operation] {
-        use Operation::{
-            Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
-            Read, Write,
+        let kind = match self {
+            Self::Cluster => ResourceType::Cluster,
+            Self::Topic(_) | Self::AnyTopic => ResourceType::Topic,
+            Self::Group(_) => ResourceType::Group,
+            Self::TransactionalId(_) => ResourceType::TransactionalId,
+            Self::Token(_) => ResourceType::DelegationToken,
+            Self::User(_) => ResourceType::User,
         };
-        match self {
-            Self::Cluster => {
-                &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
-            }
-            Self::Topic(_) | Self::AnyTopic => {
-                &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]
-            }
-            Self::Group(_) => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
-            Self::TransactionalId(_) => &[Describe, Write],
-            Self::Token(_) => &[Describe],
-            Self::User(_) => &[Operation::CreateTokens, Operation::DescribeTokens],
-        }
+        kind.operations()
     }
 }
 

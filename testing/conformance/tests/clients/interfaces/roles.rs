@@ -346,3 +346,32 @@ fn a_role_holds_2000_members() {
     assert_eq!(role(&broker, "red")["members"], json!(["User:member-0000"]));
     assert_eq!(attempt("member-1999"), TOPIC_DENIED);
 }
+
+#[test]
+#[ignore = "needs clients: ./test main"]
+fn creating_a_team_again_adds_no_rights() {
+    let broker = Fixture::secured(&[]);
+    run(&broker, "team create search --prefix s- --member alice");
+    run(&broker, "acl remove Role:search all transactionalid:s-*");
+    let before = run(&broker, "acl list");
+    assert!(run(&broker, "team create search --member bob").ends_with("begin with s-\n"));
+    assert_eq!(run(&broker, "acl list"), before);
+    assert_eq!(create(&mut connect(&broker, &broker.token("bob")), "s-new"), ErrorCode::NONE);
+}
+
+#[test]
+#[ignore = "needs clients: ./test main"]
+fn a_rule_is_enforced_or_questioned() {
+    let broker = Fixture::secured(&[]);
+    run(&broker, "acl allow alice create topic:* --host 127.0.0.0/8");
+    run(&broker, "acl deny alice create topic:closed --host 127.0.0.0/30");
+    run(&broker, "acl deny alice create topic:open --host 127.0.0.4/30");
+    let mut raw = connect(&broker, &broker.token("alice"));
+    assert_eq!(["open", "closed"].map(|topic| create(&mut raw, topic)), [ErrorCode::NONE, TOPIC_DENIED]);
+    let refused = broker.cli("acl deny alice read topic:open --host 127.0.0.0/99");
+    assert!(!refused.status.success() && refused.stderr.contains("CIDR"), "{}", refused.stderr);
+    for line in ["acl deny alice read topic:*.pay", "acl list"] {
+        let text = output(&broker.cli(line));
+        assert!(text.contains("has no effect") && !text.contains("denied"), "{text}");
+    }
+}
