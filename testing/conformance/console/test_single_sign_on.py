@@ -4,6 +4,8 @@ import contextlib
 import hashlib
 import json
 import pathlib
+import socket
+import struct
 import subprocess
 import time
 import urllib.parse
@@ -138,7 +140,8 @@ class Forger:
         bodies = {
             "/.well-known/openid-configuration": discovery | {f"{name}_supported": values for name, values in supported.items()},
             "/jwks": self.jwks,
-            "/token": {"access_token": "access", "token_type": "Bearer", "id_token": self.id_token},
+            # Real providers send such lifetimes and scopes.
+            "/token": {"access_token": "access", "token_type": "Bearer", "id_token": self.id_token, "expires_in": "3599", "scope": ["openid"]},
             "/userinfo": self.userinfo,
         }
         body = json.dumps(bodies[request.path]).encode()
@@ -178,14 +181,11 @@ def forger(tmp_path_factory):
 
 
 def test_claims_come_from_the_id_token_or_the_userinfo(forger):
-    many = [f"department-{number}-of-a-large-company" for number in range(150)]
     for login, groups in [
         ({}, ["finance"]),
         ({"changes": {"groups": None}, "userinfo": {"sub": "dave", "groups": ["sales"]}}, ["sales"]),
-        ({"changes": {"groups": many}}, sorted(many)),
     ]:
         response = forger.finish(*forger.begin(**login))
-        assert all(len(line) <= 4096 for line in response.headers.get_all("Set-Cookie")), "browsers drop larger cookies"
         session = session_of(forger.broker, cookies_set_by(response))
         assert (session["user"], sorted(session["groups"])) == ("dave", groups)
 
@@ -239,6 +239,7 @@ def test_a_login_begins_on_one_broker_and_finishes_on_another(forger, start):
     response = forger.finish(*forger.begin(broker=first), second)
     assert (response.status, response.headers["Location"]) == (303, "../../../../#/topics"), response.body
     eventually(lambda: [user_of(broker, cookies_set_by(response)) for broker in brokers], ["dave"] * 2)
+    assert all("; Secure" in line for line in response.headers.get_all("Set-Cookie"))
     authorization, token_request = forger.authorization, forger.token_request
     assert authorization["redirect_uri"] == token_request["redirect_uri"] == f"https://kafka.example.com/console{CALLBACK}"
     assert authorization["code_challenge"] == base64url(hashlib.sha256(token_request["code_verifier"].encode()).digest())
@@ -266,6 +267,7 @@ def test_a_session_ends_when_its_provider_is_changed_or_removed(forger, start):
         # The first row shows that a restart alone ends no session.
         ({"http.oidc.client.secret": "another-secret"}, ("dave", 200)),
         ({"http.oidc.issuer": f"{forger.issuer}/another-realm"}, (None, 401)),
+        ({"http.oidc.required.group": "kafka"}, (None, 401)),
         ({"http.oidc.client.id": "another-client"}, (None, 401)),
         ({f"http.oidc.{key}": "" for key in ["issuer", "client.id", "client.secret"]}, (None, 401)),
     ]:
@@ -280,3 +282,65 @@ def test_without_a_provider(secured, start):
     with claim_port() as unused:
         broker = start(*SECURED, *CLIENT, f"http.oidc.issuer=http://127.0.0.1:{unused.getsockname()[1]}")
         assert_refused(broker, send(broker, "GET", f"{SESSION}/oidc"), 502)
+
+
+def test_a_large_session_keeps_the_groups_that_the_cluster_uses(forger, start):
+    many = [f"department-{number:03}-of-a-large-company" for number in range(1000)]
+    broker = start(*SECURED, *CLIENT, f"http.oidc.issuer={forger.issuer}", f"super.users=Group:{many[5]}", login="admin:admin-secret")
+
+    def log_in(groups):
+        response = forger.finish(*forger.begin({"groups": many}, broker=broker), broker)
+        assert session_of(broker, cookies_set_by(response))["groups"] == groups
+        return response
+
+    broker.klamm("role", "add", "readers", f"Group:{many[6]}")
+    first = log_in(many[5:7])
+    assert len(str(first.headers)) < 4096, "nginx refuses larger headers"
+    broker.klamm("acl", "deny", f"Group:{many[7]}", "read", "topic:orders")
+    assert user_of(broker, cookies_set_by(first)) is None
+    log_in(many[5:8])
+    broker.klamm("role", "add", "readers", *(f"Group:{group}" for group in many[:150]))
+    assert all(len(line) <= 4096 for line in log_in(many[:150]).headers.get_all("Set-Cookie")), "browsers drop larger cookies"
+
+
+def test_a_user_needs_a_verified_address_and_the_required_group(forger, start):
+    names = [f"sasl.oauthbearer.{each}" for each in ["sub.claim.name=email", "sub.prefix=staff/", "fallback.claim.name=aud"]]
+    broker = start(*SECURED, *CLIENT, *names, f"http.oidc.issuer={forger.issuer}", "http.oidc.required.group=finance")
+    email = {"email": "dave@example.com"}
+    for claims, userinfo, user in [
+        (email, email | {"email_verified": True}, "staff/dave@example.com"),
+        (email, email | {"email_verified": False}, None),
+        (email, {"email": "other@example.com", "email_verified": True}, None),
+        (email | {"email_verified": True, "groups": ["sales"]}, {}, None),
+        ({}, {}, None),
+    ]:
+        response = forger.finish(*forger.begin(claims, userinfo={"sub": "dave"} | userinfo, broker=broker), broker)
+        assert user_of(broker, cookies_set_by(response)) == user, (claims, userinfo)
+
+
+def test_a_valid_token_is_not_refused_while_its_key_is_unknown(forger, start, tmp_path):
+    keys, token = tmp_path / "keys.json", sign(forger.key, {"sub": "dave", "exp": int(time.time()) + 3600})
+    broker = start(*SECURED, f"sasl.oauthbearer.jwks.endpoint.url={keys.as_uri()}")
+
+    def status():
+        return send(broker, "GET", "/api/v1/topics", {"Authorization": f"Bearer {token}"}).status
+
+    message = f"n,,\1auth=Bearer {token}\1\1".encode()
+    host, port = broker.address.split(":")
+    with socket.create_connection((host, int(port))) as connection, connection.makefile("rb") as responses:
+        for api, body in [(17, b"\0\x0bOAUTHBEARER"), (36, struct.pack(">i", len(message)) + message)]:
+            connection.sendall(struct.pack(">ihhih", 10 + len(body), api, 1, 0, 0) + body)
+            response = responses.read(int.from_bytes(responses.read(4), "big"))
+            assert bool(response) == (api == 17), "Java's clients retry only after a closed connection"
+    assert status() == 503
+    keys.write_text(json.dumps({"keys": [key | {"kid": "earlier"} for key in forger.jwks["keys"]]}))
+    eventually(status, 401)
+    keys.write_text(json.dumps(forger.jwks))
+    assert status() != 401
+    eventually(status, 200)
+
+
+def test_the_catalog_reports_the_lifetime_of_its_token(start):
+    broker = start(*SECURED, "connections.max.reauth.ms=600000")
+    form = b"grant_type=client_credentials&client_id=admin&client_secret=admin-secret"
+    assert 500 < json.loads(send(broker, "POST", "/iceberg/v1/oauth/tokens", body=form).body)["expires_in"] <= 600

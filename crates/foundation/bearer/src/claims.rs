@@ -39,13 +39,23 @@ impl Claims {
 
     /// Whether the user is named by an email address that the provider has not verified. Anyone can claim such an address.
     pub fn has_unverified_user(&self, rules: &TokenRules) -> bool {
-        let verified = &self.values["email_verified"];
-        rules.user_claim == "email" && (*verified == false || *verified == "false")
+        rules.user_claim == "email" && self.is_email_verified() == Some(false)
     }
 
-    /// Whether the user claim or the configured groups claim is missing.
+    /// Returns None if the claims do not say. Some providers send the value as text.
+    pub(crate) fn is_email_verified(&self) -> Option<bool> {
+        let value = Some(&self.values["email_verified"]).filter(|value| !value.is_null())?;
+        Some(
+            *value == true
+                || *value == 1
+                || value.as_str().is_some_and(|text| text.eq_ignore_ascii_case("true")),
+        )
+    }
+
+    /// Whether the user claim, the verification of an address in it, or the configured groups claim is missing.
     pub fn lacks_user_or_groups(&self, rules: &TokenRules) -> bool {
         self.values[&rules.user_claim].is_null()
+            || rules.user_claim == "email" && self.is_email_verified().is_none()
             || rules.groups_claim.as_deref().is_some_and(|claim| self.find(claim).is_null())
     }
 
@@ -56,6 +66,13 @@ impl Claims {
     pub fn add_userinfo(&mut self, userinfo: Value) -> Result<(), BadToken> {
         match (&mut self.values, userinfo) {
             (Value::Object(claims), Value::Object(userinfo)) if claims.get("sub") == userinfo.get("sub") => {
+                claims.retain(|_, value| !value.is_null());
+                let emails =
+                    [&*claims, &userinfo].map(|source| Some(source.get("email")?.as_str()?.to_lowercase()));
+                if matches!(emails, [Some(one), Some(other)] if one != other) {
+                    // The userinfo confirms only its own address.
+                    claims.entry("email_verified").or_insert(false.into());
+                }
                 for (name, value) in userinfo {
                     claims.entry(name).or_insert(value);
                 }

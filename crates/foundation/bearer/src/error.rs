@@ -24,7 +24,7 @@ pub enum BadMessage {
 /// The reason why a token is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadToken {
-    /// The issuer's key set has not been read yet.
+    /// The issuer's current key set could not be read, so the token may be valid.
     #[error("the token issuer's keys are not loaded yet")]
     KeysNotLoaded,
     /// The key set lacks the token's key. A newer key set may have it.
@@ -99,4 +99,10 @@ pub enum TokenDefect {
     /// jsonwebtoken refused the token for another reason. Only the message is stored, because the library's error type can't be compared.
     #[error("{0}")]
     LibraryMessage(String),
+    /// The user is named by an address, and `email_verified` is not true.
+    #[error("the provider has not verified the user's email address")]
+    UnverifiedEmail,
+    /// The user's name could be mistaken for that of a service.
+    #[error("the user's name begins with sasl.oauthbearer.fallback.prefix")]
+    ReservedName,
 }

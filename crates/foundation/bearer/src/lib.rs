@@ -5,6 +5,7 @@ mod claims;
 mod error;
 mod es512;
 mod jwks;
+mod naming;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -13,6 +14,7 @@ mod verifying;
 pub use claims::Claims;
 pub use error::{BadMessage, BadToken, TokenDefect};
 pub use jwks::{BadKeySet, KeySet};
+pub use naming::NamingRules;
 
 /// A wildcard in [`TokenRules::audiences`] that disables the audience check.
 pub const ANY_AUDIENCE: &str = "*";

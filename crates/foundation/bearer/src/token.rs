@@ -16,7 +16,20 @@ impl KeySet {
     /// # Errors
     /// If the token is not valid at `now_ms`.
     pub fn check(&self, token: &str, rules: &TokenRules, now_ms: i64) -> Result<Bearer, BadToken> {
-        self.claims(token, rules, now_ms, explain)?.identity(rules)
+        self.access_token_claims(token, rules, now_ms)?.identity(rules)
+    }
+
+    /// Validates a token, and returns its claims.
+    ///
+    /// # Errors
+    /// If the token is not valid at `now_ms`.
+    pub fn access_token_claims(
+        &self,
+        token: &str,
+        rules: &TokenRules,
+        now_ms: i64,
+    ) -> Result<Claims, BadToken> {
+        self.claims(token, rules, now_ms, explain)
     }
 
     /// Validates an OpenID Connect ID token, and returns its claims. The token must be issued to `client_id` and carry the login's `nonce`.

@@ -76,6 +76,8 @@ impl FormatLevel {
     pub const STREAMS_GROUPS: Self = Self(3);
     /// The table that says which disks hold each shard's replicas (`docs/adr/0086`).
     pub const STORED_PLACEMENT: Self = Self(4);
+    /// Console sessions that list only the groups which the cluster uses (`docs/adr/0055`).
+    pub const REDUCED_SESSIONS: Self = Self(4);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///

@@ -101,6 +101,11 @@ impl Roles {
         self.members_by_role.get(role.as_str()).is_some_and(|members| members.contains(member.as_str()))
     }
 
+    /// Iterates over the principals that are in any role.
+    pub fn all_members(&self) -> impl Iterator<Item = &str> {
+        self.roles_by_member.keys().map(|member| &**member)
+    }
+
     /// Iterates over all memberships, sorted by role and member.
     pub fn iter(&self) -> impl Iterator<Item = Membership> {
         self.members_by_role.iter().flat_map(|(role, members)| {

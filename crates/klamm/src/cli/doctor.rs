@@ -114,6 +114,14 @@ pub(super) async fn run(args: &DoctorArgs, remote: &ConnectionArgs) -> Result<()
     if !config.sasl_oauthbearer_jwks_endpoint_url.is_empty() {
         report(check_token_audience(&config.sasl_oauthbearer_expected_audience))?;
     }
+    if config.sasl_oauthbearer_sub_claim_name == "email" && !config.sasl_oauthbearer_require_verified_email {
+        let message = "a token with an unverified address can log in as its owner; set sasl.oauthbearer.require.verified.email=true";
+        report(Finding {
+            subject: "token users".to_owned(),
+            severity: Severity::Advice,
+            message: message.to_owned(),
+        })?;
+    }
     for reached in storage::reach(&config, &env).await.map_err(CliError::failed)? {
         let (severity, message) = match reached.took {
             Ok(took) => (Severity::Good, format!("it answers in {}", format_ms(took))),

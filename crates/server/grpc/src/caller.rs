@@ -97,8 +97,12 @@ pub(crate) fn identity<T>(request: &tonic::Request<T>) -> Identity {
     request.extensions().get::<Identity>().expect("every authenticated call has this extension").clone()
 }
 
-/// Converts a login error to `UNAUTHENTICATED`. Unlike `PERMISSION_DENIED`, that status makes clients fetch a new token.
+/// Converts a login error to a status. Unlike `PERMISSION_DENIED`, `UNAUTHENTICATED` makes clients fetch a new token.
 pub(crate) fn unauthenticated(error: LoginError) -> Status {
     let how = r#"log in: metadata authorization with "Basic BASE64(USER:PASSWORD)" or "Bearer TOKEN""#;
-    Status::unauthenticated(if error == LoginError::Required { how.to_owned() } else { error.to_string() })
+    match error {
+        LoginError::Required => Status::unauthenticated(how),
+        LoginError::KeysUnavailable => Status::unavailable(error.to_string()),
+        _ => Status::unauthenticated(error.to_string()),
+    }
 }

@@ -210,7 +210,11 @@ impl From<AccessError> for Problem {
 
 impl From<LoginError> for Problem {
     fn from(error: LoginError) -> Self {
-        Self::new(StatusCode::UNAUTHORIZED, error.to_string())
+        let is_transient = error == LoginError::KeysUnavailable;
+        Self::new(
+            if is_transient { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::UNAUTHORIZED },
+            error.to_string(),
+        )
     }
 }
 

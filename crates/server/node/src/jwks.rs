@@ -4,13 +4,14 @@
 use std::{fmt, io, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwapOption;
+use async_trait::async_trait;
 use bytes::Bytes;
-use klamm_bearer::{ANY_AUDIENCE, BadToken, Bearer, KeySet, TokenRules};
+use klamm_bearer::{ANY_AUDIENCE, BadToken, Bearer, KeySet, NamingRules, TokenRules};
 use klamm_broker::TokenValidator;
 use klamm_cluster::Cluster;
 use klamm_env::{Backoff, Env};
 use tokio::{
-    sync::Notify,
+    sync::{Notify, watch},
     task::JoinHandle,
     time::{sleep, timeout},
 };
@@ -23,7 +24,9 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay after a failed fetch of the keys.
 const FETCH_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
 /// Tokens with an unknown key, which anyone can send, cause at most one refresh in this time.
-const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(10);
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(2);
+/// How long a login waits for a refresh.
+const REFRESH_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The reason why the settings for OAUTHBEARER are invalid.
 #[derive(Debug, thiserror::Error)]
@@ -39,9 +42,12 @@ pub(crate) enum IssuerError {
 struct JwksValidator {
     env: Env,
     rules: TokenRules,
+    naming: NamingRules,
     keys: ArcSwapOption<KeySet>,
     /// Notified when a token has an unknown key, to trigger an early refresh.
     stale: Notify,
+    /// The monotonic time at which the fetch of `keys` started.
+    fetched_at: watch::Sender<Duration>,
 }
 
 /// A token issuer's keys, and the task that refreshes them. Dropping this stops the task.
@@ -76,6 +82,8 @@ impl TokenIssuer {
             rules,
             keys: ArcSwapOption::empty(),
             stale: Notify::new(),
+            naming: config.naming_rules(),
+            fetched_at: watch::Sender::default(),
         });
         let refresh = Duration::from_millis(config.sasl_oauthbearer_jwks_endpoint_refresh_ms);
         let task = tokio::spawn(refresh_keys_forever(Arc::clone(&validator), url, refresh));
@@ -100,15 +108,30 @@ impl fmt::Debug for JwksValidator {
     }
 }
 
+#[async_trait]
 impl TokenValidator for JwksValidator {
     fn check(&self, token: &str) -> Result<Bearer, BadToken> {
         let keys = self.keys.load();
         let keys = keys.as_ref().ok_or(BadToken::KeysNotLoaded)?;
-        let checked = keys.check(token, &self.rules, self.env.clock.wall_ms());
-        if checked == Err(BadToken::UnknownKey) {
-            self.stale.notify_one();
-        }
-        checked
+        self.naming
+            .identity(&keys.access_token_claims(token, &self.rules, self.env.clock.wall_ms())?, &self.rules)
+    }
+
+    async fn check_with_current_keys(&self, token: &str) -> Result<Bearer, BadToken> {
+        let (received_at, mut fetched_at) = (self.env.clock.monotonic(), self.fetched_at.subscribe());
+        let checked = async {
+            loop {
+                let is_current = *fetched_at.borrow_and_update() > received_at;
+                match self.check(token) {
+                    Err(BadToken::KeysNotLoaded | BadToken::UnknownKey) if !is_current => {
+                        self.stale.notify_one()
+                    }
+                    checked => return checked,
+                }
+                let _ = fetched_at.changed().await;
+            }
+        };
+        timeout(REFRESH_WAIT_MAX, checked).await.unwrap_or(Err(BadToken::KeysNotLoaded))
     }
 }
 
@@ -128,6 +151,7 @@ fn accepted_audiences(configured: &str, predates_check: bool) -> Vec<String> {
 
 async fn refresh_keys_forever(validator: Arc<JwksValidator>, url: Url, refresh: Duration) {
     loop {
+        let started_at = validator.env.clock.monotonic();
         let fetched = timeout(FETCH_TIMEOUT, fetch_jwks(&validator.env, &url)).await;
         let fetched = fetched.unwrap_or_else(|elapsed| Err(io::Error::other(elapsed)));
         let parse = if url.scheme() == "file" { KeySet::read_with_secrets } else { KeySet::read };
@@ -139,6 +163,7 @@ async fn refresh_keys_forever(validator: Arc<JwksValidator>, url: Url, refresh: 
                     }
                 }
                 validator.keys.store(Some(Arc::new(keys)));
+                validator.fetched_at.send_replace(started_at);
                 refresh
             }
             Err(error) => {

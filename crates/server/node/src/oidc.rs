@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use hyper::{Request, header};
-use klamm_bearer::{BadToken, Bearer, KeySet, TokenRules};
+use klamm_bearer::{BadToken, Bearer, KeySet, NamingRules, TokenDefect, TokenRules};
 use klamm_env::Env;
 use klamm_http::{IdentityProvider, LoginAttempt, SignOnError};
 use oauth2::{
@@ -78,6 +78,7 @@ pub(crate) struct OidcProvider {
     /// The token rules, without the issuer. That comes from [`Metadata::issuer`], which may differ from the configured one by a trailing
     /// slash.
     rules: TokenRules,
+    naming: NamingRules,
     /// The cached discovery document, with the monotonic time at which it was fetched.
     metadata: Mutex<Option<(Duration, Arc<Metadata>)>>,
     calls: Semaphore,
@@ -99,7 +100,14 @@ fn bad_token(error: BadToken) -> SignOnError {
 impl OidcProvider {
     pub(crate) fn new(env: Env, config: &Config, settings: OidcSettings) -> Self {
         let rules = config.token_rules(None, vec![settings.client_id.clone()]);
-        Self { env, settings, rules, metadata: Mutex::default(), calls: Semaphore::new(CONCURRENT_CALLS_MAX) }
+        Self {
+            env,
+            settings,
+            rules,
+            naming: config.naming_rules(),
+            metadata: Mutex::default(),
+            calls: Semaphore::new(CONCURRENT_CALLS_MAX),
+        }
     }
 
     async fn with_call_limits<T>(
@@ -188,13 +196,22 @@ impl OidcProvider {
             claims.add_userinfo(userinfo).map_err(bad_token)?;
         }
         if claims.has_unverified_user(&rules) {
-            return Err(SignOnError::Refused(
-                "the provider has not verified the user's email address".to_owned(),
-            ));
+            return Err(SignOnError::Refused(TokenDefect::UnverifiedEmail.to_string()));
+        }
+        // A person needs the user claim, because the fallback claim would name the console.
+        claims.identity(&rules).map_err(bad_token)?;
+        let bearer = self.naming.identity(&claims, &rules).map_err(bad_token)?;
+        if let Some(group) =
+            self.settings.required_group.as_ref().filter(|group| !bearer.groups.contains(group))
+        {
+            return Err(SignOnError::Refused(format!(
+                "the user {:.255} is not in the group {group}",
+                bearer.user
+            )));
         }
         let expires_ms =
             now_ms.saturating_add(i64::try_from(self.settings.session.as_millis()).unwrap_or(i64::MAX));
-        Ok(Bearer { expires_ms, ..claims.identity(&rules).map_err(bad_token)? })
+        Ok(Bearer { expires_ms, ..bearer })
     }
 
     /// Exchanges an authorization code for the ID token and the access token.
@@ -266,7 +283,15 @@ impl<'c> AsyncHttpClient<'c> for OidcProvider {
     fn call(&'c self, request: HttpRequest) -> Self::Future {
         Box::pin(async move {
             let url = Url::parse(&request.uri().to_string()).map_err(io::Error::other)?;
-            Ok(http_client::send(&self.env, &url, request.map(Bytes::from)).await?.map(Vec::from))
+            Ok(http_client::send(&self.env, &url, request.map(Bytes::from)).await?.map(without_unused_fields))
         })
     }
+}
+
+/// Removes the fields of a token response that a login does not need. Providers vary their types, and `oauth2` would refuse the response.
+fn without_unused_fields(body: Bytes) -> Vec<u8> {
+    let Ok(Value::Object(mut fields)) = serde_json::from_slice(&body) else { return body.into() };
+    fields.retain(|name, _| !["expires_in", "refresh_token", "scope"].contains(&name.as_str()));
+    fields.insert("token_type".to_owned(), "bearer".into());
+    Value::Object(fields).to_string().into_bytes()
 }

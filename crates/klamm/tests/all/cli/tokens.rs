@@ -1,10 +1,6 @@
 //! The command line tools log in with OAUTHBEARER.
 
-use std::{
-    fs,
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::fs;
 
 use klamm_testing::{Issuer, Process, TempDir};
 
@@ -43,17 +39,18 @@ fn commands_log_in_with_the_token_in_a_file() {
         out
     };
     ok(&format!("context set here -b {address} --token-file token"));
-    // The broker loads the JWKS keys after it has started, so retry.
-    let deadline = Instant::now() + LIMIT;
-    while let (_, err, false) = tool("topic list") {
-        assert!(Instant::now() < deadline, "{err}");
-        sleep(Duration::from_millis(20));
-    }
     ok("produce t -q");
     assert_eq!(ok("consume t -e"), "hello\n");
     let token = fs::read_to_string(folder.file("token")).unwrap();
     fs::write(folder.file("marked"), super::utf16(&token)).unwrap();
     ok("topic list --token-file marked");
+    let groups = Vec::from_iter((0..1000).map(|number| format!("{number:0512}")));
+    fs::write(
+        folder.file("large"),
+        issuer.token(&format!(r#"{{"sub":"alice","exp":9000000000,"groups":{groups:?}}}"#)),
+    )
+    .unwrap();
+    ok("topic list --token-file large");
     ok("backup create backups");
     for (file, message) in [("expired", "invalid_token"), ("missing", "can't get a token: missing")] {
         let (_, err, ok) = tool(&format!("topic list --token-file {file}"));

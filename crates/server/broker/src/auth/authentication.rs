@@ -6,14 +6,14 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use klamm_bearer::Bearer;
+use klamm_bearer::{BadToken, Bearer};
 use klamm_env::Clock;
 use klamm_model::LevelTooLow;
-use klamm_security::{Credential, Mechanism};
+use klamm_security::{Credential, Mechanism, session::LIFETIME_MS_MAX};
 
 use crate::{
     Broker, Principal, Sasl,
-    auth::sasl::{FAILED_LOGIN_DELAY, lifetime},
+    auth::sasl::{BearerTokenError, FAILED_LOGIN_DELAY, lifetime},
     observability::audit_queue::AuditQueue,
 };
 
@@ -54,6 +54,9 @@ pub enum LoginError {
     /// The login has expired.
     #[error("the login has expired (by its token, or connections.max.reauth.ms); log in again")]
     Expired,
+    /// The token can't be verified now.
+    #[error("the token issuer's keys can't be loaded; try again")]
+    KeysUnavailable,
 }
 
 /// The reason why a single sign-on failed. The message is shown to the user.
@@ -109,6 +112,15 @@ impl Identity {
         !matches!(self.verified, VerifiedCredential::Anonymous)
     }
 
+    /// Returns the lifetime of a session that is issued for this login now.
+    pub fn session_lifetime_ms(&self) -> i64 {
+        let remaining = self.expires_at.map(|at| at.saturating_sub(self.clock.monotonic()));
+        remaining
+            .and_then(|time| i64::try_from(time.as_millis()).ok())
+            .unwrap_or(i64::MAX)
+            .min(LIFETIME_MS_MAX)
+    }
+
     /// Waits until the login expires. Never completes if the login has no expiry time.
     pub async fn expired(&self) -> LoginError {
         match self.expires_at.map(|at| at.saturating_sub(self.clock.monotonic())) {
@@ -153,6 +165,7 @@ impl Broker {
     pub async fn authenticate(&self, proof: Proof<'_>, address: SocketAddr) -> Result<Identity, LoginError> {
         let identity = self
             .verify_proof(proof)
+            .await
             .and_then(|(principal, verified)| self.create_identity(principal, address, verified));
         let (mechanism, user) = match proof {
             Proof::None => return identity,
@@ -201,7 +214,7 @@ impl Broker {
         self.create_identity(earlier.principal.clone(), earlier.address, earlier.verified.clone()).ok()
     }
 
-    fn verify_proof(&self, proof: Proof<'_>) -> Result<(Principal, VerifiedCredential), LoginError> {
+    async fn verify_proof(&self, proof: Proof<'_>) -> Result<(Principal, VerifiedCredential), LoginError> {
         let logins = &self.config.logins;
         let is_enabled = |sasl: Sasl| logins.mechanisms.contains(&sasl);
         match proof {
@@ -227,7 +240,11 @@ impl Broker {
             Proof::Token(token) => {
                 let (principal, expires_ms) = self
                     .verify_bearer_token(logins.tokens.as_deref(), token)
-                    .map_err(|error| LoginError::BadToken(error.to_string()))?;
+                    .await
+                    .map_err(|error| match error {
+                        BearerTokenError::Invalid(BadToken::KeysNotLoaded) => LoginError::KeysUnavailable,
+                        error => LoginError::BadToken(error.to_string()),
+                    })?;
                 Ok((principal, VerifiedCredential::Token { expires_ms }))
             }
         }

@@ -59,6 +59,11 @@ pub trait Authorizer: Send + Sync + 'static {
     fn has_acls(&self) -> bool {
         true
     }
+
+    /// Whether `super.users` names this principal.
+    fn is_super_user(&self, _principal: &str) -> bool {
+        false
+    }
 }
 
 /// The authorizer of a cluster without ACLs. It allows every operation except `ClusterAction`.
@@ -91,6 +96,10 @@ impl AclAuthorizer {
 }
 
 impl Authorizer for AclAuthorizer {
+    fn is_super_user(&self, principal: &str) -> bool {
+        self.super_users.contains(principal)
+    }
+
     fn allows(
         &self,
         principal: &Principal,

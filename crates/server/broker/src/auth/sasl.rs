@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use klamm_bearer::Bearer;
+use klamm_bearer::{BadToken, Bearer};
 use klamm_env::{Clock, busy};
 use klamm_kerberos::{KerberosError, ServerExchange, ServerStep};
 use klamm_model::{FormatLevel, LevelTooLow};
@@ -22,7 +22,7 @@ pub(crate) enum BearerTokenError {
     NotConfigured,
     /// The verifier refused the token, for this reason.
     #[error("{0}")]
-    Invalid(klamm_bearer::BadToken),
+    Invalid(BadToken),
     /// The token has groups, which the cluster's format level does not allow.
     #[error(transparent)]
     LevelTooLow(#[from] LevelTooLow),
@@ -88,6 +88,9 @@ pub(crate) enum SaslError {
     /// The client's Kerberos login failed.
     #[error("Authentication failed with SASL mechanism GSSAPI: {}", without_detail(.0))]
     Kerberos(#[from] KerberosError),
+    /// The client's token can't be verified now.
+    #[error("{}", BadToken::KeysNotLoaded)]
+    KeysUnavailable,
 }
 
 /// Describes an error to a client. Only the log gets the library's own message, which names the broker's files and keys.
@@ -204,8 +207,9 @@ impl Login {
         }
     }
 
-    fn expects_ticket(&self) -> bool {
-        matches!(self.0.lock().exchange, SaslExchange::Chosen(Sasl::Kerberos))
+    /// Returns the mechanism whose first message is due.
+    pub(crate) fn chosen_mechanism(&self) -> Option<Sasl> {
+        if let SaslExchange::Chosen(mechanism) = self.0.lock().exchange { Some(mechanism) } else { None }
     }
 
     /// Processes one SASL token from the client. The outcome of a finished exchange is written to the audit log.
@@ -216,9 +220,10 @@ impl Login {
         address: SocketAddr,
         token: &[u8],
     ) -> Result<SaslStep, SaslError> {
-        // SASL requests don't overlap, so the state can't change while a ticket is verified.
-        let progress = match &listener.kerberos {
-            Some(acceptor) if self.expects_ticket() => {
+        // SASL requests don't overlap, so the state can't change while a ticket or a token is verified.
+        let progress = match (self.chosen_mechanism(), &listener.kerberos) {
+            (Some(Sasl::Token), _) => Box::pin(self.accept_bearer_token(broker, listener, token)).await,
+            (Some(Sasl::Kerberos), Some(acceptor)) => {
                 let accepted = Box::pin(acceptor.accept(token)).await;
                 accepted.map_err(SaslError::Kerberos).map(|(exchange, response)| {
                     self.0.lock().exchange = SaslExchange::Kerberos(exchange);
@@ -228,6 +233,27 @@ impl Login {
             _ => self.0.lock().advance(broker, listener, token),
         };
         self.record_progress(broker, listener, address, progress)
+    }
+
+    async fn accept_bearer_token(
+        &self,
+        broker: &Broker,
+        listener: &Listener,
+        message: &[u8],
+    ) -> Result<Progress, SaslError> {
+        let token =
+            klamm_bearer::extract_token(message).map_err(|error| SaslError::Failed(error.to_string()))?;
+        match broker.verify_bearer_token(listener.tokens.as_deref(), token).await {
+            Ok((principal, expires_ms)) => {
+                self.0.lock().exchange = SaslExchange::None;
+                Ok((Vec::new(), Some(AuthenticatedUser { principal, expires_ms: Some(expires_ms) })))
+            }
+            Err(BearerTokenError::Invalid(BadToken::KeysNotLoaded)) => Err(SaslError::KeysUnavailable),
+            Err(error) => {
+                self.0.lock().exchange = SaslExchange::BadToken(error);
+                Ok((br#"{"status":"invalid_token"}"#.to_vec(), None))
+            }
+        }
     }
 
     fn record_progress(
@@ -261,6 +287,7 @@ impl Login {
                 let user = state.attempt.1.as_deref();
                 match &error {
                     SaslError::IllegalState(_) => {}
+                    SaslError::KeysUnavailable => broker.log_failed_login(user, address, &error.to_string()),
                     SaslError::Failed(reason) => broker.log_failed_login(user, address, reason),
                     SaslError::Kerberos(cause) => broker.log_failed_login(user, address, &cause.to_string()),
                 }
@@ -281,7 +308,7 @@ impl LoginState {
         };
         let image = broker.local_shards.image.load();
         match std::mem::replace(&mut self.exchange, SaslExchange::None) {
-            SaslExchange::None | SaslExchange::Failed => {
+            SaslExchange::None | SaslExchange::Failed | SaslExchange::Chosen(Sasl::Token) => {
                 Err(SaslError::IllegalState("SaslAuthenticate is not expected now"))
             }
             SaslExchange::Chosen(Sasl::Plain) => {
@@ -324,19 +351,6 @@ impl LoginState {
                 self.exchange = SaslExchange::Scram { authenticated, pending: Box::new(pending) };
                 Ok((token, None))
             }
-            SaslExchange::Chosen(Sasl::Token) => {
-                let token = klamm_bearer::extract_token(token)
-                    .map_err(|error| SaslError::Failed(error.to_string()))?;
-                match broker.verify_bearer_token(listener.tokens.as_deref(), token) {
-                    Ok((principal, expires_ms)) => {
-                        Ok((Vec::new(), Some(AuthenticatedUser { principal, expires_ms: Some(expires_ms) })))
-                    }
-                    Err(error) => {
-                        self.exchange = SaslExchange::BadToken(error);
-                        Ok((br#"{"status":"invalid_token"}"#.to_vec(), None))
-                    }
-                }
-            }
             SaslExchange::Chosen(Sasl::Kerberos) => Err(SaslError::IllegalState("GSSAPI is not configured")),
             SaslExchange::Kerberos(exchange) => match exchange.step(token)? {
                 ServerStep::Challenge(exchange, challenge) => {
@@ -369,13 +383,16 @@ pub(crate) fn lifetime(limit: Option<Duration>, expires_ms: Option<i64>, now_ms:
 
 impl Broker {
     /// Verifies a bearer token. Returns its principal and its expiry time.
-    pub(crate) fn verify_bearer_token(
+    pub(crate) async fn verify_bearer_token(
         &self,
         tokens: Option<&dyn TokenValidator>,
         token: &str,
     ) -> Result<(Principal, i64), BearerTokenError> {
-        let bearer =
-            tokens.ok_or(BearerTokenError::NotConfigured)?.check(token).map_err(BearerTokenError::Invalid)?;
+        let bearer = tokens
+            .ok_or(BearerTokenError::NotConfigured)?
+            .check_with_current_keys(token)
+            .await
+            .map_err(BearerTokenError::Invalid)?;
         Ok((self.principal_of(&bearer)?, bearer.expires_ms))
     }
 

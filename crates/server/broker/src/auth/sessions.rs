@@ -4,6 +4,7 @@
 //! logout can't reach the other brokers, so sessions are signed with a key that only this process has.
 
 use std::{
+    collections::BTreeSet,
     net::SocketAddr,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -18,7 +19,7 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::FormatLevel;
 use klamm_peer::Refusal;
 use klamm_security::{
-    Mechanism,
+    GROUP_PREFIX, Mechanism,
     session::{self, EndedSessions, LIFETIME_MS_MAX, SIGNATURE_BYTES, SessionId},
 };
 use parking_lot::Mutex;
@@ -27,6 +28,9 @@ use super::authentication::VerifiedCredential;
 use crate::{Broker, Identity, Principal, Sasl, cluster::calls::EndSession, observability::audit};
 
 const CLAIMS_FORMAT_VERSION: u8 = 1;
+const REDUCED_CLAIMS_FORMAT_VERSION: u8 = 2;
+/// The longest principal that keeps all its groups. By default, nginx accepts 4 KiB of response headers, which also hold the redirect.
+const WHOLE_PRINCIPAL_BYTES_MAX: usize = 1400;
 /// How long a logout waits for the controller.
 const LOGOUT_TIMEOUT: Duration = Duration::from_secs(8);
 const LOGOUT_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
@@ -66,12 +70,14 @@ struct SessionClaims {
     expires_ms: i64,
     method: LoginMethod,
     principal: Principal,
+    /// Whether the principal lacks its unused groups. The signature then covers [`used_groups`], so that a new deny rule ends the session.
+    is_reduced: bool,
 }
 
 impl SessionClaims {
     fn encode(&self) -> Vec<u8> {
         let mut out = PayloadWriter::default();
-        out.u8(CLAIMS_FORMAT_VERSION);
+        out.u8(if self.is_reduced { REDUCED_CLAIMS_FORMAT_VERSION } else { CLAIMS_FORMAT_VERSION });
         out.i64(self.id.issued_ms);
         out.u64(self.id.nonce);
         out.i64(self.expires_ms);
@@ -82,15 +88,23 @@ impl SessionClaims {
 
     fn decode(bytes: &[u8]) -> Result<Self, Corrupt> {
         let mut input = PayloadReader::new(Bytes::copy_from_slice(bytes));
-        if input.u8()? != CLAIMS_FORMAT_VERSION {
-            return Err(Corrupt::Malformed("a session's version"));
-        }
+        let is_reduced = match input.u8()? {
+            CLAIMS_FORMAT_VERSION => false,
+            REDUCED_CLAIMS_FORMAT_VERSION => true,
+            _ => return Err(Corrupt::Malformed("a session's version")),
+        };
         let id = SessionId { issued_ms: input.i64()?, nonce: input.u64()? };
         let (expires_ms, method) = (input.i64()?, input.u8()?);
         let method = LoginMethod::ALL.into_iter().find(|known| *known as u8 == method);
         let method = method.ok_or(Corrupt::Malformed("a session's login method"))?;
-        Ok(Self { id, expires_ms, method, principal: Principal::from_text(&input.text()?) })
+        Ok(Self { id, expires_ms, method, principal: Principal::from_text(&input.text()?), is_reduced })
     }
+}
+
+/// Returns the principals of the groups that an ACL or a role names.
+fn used_groups(image: &Cluster) -> BTreeSet<&str> {
+    let principals = image.acls().iter().map(|acl| acl.principal.as_str()).chain(image.roles().all_members());
+    principals.filter(|principal| principal.starts_with(GROUP_PREFIX)).collect()
 }
 
 fn sessions_are_cluster_wide(image: &Cluster) -> bool {
@@ -108,17 +122,40 @@ impl Broker {
             VerifiedCredential::Token { .. } => LoginMethod::Token,
             VerifiedCredential::SingleSignOn { .. } => LoginMethod::SingleSignOn,
         };
-        let (clock, principal) = (&self.env.clock, identity.principal.clone());
-        let remaining = identity.expires_at.map(|at| at.saturating_sub(clock.monotonic()));
-        let lifetime_ms =
-            remaining.and_then(|remaining| i64::try_from(remaining.as_millis()).ok()).unwrap_or(i64::MAX);
-        let id = SessionId { issued_ms: clock.wall_ms(), nonce: self.env.entropy.u64() };
-        let binding = self.credential_binding(&identity.verified, &principal);
-        let expires_ms = id.issued_ms + lifetime_ms.min(LIFETIME_MS_MAX);
-        let claims = SessionClaims { id, expires_ms, method, principal }.encode();
-        let signature =
-            session::sign(&self.session_signing_key(&self.local_shards.image.load()), &binding, &claims);
-        Some(BASE64_URL_SAFE_NO_PAD.encode([signature, claims].concat()))
+        let (image, whole) = (self.local_shards.image.load(), &identity.principal);
+        let is_reduced = whole.to_text().len() > WHOLE_PRINCIPAL_BYTES_MAX
+            && image.format_level() >= FormatLevel::REDUCED_SESSIONS;
+        let principal = if is_reduced { self.without_unused_groups(whole, &image) } else { whole.clone() };
+        let id = SessionId { issued_ms: self.env.clock.wall_ms(), nonce: self.env.entropy.u64() };
+        let expires_ms = id.issued_ms + identity.session_lifetime_ms();
+        let claims = SessionClaims { id, expires_ms, method, principal, is_reduced };
+        let (binding, signed) = (self.session_binding(&identity.verified, &claims, &image), claims.encode());
+        let signature = session::sign(&self.session_signing_key(&image), &binding, &signed);
+        Some(BASE64_URL_SAFE_NO_PAD.encode([signature, signed].concat()))
+    }
+
+    /// Keeps at least one group, for the rules of `Group:*`.
+    fn without_unused_groups(&self, principal: &Principal, image: &Cluster) -> Principal {
+        let (used, all) = (used_groups(image), principal.groups());
+        let mut kept =
+            all.iter().filter(|group| used.contains(group.as_str()) || self.authorizer.is_super_user(group));
+        let kept = kept.next().or(all.first()).into_iter().chain(kept);
+        principal.clone().with_groups(kept.map(|group| &group[GROUP_PREFIX.len()..]))
+    }
+
+    fn session_binding(
+        &self,
+        verified: &VerifiedCredential,
+        claims: &SessionClaims,
+        image: &Cluster,
+    ) -> Vec<u8> {
+        let mut binding = self.credential_binding(verified, &claims.principal);
+        if claims.is_reduced {
+            for group in used_groups(image) {
+                binding.extend((group.len() as u32).to_be_bytes().iter().chain(group.as_bytes()));
+            }
+        }
+        binding
     }
 
     /// Returns the identity of a session, if the session is valid. Authorization uses `address`, the address of the current request.
@@ -191,7 +228,7 @@ impl Broker {
         let (signature, signed) = bytes.split_at_checked(SIGNATURE_BYTES)?;
         let (claims, image) = (SessionClaims::decode(signed).ok()?, self.local_shards.image.load());
         let verified = self.current_credential(&claims, &image)?;
-        let binding = self.credential_binding(&verified, &claims.principal);
+        let binding = self.session_binding(&verified, &claims, &image);
         let is_valid = claims.expires_ms > self.env.clock.wall_ms()
             && session::verify(&self.session_signing_key(&image), &binding, signed, signature)
             && !image.ended_sessions().contains(claims.principal.as_str(), claims.id);

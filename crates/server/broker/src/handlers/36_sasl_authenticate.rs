@@ -26,6 +26,7 @@ pub(crate) async fn handle<'a>(
         Err(SaslError::Kerberos(error)) if error.is_transient() => {
             return Err(NoResponse::Close(error.to_string()));
         }
+        Err(error @ SaslError::KeysUnavailable) => return Err(NoResponse::Close(error.to_string())),
         Err(error) => {
             tokio::time::sleep(FAILED_LOGIN_DELAY).await;
             (ErrorCode::SASL_AUTHENTICATION_FAILED, error.to_string())

@@ -31,12 +31,18 @@ pub enum Sasl {
 }
 
 /// A validator of OAUTHBEARER tokens.
+#[async_trait::async_trait]
 pub trait TokenValidator: fmt::Debug + Send + Sync {
     /// Validates a token, and returns the identity that it asserts.
     ///
     /// # Errors
     /// If the token is invalid or untrusted. The error gives the reason.
     fn check(&self, token: &str) -> Result<Bearer, klamm_bearer::BadToken>;
+
+    /// Works like [`Self::check`], but waits briefly for the issuer's keys if the token's key is unknown.
+    async fn check_with_current_keys(&self, token: &str) -> Result<Bearer, klamm_bearer::BadToken> {
+        self.check(token)
+    }
 }
 
 impl Sasl {

@@ -88,8 +88,10 @@ const CONTROLLER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 const LOGGED_ZONE_BYTES_MAX: usize = 100;
 
-/// The size limit of a request before the client has logged in. SASL tokens are much smaller than this.
+/// The size limit of a request before the client has logged in.
 const PRE_LOGIN_FRAME_BYTES_MAX: usize = 64 << 10;
+/// The same for a bearer token or a Kerberos ticket, which list the user's groups. 1,000 groups of 512 bytes take 671 KiB.
+const TOKEN_FRAME_BYTES_MAX: usize = 768 << 10;
 
 /// The APIs, besides the controller's, whose responses come from memory and must not be stale. The broker first confirms that it still owns
 /// its shards.
@@ -314,6 +316,13 @@ impl Session {
     pub fn frame_bytes_max(&self) -> usize {
         match self.login.principal(&*self.broker.env.clock) {
             Some(_) => usize::MAX,
+            None if matches!(
+                self.login.chosen_mechanism(),
+                Some(crate::Sasl::Token | crate::Sasl::Kerberos)
+            ) =>
+            {
+                TOKEN_FRAME_BYTES_MAX
+            }
             None => PRE_LOGIN_FRAME_BYTES_MAX,
         }
     }

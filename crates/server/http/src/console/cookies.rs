@@ -89,7 +89,10 @@ fn find_all<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a 
 /// Returns whether the browser's own connection uses TLS. `has_tls` is true if the connection to this broker does.
 pub(crate) fn is_https(has_tls: bool, headers: &HeaderMap) -> bool {
     let forwarded = headers.get("x-forwarded-proto").and_then(|value| value.to_str().ok()?.split(',').next());
-    has_tls || forwarded.is_some_and(|scheme| scheme.trim().eq_ignore_ascii_case("https"))
+    let origin = headers.get(header::ORIGIN);
+    has_tls
+        || origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https://"))
+        || forwarded.is_some_and(|scheme| scheme.trim().eq_ignore_ascii_case("https"))
 }
 
 #[cfg(test)]

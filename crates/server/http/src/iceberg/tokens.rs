@@ -12,7 +12,6 @@ use axum::{
     routing::{MethodRouter, post},
 };
 use klamm_broker::Proof;
-use klamm_security::session::LIFETIME_MS_MAX;
 use serde_json::json;
 
 use crate::{
@@ -39,7 +38,7 @@ async fn issue_token(State(app): State<AppState>, head: Parts, body: Bytes) -> R
             Problem::bad_request("send grant_type=client_credentials"),
         );
     }
-    let session = match begin_session(&app, &head, &form).await {
+    let (session, lifetime_ms) = match begin_session(&app, &head, &form).await {
         Ok(session) => session,
         Err(problem) => return error_response("invalid_client", problem),
     };
@@ -47,13 +46,13 @@ async fn issue_token(State(app): State<AppState>, head: Parts, body: Bytes) -> R
         "access_token": format!("{CATALOG_TOKEN_PREFIX}{session}"),
         "token_type": "bearer",
         "issued_token_type": "urn:ietf:params:oauth:token-type:access_token",
-        "expires_in": LIFETIME_MS_MAX / 1000,
+        "expires_in": lifetime_ms / 1000,
     });
     ([(header::CACHE_CONTROL, "no-store")], Json(token)).into_response()
 }
 
-/// Accepts only a password, so that a token can't prolong itself.
-async fn begin_session(app: &AppState, head: &Parts, form: &Form) -> Result<String, Problem> {
+/// Returns a session and its lifetime in milliseconds. It accepts only a password, so that a token can't prolong itself.
+async fn begin_session(app: &AppState, head: &Parts, form: &Form) -> Result<(String, i64), Problem> {
     caller::check_origin(app, head)?;
     let (broker, address) = (&app.broker, caller::client_address(app, head));
     let authorization = head.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
@@ -73,6 +72,7 @@ async fn begin_session(app: &AppState, head: &Parts, form: &Form) -> Result<Stri
     }
     broker
         .issue_session(&identity)
+        .map(|session| (session, identity.session_lifetime_ms()))
         .ok_or_else(|| Problem::bad_request("this cluster has no logins; connect without credentials"))
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_bearer::TokenRules;
+use klamm_bearer::{NamingRules, TokenRules};
 use klamm_model::TopicName;
 use klamm_security::KerberosRules;
 use url::Url;
@@ -17,6 +17,7 @@ pub(crate) struct OidcSettings {
     pub(crate) scopes: Vec<String>,
     /// The console's public URL, with a trailing slash.
     pub(crate) console_url: Option<String>,
+    pub(crate) required_group: Option<String>,
     pub(crate) session: Duration,
 }
 
@@ -41,6 +42,29 @@ impl Config {
             groups_claim: non_empty(&self.sasl_oauthbearer_groups_claim_name),
             skew_ms: self.sasl_oauthbearer_clock_skew_seconds * 1000,
         }
+    }
+
+    pub(crate) fn naming_rules(&self) -> NamingRules {
+        let mut rules = NamingRules::default();
+        self.sasl_oauthbearer_sub_prefix.trim().clone_into(&mut rules.prefix);
+        rules.fallback = non_empty(&self.sasl_oauthbearer_fallback_claim_name)
+            .map(|claim| (claim, self.sasl_oauthbearer_fallback_prefix.trim().to_owned()));
+        rules.requires_verified_email = self.sasl_oauthbearer_require_verified_email;
+        rules
+    }
+
+    /// Returns the settings whose change ends the sessions of single sign-on. It is empty without a provider.
+    pub(crate) fn sign_on_binding(&self) -> String {
+        let Some(issuer) = non_empty(&self.http_oidc_issuer) else { return String::new() };
+        let email = if self.sasl_oauthbearer_require_verified_email { "verified" } else { "" };
+        let parts: [&str; 5] = [
+            &issuer,
+            &self.http_oidc_client_id,
+            &self.http_oidc_required_group,
+            &self.sasl_oauthbearer_sub_prefix,
+            email,
+        ];
+        parts.map(str::trim).join(" ").trim().to_owned()
     }
 
     /// Returns the rules that map Kerberos principals to user names.
@@ -90,6 +114,11 @@ impl Config {
             let expected = "a URL such as https://kafka.example.com/console";
             return Err(self.bad_value_error("http.oidc.console.url", &self.http_oidc_console_url, expected));
         }
+        let required_group = non_empty(&self.http_oidc_required_group);
+        if required_group.is_some() && non_empty(&self.sasl_oauthbearer_groups_claim_name).is_none() {
+            let expected = "a claim such as groups, since http.oidc.required.group is set";
+            return Err(self.bad_value_error("sasl.oauthbearer.groups.claim.name", "", expected));
+        }
         let scopes =
             self.http_oidc_scopes.split([',', ' ']).filter_map(non_empty).filter(|scope| scope != "openid");
         Ok(Some(OidcSettings {
@@ -98,6 +127,7 @@ impl Config {
             client_secret: non_empty(&self.http_oidc_client_secret),
             scopes: ["openid".to_owned()].into_iter().chain(scopes).collect(),
             console_url,
+            required_group,
             session: Duration::from_millis(self.http_oidc_session_ms),
         }))
     }

@@ -28,11 +28,7 @@ impl Config {
             plain_users,
             http_requires_login: listeners.iter().any(|listener| self.authenticates_clients(listener)),
             mechanisms,
-            single_sign_on: [&self.http_oidc_issuer, &self.http_oidc_client_id]
-                .map(|text| text.trim())
-                .join(" ")
-                .trim()
-                .to_owned(),
+            single_sign_on: self.sign_on_binding(),
             valid_for: Some(Duration::from_millis(self.connections_max_reauth_ms))
                 .filter(|time| !time.is_zero()),
         }

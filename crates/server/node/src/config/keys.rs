@@ -157,6 +157,14 @@ keys! {
     sasl_oauthbearer_expected_audience: String, "sasl.oauthbearer.expected.audience" = "", Kind::Text;
     /// The claim of a token that names the user.
     sasl_oauthbearer_sub_claim_name: String, "sasl.oauthbearer.sub.claim.name" = "sub", Kind::Text;
+    /// The start of all user names from tokens and single sign-on, which keeps them apart from other users.
+    sasl_oauthbearer_sub_prefix: String, "sasl.oauthbearer.sub.prefix" = "", Kind::Text;
+    /// The claim that names the user if a token lacks the usual one, such as client_id. Empty: none.
+    sasl_oauthbearer_fallback_claim_name: String, "sasl.oauthbearer.fallback.claim.name" = "", Kind::Text;
+    /// The start of names from the fallback claim. No other token may have such a name.
+    sasl_oauthbearer_fallback_prefix: String, "sasl.oauthbearer.fallback.prefix" = "", Kind::Text;
+    /// Whether a user name from the claim email needs email_verified to be true.
+    sasl_oauthbearer_require_verified_email: bool, "sasl.oauthbearer.require.verified.email" = "false", Kind::Bool;
     /// The claim that lists the user's groups, such as groups or realm_access.roles. Empty: no groups.
     sasl_oauthbearer_groups_claim_name: String, "sasl.oauthbearer.groups.claim.name" = "", Kind::Text;
     /// The allowed clock skew between the token issuer and the broker, in seconds.
@@ -205,6 +213,8 @@ keys! {
     http_oidc_scopes: String, "http.oidc.scopes" = "openid,profile,email", Kind::Text;
     /// The console's public URL, for the redirect from the provider. Empty: taken from each request.
     http_oidc_console_url: String, "http.oidc.console.url" = "", Kind::Text;
+    /// The group that a user needs for single sign-on. Empty: all of the provider's users may log in.
+    http_oidc_required_group: String, "http.oidc.required.group" = "", Kind::Text;
     /// How long a single sign-on session lasts. It keeps the groups that the user had at login.
     http_oidc_session_ms: u64, "http.oidc.session.ms" = "3600000", Kind::Millis { min: 1000, max: 43_200_000 };
     /// An additional HTTP address for only the schema registry, such as 127.0.0.1:8081. Empty: disabled.
