@@ -64,9 +64,9 @@ impl SimDisk {
         self
     }
 
-    /// Makes syncs hang, or lets them complete.
-    pub(crate) fn hang(&self, hangs: bool) {
-        self.0.lock().hangs = hangs;
+    /// Makes one kind of operation hang, or lets all complete.
+    pub(crate) fn hang(&self, op: Option<Op>) {
+        self.0.lock().hanging = op;
     }
 
     /// Replaces the seeded limits of the disk's random latency.
@@ -215,7 +215,7 @@ async fn begin(disk: &SimDisk, generation: u64, op: Op, path: &Path) -> io::Resu
     if pause > 0 {
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
-    while matches!(op, Op::Sync) && disk.0.lock().hangs {
+    while disk.0.lock().hanging == Some(op) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     // The operation that triggered the fault may still take effect; no other one does.

@@ -143,3 +143,13 @@ fn a_full_redis_serves_reads_restarts_and_the_deletion_that_frees_it() {
     assert_eq!(count_records(&broker), 4000);
     broker.run("klamm topic delete large && echo again | klamm produce events -q");
 }
+
+#[test]
+fn a_full_disk_is_named_and_has_no_space_for_replicas() {
+    let site = Site::replicated(3);
+    let [one, _two, three] = start_all(&site, "");
+    stop(three);
+    let _three = site.launch(3, "-c klamm.disk.min.free.bytes=1000000000000000");
+    wait_for("Broker 3 has a full disk", || get(&one.http, "/api/v1/overview"));
+    wait_for("\"free\": 0", || one.run("klamm cluster disks -o json"));
+}

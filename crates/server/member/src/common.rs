@@ -99,17 +99,20 @@ impl MemberContext {
     }
 
     /// Returns the start of the longest current wait for a commit that another broker might complete sooner.
-    pub(crate) fn commits_wait_since(&self) -> Option<Duration> {
+    /// The first time is that of the replicated shards, and the second that of the others.
+    pub(crate) fn commits_wait_since(&self) -> [Option<Duration>; 2] {
         let image = self.local_shards.image.load();
         let waits = self.local_shards.commit_waits().into_iter();
         let waits = waits.filter(|(id, _)| !id.is_single() && image.has_quorum_in_sync(*id));
         // A group also waits while its shard loads, or has another owner.
         let led = self.stores.disks().into_iter().flat_map(|disks| disks.stalled_groups());
         let waits = waits.chain(led.filter(|(id, _)| image.has_quorum_without(*id, self.id)));
-        waits
-            .map(|(_, since)| since)
-            .chain(self.local_shards.proxy_waits_since(self.env.clock.monotonic()))
-            .min()
+        let mut oldest = [None, self.local_shards.proxy_waits_since(self.env.clock.monotonic())];
+        for (id, since) in waits {
+            let oldest = &mut oldest[usize::from(image.replicas(id).is_empty())];
+            *oldest = Some(oldest.map_or(since, |other| since.min(other)));
+        }
+        oldest
     }
 
     /// Returns the bytes written to each partition shard that this broker serves.

@@ -27,8 +27,8 @@ pub(crate) async fn send(
         loads: common.shard_loads(),
         reads_fields: true,
     });
-    let waits = [common.commits_wait_since(), *common.reads_metadata_since.lock()];
-    let waits_since = waits.into_iter().chain(common.host.failures().into_values()).flatten().min();
+    let waits = common.commits_wait_since().into_iter().chain([*common.reads_metadata_since.lock()]);
+    let waits_since = waits.chain(common.host.failures().into_values()).flatten().min();
     let heartbeat = {
         let mut state = common.heartbeats.lock();
         state.sent_at = now;

@@ -72,7 +72,7 @@ pub(crate) async fn run(common: &MemberContext, me: Member) {
         }
         if !matches!(
             common.standing.lock().withdrawal(),
-            Some(Symptom::Commit | Symptom::Metadata | Symptom::Bandwidth)
+            Some(Symptom::Replication | Symptom::Commit | Symptom::Metadata | Symptom::Bandwidth)
         ) {
             monitor.slow_since = None;
         } else if transfers.is_empty() && now >= next_transfer {
@@ -223,10 +223,17 @@ impl Monitor<'_> {
         let (common, mut failures) = (self.common, self.common.host.failures());
         // A broker that is cut off may not know that its shards have moved.
         failures.retain(|_, _| !common.local_shards.is_cut_off());
+        let ([replicated, other], reads) = (common.commits_wait_since(), common.local_shards.read_waits());
         let onsets = [
             (Symptom::Disk, common.stores.disks().and_then(|disks| disks.stalled_since())),
             (Symptom::Store, self.stores.pending_since),
-            (Symptom::Commit, common.commits_wait_since()),
+            (Symptom::Replication, replicated.into_iter().chain(reads.replicas_hang_since(now)).min()),
+            (Symptom::Commit, other),
+            // Slow reads are common, and the checks that they start cost money.
+            (
+                Symptom::Read,
+                reads.fail_since(now).filter(|since| now >= *since + common.settings.fencing_timeout),
+            ),
             (Symptom::Metadata, *common.reads_metadata_since.lock()),
             (Symptom::Bandwidth, self.slow_since),
             (Symptom::Load, failures.values().flatten().min().copied()),
@@ -243,6 +250,7 @@ impl Monitor<'_> {
             symptoms_ms: lasting.collect(),
             stores_passed_ms: self.stores.passed_at.map(|at| millis_between(at, now)),
             failed_store: self.stores.failed_store.clone(),
+            is_disk_full: common.stores.disks().is_some_and(|disks| disks.is_full()),
             failed_shards: failures.keys().map(|id| id.0).collect(),
             ..Report::default()
         }

@@ -135,6 +135,8 @@ pub trait Disks: Send + Sync {
     fn stalled_since(&self) -> Option<Duration>;
     /// Returns the Raft groups that this broker leads and that commit nothing, each with the monotonic time at which that began.
     fn stalled_groups(&self) -> Vec<(ShardId, Duration)>;
+    /// Returns whether this broker's disk is below its minimum of free space.
+    fn is_full(&self) -> bool;
 }
 
 /// Opens the stores of shards, and reports on their state.

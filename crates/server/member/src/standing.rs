@@ -40,8 +40,15 @@ const RETURN_BACKOFF: Backoff = Backoff::exponential(Duration::from_secs(2), BAC
 const UNVERIFIED_RETURN_BACKOFF: Backoff = Backoff::exponential(Duration::from_secs(30), BACKOFF_MAX);
 /// How long a shared failure still explains symptoms after its end. A call from that time may wait for its deadline of 10 s.
 const SHARED_FAILURE_AFTERMATH: Duration = Duration::from_secs(12);
-const STORAGE_SYMPTOMS: [Symptom; 5] =
-    [Symptom::Disk, Symptom::Store, Symptom::Commit, Symptom::Metadata, Symptom::Load];
+const STORAGE_SYMPTOMS: [Symptom; 7] = [
+    Symptom::Disk,
+    Symptom::Store,
+    Symptom::Replication,
+    Symptom::Commit,
+    Symptom::Metadata,
+    Symptom::Load,
+    Symptom::Read,
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -78,8 +85,8 @@ pub(crate) struct Standing {
     last_serving: (BTreeSet<BrokerId>, Duration),
     /// The last time at which each symptom was too common to be one broker's fault.
     shared_at: BTreeMap<Symptom, Duration>,
-    /// The last time at which commits were still slow after their broker had withdrawn.
-    slowness_moved_at: Option<Duration>,
+    /// The last time at which each kind of slowness went on after its broker had withdrawn. It is forgotten when the slowness ends.
+    slowness_moved_at: BTreeMap<Symptom, Duration>,
 }
 
 impl Standing {
@@ -94,7 +101,7 @@ impl Standing {
             withdrawn_at: None,
             last_serving: Default::default(),
             shared_at: BTreeMap::new(),
-            slowness_moved_at: None,
+            slowness_moved_at: BTreeMap::new(),
         }
     }
 
@@ -121,12 +128,7 @@ impl Standing {
         if serving != self.last_serving.0 {
             self.last_serving = (serving, now);
         }
-        if let Some(symptom) = self.root_symptom(now).filter(|symptom| self.is_shared(*symptom, roles, now)) {
-            self.shared_at.insert(symptom, now);
-        }
-        if self.has_slowness_moved(now) {
-            self.slowness_moved_at = Some(now);
-        }
+        self.record_shared_failures(roles, now);
         let is_alone = self.gossip.present(now).count() == 1;
         let controller = roles.controller.and_then(|id| self.gossip.current(id, now));
         match self.cause() {
@@ -141,6 +143,21 @@ impl Standing {
             self.withdrawn_at = Some(now);
         }
         self.publish(observed, now);
+    }
+
+    fn record_shared_failures(&mut self, roles: &Roles, now: Duration) {
+        for symptom in Symptom::SLOWNESS {
+            if self.has_slowness_moved(symptom, now) {
+                self.slowness_moved_at.insert(symptom, now);
+            } else if now >= self.excused_until(symptom) {
+                self.slowness_moved_at.remove(&symptom);
+            }
+        }
+        for symptom in self.root_symptoms(now) {
+            if self.is_shared(symptom, roles, now) {
+                self.shared_at.insert(symptom, now);
+            }
+        }
     }
 
     fn publish(&mut self, report: Report, now: Duration) {
@@ -163,7 +180,7 @@ impl Standing {
                 [Symptom::Bandwidth, Symptom::Metadata].into_iter().find(|symptom| own.report.has(*symptom))
             }
             _ if clique.iter().any(|other| self.is_link_down(own, *other)) => Some(Symptom::Link),
-            _ => self.root_symptom(now).filter(|symptom| self.is_at_fault(own, *symptom, now)),
+            _ => self.root_symptoms(now).into_iter().find(|symptom| self.is_at_fault(own, *symptom, now)),
         };
         match (symptom, self.phase) {
             (Some(failure @ (Symptom::Disk | Symptom::Store | Symptom::Link)), _) => {
@@ -185,7 +202,8 @@ impl Standing {
             Phase::Withdrawn { until: earlier, .. } => until = earlier,
             Phase::Returning => self.withdrawals = self.withdrawals.max(1),
         }
-        let backoff = if cause == Symptom::Commit { UNVERIFIED_RETURN_BACKOFF } else { RETURN_BACKOFF };
+        let backoff =
+            if Symptom::SLOWNESS.contains(&cause) { UNVERIFIED_RETURN_BACKOFF } else { RETURN_BACKOFF };
         self.phase = Phase::Withdrawn { cause, until: until.max(now + backoff.delay(self.withdrawals)) };
     }
 
@@ -239,10 +257,12 @@ impl Standing {
         self.gossip.last(other).is_some_and(|other| downtime(other) >= self.timeout)
     }
 
-    /// Returns the first symptom of storage that a serving broker has. It may be the cause of all later ones.
-    fn root_symptom(&self, now: Duration) -> Option<Symptom> {
+    /// Returns the serving brokers' symptoms of storage that none of the others explains.
+    fn root_symptoms(&self, now: Duration) -> Vec<Symptom> {
         let serving = || self.gossip.present(now).filter(|last| last.report.is_serving());
-        STORAGE_SYMPTOMS.into_iter().find(|symptom| serving().any(|last| last.report.has(*symptom)))
+        let all =
+            STORAGE_SYMPTOMS.into_iter().filter(|symptom| serving().any(|last| last.report.has(*symptom)));
+        all.clone().filter(|symptom| !all.clone().any(|other| other.can_cause(*symptom))).collect()
     }
 
     /// Returns whether so many brokers have a symptom that moving shards would not help.
@@ -252,25 +272,26 @@ impl Standing {
         match symptom {
             // One broker that reaches the stores can serve all shards.
             Symptom::Store => affected == present,
-            Symptom::Commit if self.slowness_moved_at.is_some_and(|at| now < at + BACKOFF_MAX) => true,
+            _ if self.slowness_moved_at.get(&symptom).is_some_and(|at| now < *at + BACKOFF_MAX) => true,
             _ => 2 * affected.len() > present.len() || !roles.has_quorum(&present),
         }
     }
 
     /// Returns whether slow commits have followed their shards to another broker. Then the store or the load is their cause.
-    fn has_slowness_moved(&self, now: Duration) -> bool {
+    fn has_slowness_moved(&self, symptom: Symptom, now: Duration) -> bool {
         let is_slow = |last: &Received| {
-            last.onset(Symptom::Commit)
+            last.onset(symptom)
                 .is_some_and(|onset| last.made_at >= onset.max(self.last_serving.1) + self.timeout)
         };
-        self.gossip.present(now).any(|last| last.report.withdrawal() == Some(Symptom::Commit))
+        self.gossip.present(now).any(|last| last.report.withdrawal() == Some(symptom))
             && self.gossip.present(now).any(|last| last.report.is_serving() && is_slow(last))
     }
 
     /// Returns the time until which a shared failure explains a symptom.
     fn excused_until(&self, symptom: Symptom) -> Duration {
         self.shared_at
-            .range(..=symptom)
+            .iter()
+            .filter(|(shared, _)| **shared == symptom || shared.can_cause(symptom))
             .map(|(_, at)| *at + SHARED_FAILURE_AFTERMATH)
             .max()
             .unwrap_or_default()
@@ -283,12 +304,16 @@ impl Standing {
         let deadline = match symptom {
             Symptom::Disk | Symptom::Store => onset + self.timeout,
             // These may be the effect of another broker's fault, which is then found first.
-            Symptom::Commit | Symptom::Metadata => onset.max(self.last_serving.1) + self.timeout * 3 / 2,
-            // The shard moves alone, because it may be damaged.
+            Symptom::Replication | Symptom::Commit | Symptom::Metadata => {
+                onset.max(self.last_serving.1) + self.timeout * 3 / 2
+            }
+            // The data may be damaged. A shard that does not load moves alone, and failed reads only start the checks of the stores.
             _ => return false,
         };
         let is_witness = |other: &Received| {
-            let has_passed = other.stores_passed_at().is_some_and(|at| at >= onset + self.timeout / 3);
+            let is_local = matches!(symptom, Symptom::Disk | Symptom::Replication);
+            let worked_at = if is_local { Some(other.made_at) } else { other.stores_passed_at() };
+            let has_passed = worked_at.is_some_and(|at| at >= onset + self.timeout / 3);
             other.report.broker != self.own && has_passed && !other.report.has(symptom)
         };
         now >= deadline && self.gossip.present(now).any(is_witness)
@@ -296,7 +321,7 @@ impl Standing {
 
     /// Returns whether this broker should check its remote stores, as a suspect or as a witness.
     pub(crate) fn wants_store_check(&self, now: Duration) -> bool {
-        self.root_symptom(now).is_some()
+        !self.root_symptoms(now).is_empty()
             || self
                 .gossip
                 .last(self.own)

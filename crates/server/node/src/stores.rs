@@ -275,6 +275,8 @@ async fn open_replicas(
     };
     let opened = klamm_store_raft::open(env.clone(), &path, log.store, listener, settings).await;
     let replicas = opened.map_err(connect_to_store_error)?;
+    let space = monitor.space();
+    replicas.reserve_free_bytes(move || space.free_bytes_min());
     replicas.set_erasure_interval(Duration::from_millis(config.klamm_erase_interval_ms));
     Ok((folder, monitor, log.files, replicas))
 }

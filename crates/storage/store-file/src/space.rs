@@ -54,6 +54,11 @@ impl DiskSpace {
         (available / 2 < threshold).then(|| SpacePressure::new(available < threshold, available))
     }
 
+    /// Returns the free space below which records are rejected.
+    pub fn free_bytes_min(&self) -> u64 {
+        self.threshold_bytes.load(Relaxed)
+    }
+
     /// Returns how many more bytes can be written before records are rejected; None if the disk is not measured.
     pub fn bytes_until_records_rejected(&self) -> Option<u64> {
         let available = self.available_bytes.load(Relaxed);

@@ -34,12 +34,19 @@ pub(crate) async fn put_if_absent(
     written: Written,
 ) -> Result<(), PutError> {
     let route = node.route(shard.id).await?;
-    let command = Command::Put { name: ValueName::Journal(name), value: value.clone() };
+    let command = || Command::Put { name: ValueName::Journal(name), value: value.clone() };
     let early_ack = if written.is_wanted() { EarlyAck::register(&route, name, &value) } else { None };
-    let proposal = pin!(route.propose(command));
+    let proposal = pin!(route.propose(command()));
     let outcome = match early_ack {
-        Some(early_ack) => early_ack.signal_while_proposing(proposal, written).await?,
-        None => proposal.await?,
+        Some(early_ack) => early_ack.signal_while_proposing(proposal, written).await,
+        None => proposal.await,
+    };
+    let outcome = match (outcome, &route) {
+        // The shard's owner goes on serving until the controller has moved the shard to its new replicas.
+        (Err(_), Route::Local(group)) if group.is_removed() => {
+            Box::pin(async { node.route(shard.id).await?.propose(command()).await }).await?
+        }
+        (outcome, _) => outcome?,
     };
     outcome_to_put_result(shard, &route, name, &value, outcome)
 }

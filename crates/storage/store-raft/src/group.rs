@@ -59,6 +59,8 @@ const LEADER_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(400);
 /// The shortest time between two requests for leadership.
 const LEADERSHIP_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a waiting request checks whether this replica has left its group.
+const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The voters that may not lead a group: see [`crate::leadership`].
 #[derive(Default)]
@@ -185,6 +187,11 @@ impl Group {
     pub(crate) fn is_member(&self) -> bool {
         let metrics = self.raft.metrics();
         metrics.borrow_watched().membership_config.membership().get_node(self.raft.node_id()).is_some()
+    }
+
+    /// Returns whether this replica knows that its group goes on without it. It then learns of no further leader or commit.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.id != 0 && !self.is_leader() && !self.is_member() && self.members().voter_ids().next().is_some()
     }
 
     /// Returns the index of the last entry that this replica has applied.
@@ -324,7 +331,15 @@ impl Group {
                 sleep(NO_LEADER_BACKOFF.initial()).await;
             }
         };
-        let response = timeout(DEADLINE, call).await;
+        let removed = async {
+            while !self.is_removed() {
+                sleep(REMOVAL_POLL_INTERVAL).await;
+            }
+        };
+        let response = tokio::select! { biased;
+            response = timeout(DEADLINE, call) => response,
+            () = removed => return Err(indeterminate_failure(format!("the replica of shard {} has moved", self.id))),
+        };
         response.map_err(|_| {
             indeterminate_failure(format!("the replicas of shard {} do not answer: {last_error}", self.id))
         })
@@ -461,13 +476,19 @@ impl Group {
         let _ = self.raft.trigger().snapshot().await;
     }
 
-    /// Transfers leadership to the replica with the longest log.
+    /// Transfers leadership to the voter with the longest log.
     pub(crate) async fn transfer_leadership(&self) {
         let barred = self.bar.lock().disks.clone();
         let next = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
-            let replicas = metrics.replication.iter().flatten().filter(|(disk, _)| **disk != metrics.id);
+            let is_voter =
+                |disk: u64| metrics.membership_config.membership().voter_ids().any(|voter| voter == disk);
+            let replicas = metrics
+                .replication
+                .iter()
+                .flatten()
+                .filter(|(disk, _)| **disk != metrics.id && is_voter(**disk));
             replicas
                 .max_by_key(|(disk, last)| (!barred.contains(disk), last.map(|last| last.index())))
                 .map(|(disk, _)| *disk)

@@ -61,6 +61,8 @@ pub(crate) struct Node {
     pub(crate) election_floors: Mutex<BTreeMap<u32, ElectionFloor>>,
     /// The brokers that should lead the groups.
     pub(crate) serving_brokers: Mutex<BTreeSet<BrokerId>>,
+    /// Returns the free space below which this disk refuses records.
+    pub(crate) free_bytes_min: std::sync::OnceLock<Box<dyn Fn() -> u64 + Send + Sync>>,
     /// A cache of the disk of each single-replica group. These disks never change.
     pub(crate) single_replica_disks: Mutex<BTreeMap<u32, u64>>,
     /// Serializes large blob puts while disks are short of space.
@@ -105,6 +107,7 @@ impl Node {
             awaited_addresses: Mutex::default(),
             election_floors: Mutex::default(),
             serving_brokers: Mutex::default(),
+            free_bytes_min: Default::default(),
             promised: Mutex::default(),
             peer_durable_slots: Mutex::new(identity.peer_durable_slots),
             single_replica_disks: Mutex::default(),

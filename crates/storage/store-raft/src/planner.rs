@@ -93,7 +93,7 @@ impl Node {
         }
         let free_bytes = match self.env.disk.space(&self.folder).await {
             Err(error) if error.kind() == ErrorKind::Unsupported => UNREPORTED_FREE_BYTES,
-            space => space?.usable,
+            space => space?.usable.saturating_sub(self.free_bytes_min.get().map_or(0, |bytes| bytes())),
         };
         let replicas = self.running_groups().into_iter().map(|group| {
             let applied: u64 =
@@ -139,6 +139,11 @@ impl Node {
 }
 
 impl Replicas {
+    /// Keeps the placement out of the free space below which this disk refuses records. Only the first call has an effect.
+    pub fn reserve_free_bytes(&self, bytes: impl Fn() -> u64 + Send + Sync + 'static) {
+        self.node.free_bytes_min.get_or_init(|| Box::new(bytes));
+    }
+
     /// Returns the brokers that have a disk in the cluster.
     pub fn brokers(&self) -> BTreeSet<BrokerId> {
         self.node

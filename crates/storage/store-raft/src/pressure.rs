@@ -12,7 +12,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{node::Node, rpc::ReportPressure};
+use crate::{Replicas, node::Node, rpc::ReportPressure};
 
 /// The interval between reports of space pressure. A change between full and not full is reported immediately.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -26,6 +26,13 @@ const FREE_SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 fn quorum_pressure(mut disks: Vec<Option<SpacePressure>>, voters: usize) -> Option<SpacePressure> {
     disks.sort_by_key(|disk| disk.map(|disk| (disk.is_full, u64::MAX - disk.available_bytes)));
     *disks.get(voters / 2).or(disks.last())?
+}
+
+impl Replicas {
+    /// Returns whether this disk is below its minimum of free space.
+    pub fn is_disk_full(&self) -> bool {
+        self.node.storage.log.pressure().is_some_and(|pressure| pressure.is_full)
+    }
 }
 
 impl Node {

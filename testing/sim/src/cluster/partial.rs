@@ -8,12 +8,12 @@ use std::{
     time::Duration,
 };
 
-use klamm_client::{Client, Codec, Compression, NewTopic, Record, TopicPartition};
+use klamm_client::{Client, Codec, Compression, Isolation, NewTopic, Record, TopicPartition};
 use tokio::time::{sleep, timeout};
 
 use crate::{
     Dice, Log, Time,
-    disk::SimDisk,
+    disk::{Op, SimDisk},
     guide,
     host::{Control, Host},
     library_client::client,
@@ -47,6 +47,8 @@ enum Fault {
     Storage(Vec<usize>),
     /// The controller reaches its storage, but neither brokers nor clients.
     StrandedController,
+    /// The broker's disk completes writes, but no reads. A partition works only if its oldest record can be read.
+    Reads(usize),
 }
 
 struct Scenario {
@@ -85,6 +87,7 @@ impl Scenario {
             2 => three(Fault::Storage(vec![victim])),
             3 => three(Fault::Storage(vec![0, 1, 2])),
             4 => three(Fault::StrandedController),
+            7 if seed % 2 == 1 => three(Fault::Reads(victim)),
             5 => Self { brokers: 5, replicas: 3, fault: Fault::Links(around_victim(5)) },
             _ => Self {
                 brokers: 5,
@@ -126,6 +129,7 @@ struct Seen {
     /// When each partition last acknowledged a record.
     written_ms: [Cell<u64>; PARTITIONS],
     record_bytes: Cell<usize>,
+    needs_reads: Cell<bool>,
 }
 
 async fn watch_cluster(client: Client, brokers: usize, replicas: i16, seen: Rc<Seen>) -> turmoil::Result {
@@ -161,7 +165,10 @@ async fn produce(client: Client, index: usize, log: Log, seen: Rc<Seen>) -> turm
                     std::mem::replace(&mut last_offset, offset) < offset,
                     "an acknowledged offset was reused"
                 );
-                seen.written_ms[index].set(log.millis());
+                let read = || client.read(&partition, 0, Isolation::ReadUncommitted);
+                if !seen.needs_reads.get() || read().await.is_ok() {
+                    seen.written_ms[index].set(log.millis());
+                }
             }
             _ => drop(timeout(REQUEST_TIMEOUT, client.refresh(None, false)).await),
         }
@@ -184,7 +191,7 @@ struct World<'a> {
 }
 
 impl World<'_> {
-    fn new(seed: u64, Scenario { brokers, replicas, .. }: &Scenario, time: &Time, log: &Log) -> Self {
+    fn new(seed: u64, Scenario { brokers, replicas, fault }: &Scenario, time: &Time, log: &Log) -> Self {
         let mut sim = network(seed, &mut Dice::new(seed, "network"), Duration::from_secs(600));
         sim.set_max_message_latency(Duration::from_millis(2));
         let store = seed.is_multiple_of(2).then(|| RemoteStore::shared(seed, log.clone()));
@@ -205,6 +212,9 @@ impl World<'_> {
             (host.config.peer_listen, host.config.peer_host) = ("0.0.0.0:9093".to_owned(), name.clone());
             (host.config.klamm_journal_file_bytes, host.config.klamm_erase_interval_ms) = (64 << 20, 0);
             (host.config.klamm_shards_min, host.config.log_retention_check_interval_ms) = (Some(6), 60_000);
+            if matches!(fault, Fault::Reads(_)) {
+                host.config.klamm_tail_bytes = 1 << 20;
+            }
             machines.push(Machine { uplink: host.net.uplink.clone(), disk, way });
             sim.host(name, move || host.live());
         }
@@ -264,9 +274,13 @@ impl World<'_> {
             }
             Fault::Storage(victims) => {
                 for machine in victims.iter().map(|victim| &self.machines[number(victim)]) {
-                    machine.way.as_ref().map_or_else(|| machine.disk.hang(is_on), |way| way.set_cut(is_on));
+                    machine.way.as_ref().map_or_else(
+                        || machine.disk.hang(is_on.then_some(Op::Sync)),
+                        |way| way.set_cut(is_on),
+                    );
                 }
             }
+            Fault::Reads(victim) => self.machines[number(victim)].disk.hang(is_on.then_some(Op::Read)),
             Fault::StrandedController => {
                 block(&[(0, 1), (0, 2), (1, 0), (2, 0)]);
                 match is_on {
@@ -279,6 +293,12 @@ impl World<'_> {
 
     fn check(&mut self, scenario: &Scenario, mut dice: Dice) -> Result<(), String> {
         self.settle()?;
+        if matches!(scenario.fault, Fault::Reads(_)) {
+            // These records push the oldest one out of memory.
+            self.seen.record_bytes.set(600_000);
+            self.run_for(1200)?;
+            self.seen.needs_reads.set(true);
+        }
         self.run_for(dice.within(0..400))?;
         let (fault, controller) = (&scenario.fault, self.seen.controller.get());
         self.log.note("world", format_args!("{fault:?} begins, counted from broker{controller}"));
@@ -307,7 +327,11 @@ impl World<'_> {
         if scenario.has_majority() {
             self.log.count(&format!("work: runs with an outage below {:2} s", outage_ms / 1000 + 1), 1);
         }
-        if takeovers > takeovers_max || scenario.has_majority() && (outage_ms > OUTAGE_MS_MAX || late > 0) {
+        let had_no_effect = matches!(fault, Fault::Reads(_)) && takeovers == 0;
+        if had_no_effect
+            || takeovers > takeovers_max
+            || scenario.has_majority() && (outage_ms > OUTAGE_MS_MAX || late > 0)
+        {
             return Err(summary);
         }
         self.apply(fault, controller, false);

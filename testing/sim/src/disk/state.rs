@@ -93,7 +93,7 @@ pub(super) struct State {
     pub(super) frozen: bool,
     /// The minimum duration of a sync.
     pub(super) sync_ms_min: u64,
-    pub(super) hangs: bool,
+    pub(super) hanging: Option<Op>,
     pace: Pace,
     dice: Dice,
     name: String,
@@ -132,7 +132,7 @@ impl State {
             trap: None,
             frozen: false,
             sync_ms_min: 0,
-            hangs: false,
+            hanging: None,
             pace: Pace { sync_ms_max, change_ms_max: sync_ms_max.min(5) },
             dice,
             name: name.to_owned(),

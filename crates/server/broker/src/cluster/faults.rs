@@ -11,12 +11,16 @@ pub enum FaultKind {
     LinkDown,
     /// The broker's disk completes no write.
     DiskStalled,
+    /// The disk of the broker's replicas is full.
+    DiskFull,
     /// A remote store does not work for the broker.
     StoreUnavailable,
     /// The broker can't read new metadata.
     MetadataStale,
     /// One of the broker's shards does not load.
     ShardFailed,
+    /// The broker's reads of stored records hang or fail.
+    ReadsStalled,
     /// The broker leaves its shards to the others.
     BrokerWithdrawn,
 }
@@ -27,6 +31,8 @@ impl FaultKind {
         match self {
             Self::LinkDown => "link_down",
             Self::DiskStalled => "disk_stalled",
+            Self::DiskFull => "disk_nearly_full",
+            Self::ReadsStalled => "reads_stalled",
             Self::StoreUnavailable => "store_unavailable",
             Self::MetadataStale => "metadata_stale",
             Self::ShardFailed => "shard_failed",

@@ -17,7 +17,11 @@ use klamm_records::crc32c;
 use klamm_shard::{Image, Partitions, Replication, Shard, ShardError, ShardState};
 use tokio::sync::Notify;
 
-use super::{faults::ClusterCondition, placement::ReplicaPlacement, store_waits::StoreWaits};
+use super::{
+    faults::ClusterCondition,
+    placement::ReplicaPlacement,
+    store_waits::{ReadWaits, StoreWaits},
+};
 use crate::{GroupShard, PeerClient, Tunables};
 
 /// A sentinel that is not the id of any broker.
@@ -53,6 +57,7 @@ struct ServingState {
     tunables: ArcSwapOption<Tunables>,
     tunables_changed: Notify,
     proxy_waits: StoreWaits,
+    read_waits: ReadWaits,
     condition: ArcSwap<ClusterCondition>,
     placement: OnceLock<Weak<dyn ReplicaPlacement>>,
     /// Whether this broker has been out of contact with the controller for so long that other brokers may own its shards.
@@ -184,6 +189,11 @@ impl LocalShards {
     /// soon.
     pub(crate) fn is_broker_down(&self, broker: BrokerId) -> bool {
         self.served.down_broker.load(Ordering::Relaxed) == broker
+    }
+
+    /// Returns the waits of this broker's fetches.
+    pub fn read_waits(&self) -> &ReadWaits {
+        &self.served.read_waits
     }
 
     pub(crate) fn proxy_waits(&self) -> &StoreWaits {

@@ -1,16 +1,35 @@
-//! Tracks how long a proxy has waited for its store. The controller fences a broker that waits too long, and its zone's clients go
-//! elsewhere. All times are monotonic.
+//! Tracks how long a proxy's puts and consumers' reads have waited for a store (`docs/adr/0085`). All times are monotonic.
 
 use std::time::Duration;
 
 use klamm_env::Clock;
 use parking_lot::Mutex;
 
-/// A wait continues after a failed put for this long, until the clients' retries arrive.
+/// A wait continues after a failed call for this long, until the clients' retries arrive.
 const RETRY_GAP_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(crate) struct StoreWaits(Mutex<State>);
+
+/// The waits of fetches for records that are not in memory.
+#[derive(Default)]
+pub struct ReadWaits {
+    pub(crate) all: StoreWaits,
+    /// An error ends these waits too, because the other replicas have been tried by then.
+    pub(crate) replicas: StoreWaits,
+}
+
+impl ReadWaits {
+    /// Returns the time since which no read has succeeded, if consumers are trying.
+    pub fn fail_since(&self, now: Duration) -> Option<Duration> {
+        self.all.since(now)
+    }
+
+    /// Returns the time since which no read of a replicated shard has ended, if one is in flight.
+    pub fn replicas_hang_since(&self, now: Duration) -> Option<Duration> {
+        self.replicas.since(now)
+    }
+}
 
 #[derive(Default)]
 struct State {
@@ -19,7 +38,7 @@ struct State {
     continues_until: Duration,
 }
 
-/// A put in flight. Dropping it counts as a failure, unless `has_succeeded` is set.
+/// A call in flight. Dropping it counts as a failure, unless `has_succeeded` is set.
 pub(crate) struct StoreWait<'a> {
     waits: &'a StoreWaits,
     clock: &'a dyn Clock,

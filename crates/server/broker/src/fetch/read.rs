@@ -2,9 +2,9 @@
 //!
 //! The first batch of a response is returned whole, even if it exceeds the limits, so that a consumer always makes progress.
 
-use std::{ops::Range, sync::Arc};
+use std::{ops::Range, pin::pin, sync::Arc, task::Poll, time::Duration};
 
-use klamm_model::{ShardId, TopicId};
+use klamm_model::{ShardId, StorageClass, TopicId};
 use klamm_partition::{MovePhase, Transactions};
 use klamm_protocol::ErrorCode;
 use klamm_shard::{
@@ -37,6 +37,9 @@ const FILTER_SCAN_PARTITION_BYTES_MIN: usize = 64 << 10;
 
 /// The number of partitions that are planned and read in one chunk. A read plan takes several times the memory of its results.
 const CHUNK_PARTITIONS_MAX: usize = 4096;
+
+/// How often a read that waits for a store checks whether this broker has withdrawn.
+const WITHDRAWAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A partition that this broker serves and that the client may read.
 pub(super) struct ReadablePartition {
@@ -171,8 +174,7 @@ impl<'a> FetchReader<'a> {
                 }
                 None => {
                     let at_least_one = output.volumes.is_empty();
-                    let fetched =
-                        read_partitions(&reads, remaining.bytes, remaining.stored_bytes, at_least_one).await;
+                    let fetched = self.read_watched(&reads, remaining, at_least_one).await;
                     fetched.into_iter().map(|fetched| Ok(without_empty_batches(fetched?))).collect()
                 }
             };
@@ -180,6 +182,47 @@ impl<'a> FetchReader<'a> {
             self.add_results(chunk, fetched, states, &mut output);
         }
         output
+    }
+
+    /// Reads partitions, and records any wait for a store. A broker that has withdrawn gives up, so that the client finds the new leader.
+    async fn read_watched(
+        &self,
+        reads: &[PartitionRead<'_>],
+        limits: ReadLimits,
+        at_least_one: bool,
+    ) -> Vec<Result<Fetched, ReadError>> {
+        let mut read = pin!(read_partitions(reads, limits.bytes, limits.stored_bytes, at_least_one));
+        if let Poll::Ready(results) =
+            std::future::poll_fn(|context| Poll::Ready(read.as_mut().poll(context))).await
+        {
+            return results;
+        }
+        let broker = &self.incoming.broker;
+        let (waits, clock) = (broker.local_shards.read_waits(), &*broker.env.clock);
+        let mut wait = waits.all.start(clock);
+        let mut replicas_wait = self.reads_only_replicas().then(|| waits.replicas.start(clock));
+        loop {
+            if let Ok(results) = tokio::time::timeout(WITHDRAWAL_CHECK_INTERVAL, read.as_mut()).await {
+                wait.has_succeeded =
+                    !results.iter().any(|result| matches!(result, Err(ReadError::Storage(_))));
+                replicas_wait.iter_mut().for_each(|wait| wait.has_succeeded = true);
+                return results;
+            }
+            if broker.local_shards.condition().unreliable.contains(&broker.config.id) {
+                return vec![Err(ReadError::Dropped); reads.len()];
+            }
+        }
+    }
+
+    /// Returns whether only this broker's own disk or links can make the fetch wait.
+    fn reads_only_replicas(&self) -> bool {
+        let image = self.incoming.broker.local_shards.image.load();
+        self.found.iter().flatten().all(|partition| {
+            let id = partition.shard_id;
+            image.class_of(id) == Some(StorageClass::Replicated)
+                && !id.is_single()
+                && image.has_quorum_in_sync(id)
+        })
     }
 
     /// Prepares a read for each readable partition of a chunk.

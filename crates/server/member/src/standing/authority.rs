@@ -43,7 +43,10 @@ impl Standing {
             report.silence_of(**id) >= self.timeout && self.gossip.current(**id, now).is_none()
         };
         let is_outnumbered = 2 * running.iter().filter(is_beyond_reach).count() > running.len();
-        let is_stale = report.has(if report.is_controller { Symptom::Commit } else { Symptom::Metadata });
+        let is_stale = match report.is_controller {
+            true => Symptom::SLOWNESS.into_iter().any(|symptom| report.has(symptom)),
+            false => report.has(Symptom::Metadata),
+        };
         (is_stale || report.has(Symptom::Disk)) && (is_outnumbered || !report.is_serving())
     }
 

@@ -12,6 +12,8 @@ impl Symptom {
         match self {
             Self::Disk => "has a disk that completes no writes",
             Self::Store => "can't use a store",
+            Self::Replication => "commits or reads its replicas too slowly",
+            Self::Read => "can't read stored records",
             Self::Commit => "commits too slowly",
             Self::Metadata => "can't read the metadata",
             Self::Load => "can't load a shard",
@@ -50,6 +52,12 @@ impl Standing {
                 Some(symptom @ Symptom::Disk) => add(FaultKind::DiskStalled, symptom.predicate()),
                 Some(symptom @ Symptom::Metadata) => add(FaultKind::MetadataStale, symptom.predicate()),
                 _ => {}
+            }
+            if report.has(Symptom::Read) {
+                add(FaultKind::ReadsStalled, Symptom::Read.predicate());
+            }
+            if report.is_disk_full {
+                add(FaultKind::DiskFull, "has a full disk, so its replicas take no records");
             }
             for shard in &report.failed_shards {
                 add(FaultKind::ShardFailed, &format!("can't load shard {shard}; its log has the error"));

@@ -5,25 +5,39 @@ use std::{collections::BTreeMap, time::Duration};
 use klamm_model::BrokerId;
 use prost::{Enumeration, Message};
 
-/// A sign that a broker does not work. A symptom of storage can cause the later ones.
+/// A sign that a broker does not work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Enumeration)]
 pub(crate) enum Symptom {
     /// The disk of its replicas completes no write.
     Disk = 0,
     /// A remote store fails its check.
     Store = 1,
-    /// An entry of one of its shards does not become durable.
-    Commit = 2,
+    /// One of its replicated shards commits no entry, or completes no read.
+    Replication = 2,
+    /// An entry of one of its other shards does not become durable.
+    Commit = 3,
     /// It can't read new metadata.
-    Metadata = 3,
+    Metadata = 4,
     /// The store fails the load of one of its shards.
-    Load = 4,
+    Load = 5,
+    /// Its consumers get no stored records.
+    Read = 6,
     /// A link between it and another broker is down.
-    Link = 5,
+    Link = 7,
     /// The controller has fenced it.
-    Fenced = 6,
+    Fenced = 8,
     /// It has failed a test of its bandwidth, after it withdrew for slowness.
-    Bandwidth = 7,
+    Bandwidth = 9,
+}
+
+impl Symptom {
+    /// The symptoms that show only under load.
+    pub(crate) const SLOWNESS: [Self; 2] = [Self::Replication, Self::Commit];
+
+    /// A symptom of storage can cause the later ones, also on other brokers. Replicas do not depend on remote stores.
+    pub(crate) fn can_cause(self, effect: Self) -> bool {
+        self < effect && (self, effect) != (Self::Store, Self::Replication)
+    }
 }
 
 /// One broker's observations. All durations end at the moment at which it made the report.
@@ -60,6 +74,8 @@ pub(crate) struct Report {
     /// The assigned shards that failed to load, or have halted.
     #[prost(uint32, repeated, tag = "11")]
     pub(crate) failed_shards: Vec<u32>,
+    #[prost(bool, tag = "12")]
+    pub(crate) is_disk_full: bool,
 }
 
 /// The body of a probe and of its response: the sender's report, and those that it relays.

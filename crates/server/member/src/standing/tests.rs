@@ -185,3 +185,38 @@ fn slowness_that_follows_its_shards_withdraws_no_second_broker() {
     }
     assert_eq!(world.withdrawals(), 1);
 }
+
+#[test]
+fn slowness_is_excused_only_while_it_lasts() {
+    for symptom in Symptom::SLOWNESS {
+        let mut world = World::new(3);
+        for (slow, seconds, withdrawn) in
+            [(0..1, 6, vec![0]), (1..2, 60, vec![]), (0..0, 13, vec![]), (2..3, 6, vec![2])]
+        {
+            world.symptoms.clear();
+            world.afflict(slow, symptom);
+            assert_eq!(world.run(seconds), withdrawn, "{symptom:?}");
+        }
+    }
+}
+
+#[test]
+fn an_outage_of_a_remote_store_hides_no_fault_of_the_replicas() {
+    for symptom in [Symptom::Disk, Symptom::Replication] {
+        let mut world = World::new(3);
+        world.afflict(0..3, Symptom::Store);
+        world.afflict(0..2, Symptom::Commit);
+        world.run(10);
+        world.afflict(1..2, symptom);
+        assert_eq!([world.run(6), world.run(60)], [[1], [1]], "{symptom:?}");
+    }
+}
+
+#[test]
+fn failed_reads_are_reported_and_start_the_checks_of_the_stores() {
+    let mut world = World::new(3);
+    world.afflict(1..2, Symptom::Read);
+    assert_eq!(world.run(20), [0; 0]);
+    assert!(world.brokers.iter().all(|broker| broker.wants_store_check(world.now)));
+    assert_eq!(world.brokers[0].faults(world.now)[0].message, "Broker 1 can't read stored records");
+}

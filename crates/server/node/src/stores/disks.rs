@@ -64,6 +64,10 @@ impl Disks for Stores {
         self.replicas.iter().flat_map(|replicas| replicas.stalled_groups()).collect()
     }
 
+    fn is_full(&self) -> bool {
+        self.replicas.as_ref().is_some_and(|replicas| replicas.is_disk_full())
+    }
+
     fn stalled_since(&self) -> Option<Duration> {
         self.replicas.as_ref()?.stalled_since()
     }
