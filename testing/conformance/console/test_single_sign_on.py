@@ -141,7 +141,7 @@ class Forger:
             "/.well-known/openid-configuration": discovery | {f"{name}_supported": values for name, values in supported.items()},
             "/jwks": self.jwks,
             # Real providers send such lifetimes and scopes.
-            "/token": {"access_token": "access", "token_type": "Bearer", "id_token": self.id_token, "expires_in": "3599", "scope": ["openid"]},
+            "/token": {"access_token": "access", "token_type": "Bearer", "id_token": self.id_token, "expires_in": "3599", "scope": []},
             "/userinfo": self.userinfo,
         }
         body = json.dumps(bodies[request.path]).encode()

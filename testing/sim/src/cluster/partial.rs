@@ -213,7 +213,7 @@ impl World<'_> {
             (host.config.klamm_journal_file_bytes, host.config.klamm_erase_interval_ms) = (64 << 20, 0);
             (host.config.klamm_shards_min, host.config.log_retention_check_interval_ms) = (Some(6), 60_000);
             if matches!(fault, Fault::Reads(_)) {
-                host.config.klamm_tail_bytes = 1 << 20;
+                (host.config.klamm_tail_bytes, host.config.klamm_journal_file_bytes) = (1 << 20, 1 << 20);
             }
             machines.push(Machine { uplink: host.net.uplink.clone(), disk, way });
             sim.host(name, move || host.live());
