@@ -82,13 +82,14 @@ fn keys_come_by_http_and_change() {
         let mut raw = Raw::connect(server.addr());
         raw.ask(1, &SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() });
         let auth_bytes = format!("n,,\x01auth=Bearer {token}\x01\x01").into_bytes().into();
-        raw.ask(2, &SaslAuthenticateRequest { auth_bytes });
-        raw.try_ask(9, &MetadataRequest::default()).is_some()
+        raw.try_ask(2, &SaslAuthenticateRequest { auth_bytes }).is_some()
+            && raw.try_ask(9, &MetadataRequest::default()).is_some()
     };
     let issuers = [Issuer::default(), Issuer::default()];
     provider.set_nonblocking(true).unwrap();
     for issuer in &issuers {
         assert!(!is_believed(issuer));
+        answer(&provider, &issuer.keys());
         let deadline = Instant::now() + Duration::from_secs(60);
         while !is_believed(issuer) {
             assert!(Instant::now() < deadline, "{}", server.log());

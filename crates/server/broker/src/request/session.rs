@@ -90,7 +90,7 @@ const LOGGED_ZONE_BYTES_MAX: usize = 100;
 
 /// The size limit of a request before the client has logged in.
 const PRE_LOGIN_FRAME_BYTES_MAX: usize = 64 << 10;
-/// The same for a bearer token or a Kerberos ticket, which list the user's groups. 1,000 groups of 512 bytes take 671 KiB.
+/// The same for a bearer token, which lists the user's groups. 1,000 groups of 512 bytes take 671 KiB.
 const TOKEN_FRAME_BYTES_MAX: usize = 768 << 10;
 
 /// The APIs, besides the controller's, whose responses come from memory and must not be stale. The broker first confirms that it still owns
@@ -316,13 +316,7 @@ impl Session {
     pub fn frame_bytes_max(&self) -> usize {
         match self.login.principal(&*self.broker.env.clock) {
             Some(_) => usize::MAX,
-            None if matches!(
-                self.login.chosen_mechanism(),
-                Some(crate::Sasl::Token | crate::Sasl::Kerberos)
-            ) =>
-            {
-                TOKEN_FRAME_BYTES_MAX
-            }
+            None if self.login.chosen_mechanism() == Some(crate::Sasl::Token) => TOKEN_FRAME_BYTES_MAX,
             None => PRE_LOGIN_FRAME_BYTES_MAX,
         }
     }
