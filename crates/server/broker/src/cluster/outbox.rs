@@ -23,8 +23,8 @@ use crate::{
     produce::producer_ids::ProducerIds,
 };
 
-/// The maximum time that a request waits for the effects that it caused.
-const EFFECT_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The maximum time that a request waits for the effects that it caused. It outlasts a failover, and ends before clients give up at 30 s.
+const EFFECT_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The timeout of one delivery. After it, the effects for other shards get their turn, and this one is retried later.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(4);
@@ -60,7 +60,7 @@ struct DeliveryProgress {
     tried_up_to: Option<u64>,
     /// The effects whose last attempt failed. They are retried.
     failed: BTreeSet<u64>,
-    /// The effects that wait because their shard is being transferred to another broker.
+    /// The effects that wait because their shard is slow, or is being transferred to another broker.
     waiting: BTreeSet<u64>,
 }
 
@@ -160,7 +160,7 @@ struct OutboxWorker {
     revived: BTreeMap<ShardId, Epoch>,
     progress: watch::Sender<DeliveryProgress>,
     clock: Arc<dyn Clock>,
-    /// Rate-limits warnings about in-memory topics that can't be revived.
+    /// Rate-limits warnings about slow shards, and about in-memory topics that can't be revived.
     log_limit: LogLimit,
 }
 
@@ -207,19 +207,21 @@ impl OutboxWorker {
                 continue;
             }
             let is_unblocked = effect.topics().all(|topic| !blocked_topics.contains(&topic));
-            let mut is_waiting = !is_unblocked && effect.topics().all(|topic| !failed.contains(&topic));
+            let mut is_waiting = effect.topics().all(|topic| !failed.contains(&topic));
             if !delivered && is_unblocked && !stuck_shards.contains(&effect.shard) {
                 let delivery = self.deliver(&image, sequence, effect);
                 let delivery = tokio::time::timeout(DELIVERY_TIMEOUT, delivery).await;
                 match delivery.unwrap_or(Err(EffectError::TimedOut)) {
                     Ok(()) => delivered = true,
                     Err(error) => {
-                        if matches!(error, EffectError::TimedOut) {
+                        let is_slow = matches!(error, EffectError::TimedOut);
+                        if is_slow {
                             stuck_shards.insert(effect.shard);
                         }
-                        is_waiting = self.local_shards.peers().is_some() && error.is_transient();
+                        is_waiting = is_slow || self.local_shards.peers().is_some() && error.is_transient();
                         // Log only the first failure. The delivery is retried indefinitely.
-                        if !is_waiting && !self.progress.borrow().failed.contains(&sequence) {
+                        let is_first = !is_waiting && !self.progress.borrow().failed.contains(&sequence);
+                        if is_first || is_slow && self.log_limit.allows(self.clock.monotonic()) {
                             let topic = image.topic(effect.topic).map(|topic| topic.name.as_str());
                             tracing::warn!(
                                 topic,

@@ -145,6 +145,20 @@ async fn failed_effect_is_retried() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn creation_waits_for_a_shard_that_stalls_as_long_as_a_failover() {
+    let mut stores = Stores::default();
+    let gate = GatedJournal::of(&mut stores, ShardId(1));
+    let broker = broker(stores.start().await, Arc::new(NoAclAuthorizer)).await;
+    let closed = gate.permits.acquire().await.unwrap();
+    let stall = async move {
+        tokio::time::sleep(Duration::from_secs(11)).await;
+        drop(closed);
+    };
+    let (created, ()) = tokio::join!(broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)), stall);
+    assert_eq!(created, Ok(ClusterReply::Created(Ok(()))));
+}
+
+#[tokio::test(start_paused = true)]
 async fn stuck_shard_does_not_delay_other_shards() {
     let mut stores = Stores::default();
     let gate = GatedJournal::of(&mut stores, ShardId(1));
