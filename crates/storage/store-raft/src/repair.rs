@@ -154,6 +154,16 @@ impl Group {
         Ok(value.freeze())
     }
 
+    /// Reads a journal entry without the rest of its record in the shared log, and returns it if it is intact. A replica that catches up
+    /// writes hundreds of entries into one record, and a takeover reads each of them.
+    async fn read_entry_alone(&self, node: &Node, name: &ValueName) -> Option<Bytes> {
+        let ValueName::Journal(Name::Entry(_)) = name else { return None };
+        let stored = self.find(name)?;
+        let whole = 0..stored.bytes();
+        let value = flatten(self.machine.storage.read_ranges(&stored, &[whole]).await.ok()?.pop()?);
+        self.is_intact(node, name, &value).await.then_some(value)
+    }
+
     /// Like [`Group::read`], but falls back on another replica's copy if this disk can't read its own. A complete value is also verified.
     /// The caller must verify a partial range itself.
     pub(crate) async fn read_or_repair(
@@ -162,6 +172,11 @@ impl Group {
         name: &ValueName,
         range: Range<u64>,
     ) -> Result<Option<Value>, Failure> {
+        if range == (0..u64::MAX)
+            && let Some(entry) = self.read_entry_alone(node, name).await
+        {
+            return Ok(Some(vec![entry]));
+        }
         match self.read(name, range.clone()).await {
             Ok(Some(value)) if range == (0..u64::MAX) => {
                 let local_copy = flatten(value);

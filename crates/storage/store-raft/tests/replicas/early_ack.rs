@@ -1,6 +1,13 @@
 //! Tests of when a put signals `Written` (`acks=1`) before its commit.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -17,12 +24,16 @@ use tokio::{
 
 use super::{DEADLINE, TestCluster};
 
-const SHARD: ShardId = ShardId(1);
+pub(super) const SHARD: ShardId = ShardId(1);
 /// How long to wait for a signal. It is longer than a leader's lease.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// A journal whose appends do not return while the write lock is held.
-pub(super) struct GatedJournal(pub(super) Arc<dyn Journal>, pub(super) Arc<RwLock<()>>);
+/// A journal whose appends do not return while the write lock is held. It counts the bytes of the entries that are read.
+pub(super) struct GatedJournal(
+    pub(super) Arc<dyn Journal>,
+    pub(super) Arc<RwLock<()>>,
+    pub(super) Arc<AtomicU32>,
+);
 
 #[async_trait]
 impl Journal for GatedJournal {
@@ -33,7 +44,9 @@ impl Journal for GatedJournal {
     }
 
     async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
-        self.0.read(from, bytes_max).await
+        let entries = self.0.read(from, bytes_max).await?;
+        self.2.fetch_add(entries.iter().map(|entry| entry.header.payload_bytes).sum(), Ordering::Relaxed);
+        Ok(entries)
     }
 
     async fn tail(&self) -> Result<Tail, ReadError> {
@@ -50,7 +63,7 @@ impl Journal for GatedJournal {
 }
 
 /// Builds an entry of an owner that knows that all slots below `durable` are durable.
-fn records(epoch: u32, slot: u64, durable: u64) -> Entry {
+pub(super) fn records(epoch: u32, slot: u64, durable: u64) -> Entry {
     let payload = Bytes::from_static(b"records");
     let header = Header {
         kind: EntryKind::Records,

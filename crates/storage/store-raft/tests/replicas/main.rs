@@ -1,12 +1,18 @@
 //! Tests with three brokers on real sockets and disks.
 
 mod carrier;
+mod catch_up;
 mod early_ack;
 mod founding;
 mod membership;
 mod storage;
 
-use std::{fmt::Display, path::Path, sync::Arc, time::Duration};
+use std::{
+    fmt::Display,
+    path::Path,
+    sync::{Arc, atomic::AtomicU32},
+    time::Duration,
+};
 
 use klamm_env::{Disk, Env, Listener, OsDisk};
 use klamm_model::{Epoch, FormatLevel, ShardId};
@@ -71,6 +77,7 @@ struct TestCluster {
     fatal_errors: Arc<Mutex<Vec<String>>>,
     /// One lock for each broker. Holding it for writing stalls that broker's disk.
     gates: [Arc<RwLock<()>>; 3],
+    bytes_read: [Arc<AtomicU32>; 3],
 }
 
 impl TestCluster {
@@ -88,6 +95,7 @@ impl TestCluster {
             brokers: [None, None, None],
             fatal_errors: Arc::default(),
             gates: Default::default(),
+            bytes_read: Default::default(),
         };
         for (number, listener) in listeners.into_iter().enumerate() {
             cluster.start(number, listener).await;
@@ -118,7 +126,11 @@ impl TestCluster {
             on_fatal: Box::new(move |reason| fatal_errors.lock().push(reason)),
         };
         let log = Arc::clone(&opened.store.journal);
-        let journal = Arc::new(GatedJournal(Arc::clone(&log), Arc::clone(&self.gates[number])));
+        let journal = Arc::new(GatedJournal(
+            Arc::clone(&log),
+            Arc::clone(&self.gates[number]),
+            Arc::clone(&self.bytes_read[number]),
+        ));
         let store = ShardStore { journal, ..opened.store };
         let backend = open(Env::os(), folder, store, listener, settings).await;
         let (backend, files) = (backend.expect("it opens"), opened.files);
