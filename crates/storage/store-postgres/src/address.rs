@@ -167,6 +167,7 @@ mod tests {
         let url = "postgres://u@db/k?keepalives_idle=7&keepalives_count=3&fallback_application_name=a";
         let config = Address::parse(url).unwrap().hosts.remove(0);
         assert_eq!(config.get_keepalives_idle(), Duration::from_secs(7));
+        assert!(config.get_tcp_user_timeout().is_some_and(|limit| *limit < klamm_store_remote::DEADLINE));
         assert_eq!((config.get_keepalives_retries(), config.get_application_name()), (Some(3), Some("a")));
     }
 

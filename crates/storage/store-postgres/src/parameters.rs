@@ -12,8 +12,10 @@ const CONNECTIONS_DEFAULT: usize = 16;
 const CONNECTIONS_MIN: usize = 2;
 /// The longest schema name. PostgreSQL truncates longer identifiers.
 const SCHEMA_NAME_BYTES_MAX: usize = 63;
-/// The default TCP keepalive, with which the operating system detects a lost idle connection. The URL may override it.
-const DEFAULT_KEEPALIVE_PARAMETER: &str = "keepalives_idle=30";
+/// With these, the kernel closes all silent connections at once, idle ones too. Otherwise each would cost a call its deadline. The URL may
+/// override them.
+const DEFAULT_TCP_PARAMETERS: [&str; 3] =
+    ["keepalives_idle=4", "keepalives_interval=1", "tcp_user_timeout=7000"];
 
 /// Parameters that are accepted only with values that have no effect: the name, those values, and the advice for any other value.
 const NO_OP_ONLY_PARAMETERS: &[(&str, &[&str], &str)] = &[
@@ -62,7 +64,7 @@ pub(crate) struct Parameters {
 
 impl Parameters {
     pub(crate) fn parse(query: &str) -> Result<Self, ParameterError> {
-        let passthrough = vec![DEFAULT_KEEPALIVE_PARAMETER.to_owned()];
+        let passthrough = DEFAULT_TCP_PARAMETERS.map(str::to_owned).to_vec();
         let mut parameters = Self {
             schema: SCHEMA_DEFAULT.to_owned(),
             connections: CONNECTIONS_DEFAULT,

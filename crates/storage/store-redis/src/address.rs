@@ -3,12 +3,18 @@
 use std::time::Duration;
 
 use klamm_store::ConnectError;
-use redis::{Client, ConnectionAddr, IntoConnectionInfo as _, io::tcp::TcpSettings};
+use redis::{
+    Client, ConnectionAddr, IntoConnectionInfo as _,
+    io::tcp::{TcpSettings, socket2::TcpKeepalive},
+};
 
 const DEFAULT_KEY_PREFIX: &str = "klamm";
 /// The TCP user timeout: a connection is closed if the server's host acknowledges nothing for this long.
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux has this socket option"))]
-const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(7);
+/// The probes apply that timeout to idle connections too. Otherwise each silent one would cost a call its deadline.
+const TCP_KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(4)).with_interval(Duration::from_secs(1));
 
 /// The location of a Redis store and the settings for connecting to it.
 pub(crate) struct ConnectionSettings {
@@ -68,7 +74,7 @@ impl ConnectionSettings {
             _ => return Err(invalid_url("it must name a host")),
         };
         let display_url = format!("{scheme}://{host}:{port}/{}", info.redis_settings().db());
-        let tcp = TcpSettings::default().set_nodelay(true);
+        let tcp = TcpSettings::default().set_nodelay(true).set_keepalive(TCP_KEEPALIVE);
         #[cfg(target_os = "linux")]
         let tcp = tcp.set_user_timeout(TCP_USER_TIMEOUT);
         // The library uses the process's default crypto provider, and panics if the binary contains two and none is installed. A binary
