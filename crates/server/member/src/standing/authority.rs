@@ -80,12 +80,22 @@ impl Standing {
             Some(Some(cause)) => silence > self.timeout || !is_needed(image, broker.id, cause),
             // The fault may be the controller's, so the two get time to decide which one withdraws.
             Some(None) => silence > 2 * self.timeout,
+            // The majority gets time to take over from a controller that is cut off. Fencing would empty their memory topics.
+            None if self.has_lost_majority(&Vec::from_iter(image.live_brokers_from(0)), now) => {
+                silence > 2 * self.timeout
+            }
             // A new controller has not waited for heartbeats for long, but it knows the broker's last report.
             None => {
                 let is_gone = self.last_of(broker).is_some_and(|last| now > last.made_at + self.timeout);
                 silence > if is_gone { SUSPECT_BROKER_AFTER } else { self.timeout }
             }
         }
+    }
+
+    pub(super) fn has_lost_majority(&self, live: &[BrokerId], now: Duration) -> bool {
+        let is_silent =
+            |id: &&BrokerId| self.gossip.last(**id).is_some_and(|last| now > last.made_at + self.timeout / 2);
+        2 * live.iter().filter(is_silent).count() > live.len()
     }
 
     /// Returns whether a controller has withdrawn and given up its role, in a report that it made after `since`.

@@ -220,3 +220,12 @@ fn failed_reads_are_reported_and_start_the_checks_of_the_stores() {
     assert!(world.brokers.iter().all(|broker| broker.wants_store_check(world.now)));
     assert_eq!(world.brokers[0].faults(world.now)[0].message, "Broker 1 can't read stored records");
 }
+
+#[test]
+fn an_isolated_controller_knows_that_it_lacks_a_majority_before_it_would_fence() {
+    let mut world = World::new(3);
+    world.block([(0, 1), (1, 0), (0, 2), (2, 0)]);
+    world.run(2);
+    let lost = world.brokers.iter().map(|broker| broker.has_lost_majority(&[0, 1, 2], world.now));
+    assert_eq!(Vec::from_iter(lost), [true, false, false]);
+}
