@@ -3,6 +3,7 @@
 
 pub(crate) mod coordinators;
 pub(crate) mod errors;
+mod listing;
 mod notices;
 pub(crate) mod patterns;
 pub(crate) mod streams;

@@ -25,6 +25,9 @@ pub(crate) async fn handle<'a>(
     }
     let states = parse_filter(&request.states_filter, GroupState::parse);
     let types = parse_filter(&request.types_filter, GroupType::parse);
+    if let Err(error_code) = incoming.broker.await_complete_listing().await {
+        return Ok(ListGroupsResponse { error_code, ..Default::default() });
+    }
     let mut listed = Vec::new();
     for groups in incoming.broker.local_shards.groups().values() {
         match groups.list(states.clone(), types.clone()).await {

@@ -45,6 +45,9 @@ pub(crate) async fn handle<'a>(
             }
         }
     };
+    if let Err(code) = incoming.broker.await_complete_listing().await {
+        return refuse(code);
+    }
     let stage = |name: &str| Stage::ALL.into_iter().find(|stage| stage.name() == name);
     let (known, unknown): (Vec<_>, Vec<_>) =
         request.state_filters.into_iter().partition(|name| stage(name).is_some());
