@@ -1,6 +1,8 @@
 //! Tests of placement, repair, health and `may-stop`, with the real binary. `sim partial` and `faults` have the partial failures.
 
 use std::{
+    io::{Read as _, Write as _},
+    net::TcpStream,
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -103,7 +105,12 @@ fn health_and_may_stop_follow_the_replicas() {
 
     three.process.signal(Signal::STOP).unwrap();
     wait_for("broker 3 does not serve", || get(&one.http, "/api/v1/brokers/2/may-stop"));
+    let mut client = TcpStream::connect(&one.address).unwrap();
+    let api_versions = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0];
+    client.write_all(&api_versions).unwrap();
+    client.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     two.process.signal(Signal::STOP).unwrap();
+    client.read_to_end(&mut Vec::new()).expect("a broker that is cut off sends its clients away");
     wait_for("\"down\"", overview);
     for broker in [&mut two, &mut three] {
         broker.process.signal(Signal::CONT).unwrap();

@@ -400,6 +400,12 @@ impl Broker {
         if self.local_shards.image.load().restoring_topic(topic.id).is_some() {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
+        if self.local_shards.is_cut_off()
+            && !shard_id.is_single()
+            && self.local_shards.condition().is_outdated
+        {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
         Ok(shard_id)
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod apis;
 pub(crate) mod client_id;
+pub(crate) mod connections;
 pub(crate) mod context;
 pub(crate) mod dispatch;
 pub(crate) mod error_response;

@@ -168,6 +168,9 @@ impl<S: Session> ConnectionDriver<S> {
             ServerCommand::Drain => self.start_closing(CloseReason::Shutdown, None),
             ServerCommand::Kill => return Poll::Ready(CloseReason::Shutdown),
         }
+        if let Poll::Ready(reason) = self.session.poll_closed(cx) {
+            return Poll::Ready(CloseReason::Service(reason.into()));
+        }
         let mut rounds = 0;
         loop {
             let mut progress = self.advance_calls();

@@ -4,6 +4,7 @@ use std::{
     borrow::Cow,
     net::{IpAddr, SocketAddr},
     pin::Pin,
+    task::{Context, Poll},
 };
 
 use bytes::Bytes;
@@ -48,6 +49,11 @@ pub trait Session: Send + 'static {
     /// [`Limits::in_flight_bytes_max`](crate::Limits).
     fn extra_bytes(&self) -> usize {
         0
+    }
+
+    /// Returns the reason once the service wants the connection closed, without waiting for its calls.
+    fn poll_closed(&mut self, _context: &mut Context<'_>) -> Poll<&'static str> {
+        Poll::Pending
     }
 
     /// Whether the peer still has to authenticate. It must do so within [`Limits::login_max`](crate::Limits).

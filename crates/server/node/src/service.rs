@@ -1,6 +1,10 @@
 //! Connects the network server to the broker, with a session for each connection.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::IpAddr,
+    sync::Arc,
+    task::{Context, Poll},
+};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -51,6 +55,10 @@ impl Session for KafkaSession {
             None => handle(&mut self.0, frame),
         };
         if is_metadata { after_failover(call, self.2.clone()) } else { call }
+    }
+
+    fn poll_closed(&mut self, context: &mut Context<'_>) -> Poll<&'static str> {
+        self.0.poll_closed(context)
     }
 
     fn extra_bytes(&self) -> usize {

@@ -22,7 +22,9 @@ use super::{
     placement::ReplicaPlacement,
     store_waits::{ReadWaits, StoreWaits},
 };
-use crate::{GroupShard, PeerClient, Tunables};
+use crate::{GroupShard, PeerClient, Tunables, request::connections::Connections};
+
+pub(crate) const STALE_METADATA_MESSAGE: &str = "its metadata is stale, and other brokers may lead";
 
 /// A sentinel that is not the id of any broker.
 const NO_BROKER: BrokerId = -1;
@@ -59,6 +61,7 @@ struct ServingState {
     proxy_waits: StoreWaits,
     read_waits: ReadWaits,
     condition: ArcSwap<ClusterCondition>,
+    connections: Arc<Connections>,
     placement: OnceLock<Weak<dyn ReplicaPlacement>>,
     /// Whether this broker has been out of contact with the controller for so long that other brokers may own its shards.
     is_cut_off: AtomicBool,
@@ -139,7 +142,15 @@ impl LocalShards {
 
     /// Records the conclusions from the brokers' latest reports.
     pub fn set_condition(&self, condition: ClusterCondition) {
-        self.served.condition.store(Arc::new(condition));
+        let is_outdated = condition.is_outdated;
+        // Their requests would wait for a commit until the clients time out.
+        if !self.served.condition.swap(Arc::new(condition)).is_outdated && is_outdated {
+            self.connections().close_all(STALE_METADATA_MESSAGE);
+        }
+    }
+
+    pub(crate) fn connections(&self) -> &Arc<Connections> {
+        &self.served.connections
     }
 
     pub(crate) fn condition(&self) -> Arc<ClusterCondition> {

@@ -6,7 +6,10 @@ use klamm_cluster::{Cluster, ShardRole, Topic};
 use klamm_model::{BrokerId, ShardId, StorageClass};
 use prost::Message;
 
-use crate::{Broker, cluster::faults::ClusterCondition};
+use crate::{
+    Broker,
+    cluster::faults::{ClusterCondition, FaultKind},
+};
 
 /// The consequences of stopping a broker now.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -29,7 +32,17 @@ impl Broker {
         let mut verdict = judge(&image, &self.local_shards.condition(), id, |topic| {
             self.tunables().log.with(&topic.configs).replicas_min
         });
-        if self.local_shards.is_cut_off() && image.broker(id).is_some_and(|broker| broker.is_live()) {
+        // However stale the metadata is, no shard depends on a disk that completes no write.
+        let is_stalled = self
+            .local_shards
+            .condition()
+            .faults
+            .iter()
+            .any(|fault| (fault.broker, fault.kind) == (id, FaultKind::DiskStalled));
+        if self.local_shards.is_cut_off()
+            && !is_stalled
+            && image.broker(id).is_some_and(|broker| broker.is_live())
+        {
             verdict.blockers.push(format!(
                 "broker {} has no contact with a controller, so its metadata may be stale",
                 self.config.id

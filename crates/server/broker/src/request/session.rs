@@ -5,6 +5,7 @@ use std::{
     fmt::Display,
     net::SocketAddr,
     sync::{Arc, atomic::AtomicU64},
+    task::{Context, Poll},
     time::Duration,
 };
 
@@ -29,7 +30,7 @@ use crate::{
         sasl::{FAILED_LOGIN_DELAY, Login, SaslStep},
     },
     backup,
-    cluster::calls::ForwardedRequest,
+    cluster::{calls::ForwardedRequest, local_shards::STALE_METADATA_MESSAGE},
     fetch::connection_cache::ConnectionFetchCache,
     handlers, mirror,
     observability::outside_commits::NonMemberCommitTracker,
@@ -38,6 +39,7 @@ use crate::{
     request::{
         apis::{self, APIS_ALLOWED_BEFORE_LOGIN},
         client_id::{ClientId, is_klamm_client},
+        connections::Registration,
         context::{CompletedRequest, Incoming, ResponseAction},
         dispatch,
         error_response::error_response,
@@ -210,7 +212,7 @@ fn must_turn_away(incoming: &Incoming) -> bool {
 /// Forwards the request to the controller, or handles it with state that is known to be current.
 async fn route_request(incoming: &Incoming) -> CompletedRequest {
     if must_turn_away(incoming) {
-        let action = ResponseAction::Close("its metadata is stale, and other brokers may lead".to_owned());
+        let action = ResponseAction::Close(STALE_METADATA_MESSAGE.to_owned());
         return CompletedRequest { action, error: ErrorCode::BROKER_NOT_AVAILABLE };
     }
     if let Some(forwarded) = forward_if_needed(incoming).await {
@@ -262,6 +264,7 @@ pub struct Session {
     outside_commits: Arc<NonMemberCommitTracker>,
     /// True if the requests come from an in-process client, such as the REST API, or are forwarded by another broker.
     is_proxied: bool,
+    registration: Option<Registration>,
 }
 
 impl Session {
@@ -281,6 +284,7 @@ impl Session {
             share_sessions: Arc::default(),
             outside_commits: Arc::default(),
             is_proxied: false,
+            registration: None,
         }
     }
 
@@ -334,6 +338,12 @@ impl Session {
     /// Returns the bytes that in-flight requests hold in memory in addition to their frames.
     pub fn extra_bytes(&self) -> usize {
         self.extra_memory.bytes()
+    }
+
+    /// Returns the reason once the broker wants the connection closed. It must not be polled after that.
+    pub fn poll_closed(&mut self, context: &mut Context<'_>) -> Poll<&'static str> {
+        let connections = self.broker.local_shards.connections();
+        self.registration.get_or_insert_with(|| connections.register()).poll_closed(context)
     }
 
     /// Starts handling a request frame. Returns whether the request may run concurrently with others of the connection, and its future.
