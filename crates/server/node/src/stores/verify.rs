@@ -3,7 +3,11 @@
 
 use bytes::Bytes;
 use klamm_shard::{are_batches_intact, is_chunk_intact};
-use klamm_store::index::{are_blocks_intact, base_offsets};
+use klamm_store::{
+    Fault,
+    index::{are_blocks_intact, base_offsets},
+};
+use klamm_store_blobs::Label;
 
 /// Returns the name of a segment's index blob. A part of a multipart segment has none.
 pub(super) fn index_blob_name(name: &str) -> Option<String> {
@@ -24,6 +28,16 @@ pub(super) fn is_blob_intact(name: &str, blob: &Bytes, index: Option<&Bytes>) ->
         }
         Some("indexes") => are_blocks_intact(blob),
         Some("snapshots") => is_chunk_intact(name, blob),
+        None if name == Label::NAME => Label::decode(blob) != Err(Fault::Damaged),
         _ => true,
     }
+}
+
+#[test]
+fn a_damaged_label_is_not_intact() {
+    let label = Label { cluster: [7; 16], name: "meta".into(), index: "index".into(), stores: String::new() }
+        .encode();
+    assert!(
+        is_blob_intact(Label::NAME, &label, None) && !is_blob_intact(Label::NAME, &label.slice(1..), None)
+    );
 }
