@@ -141,6 +141,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "klamm-mirror",
         &[
+            "klamm-access-api",
             "klamm-mirror-api",
             "klamm-registry-client",
             "klamm-broker",

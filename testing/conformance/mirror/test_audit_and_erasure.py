@@ -11,6 +11,16 @@ ADMIN = "admin:admin-secret"
 SECURED = ["listen=SASL_PLAINTEXT://{address}", f"sasl.first.user={ADMIN}"]
 
 
+def test_a_standby_keeps_its_own_audit_topic(start, name):
+    source, target = (start("audit.topic=_audit") for _ in range(2))
+    source.create(name)
+    eventually(lambda: source.partitions("_audit"), 1)
+    mirror = Mirror(name, source, target)
+    assert any("topic _audit is left out" in warning for warning in mirror.start()["warnings"])
+    mirror.catch_up()
+    assert mirror.discrepancies() == []
+
+
 def test_a_mirror_does_not_write_the_audit_topic(start, name):
     source, target = start(), start(f"audit.topic={name}")
     for topic in [name, f"{name}.other"]:

@@ -132,24 +132,22 @@ def test_acls_and_quotas_follow_and_the_targets_own_stay(secured, start, mirror_
     assert "ours" in str(listed(target, "acl")) and "ours" in str(listed(target, "quota"))
 
 
-def test_a_warning_names_the_roles_without_members_in_the_target(start, mirror_of, name):
+def test_the_members_of_roles_follow_the_source(start, mirror_of, name):
     source, target = (start("authorization=acls", "super.users=User:ANONYMOUS") for _ in range(2))
     source.create(name)
     for role in ["analysts", "auditors"]:
         source.klamm("role", "add", role, "alice", "Group:finance")
         source.klamm("acl", "allow", f"Role:{role}", "read", f"topic:{name}")
     mirror = mirror_of(source, target)
-
-    def roles_in_warning(plan):
-        return [each.rsplit(": ", 1)[1] for each in plan["warnings"] if "the members of roles are not copied" in each]
-
-    assert roles_in_warning(mirror.start()) == ["Role:analysts, Role:auditors"]
-    eventually(lambda: listed(target, "acl"), listed(source, "acl"))
-    assert "alice" not in target.klamm("role", "list")
-    for role, remaining in [("analysts", ["Role:auditors"]), ("auditors", [])]:
-        assert mirror.discrepancies() == [f"acl:Role:{role}", *(f"acl:{each}" for each in remaining)]
-        target.klamm("role", "add", role, "bob")
-        assert roles_in_warning(mirror.start("--dry-run")) == remaining
+    target.klamm("role", "add", "analysts", "alice")
+    mirror.start()
+    eventually(lambda: listed(target, "role"), listed(source, "role"))
+    source.klamm("role", "remove", "analysts", "alice")
+    source.klamm("role", "delete", "auditors")
+    eventually(lambda: listed(target, "role"), listed(source, "role"))
+    assert mirror.discrepancies() == []
+    target.klamm("role", "add", "analysts", "bob")
+    assert mirror.discrepancies() == ["acl:Role:analysts"]
 
 
 def test_the_dry_run_names_the_rights_that_are_missing(secured, mirror_of, name):

@@ -30,10 +30,11 @@ use tokio::{
 use self::{records::RecordChecks, status::ObservedStatus};
 use crate::{
     error::SyncError,
+    patterns::is_topic_selected,
     peer::Peers,
     source::{self, TokenProvider},
     stored::StoredMirror,
-    sync::{RoundOutcome, RoundPurpose, SyncRound, SyncState},
+    sync::{RoundOutcome, RoundPurpose, SyncRound, SyncState, audit_topic::is_audit_topic},
     task::ScopedTask,
 };
 
@@ -237,10 +238,20 @@ impl MirrorController {
                 "the source is this very cluster; -b names the cluster to copy to".to_owned(),
             ));
         }
+        // If the source does not tell, the topic stays selected, and the plan says that it is not mirrored.
+        let mut exclusion = None;
+        if let Some(name) = self.host.broker().audit_topic()
+            && is_topic_selected(&stored.settings, name)
+            && is_audit_topic(&source, name).await.unwrap_or(false)
+        {
+            stored.settings.exclude_topics.push(name.to_owned());
+            exclusion =
+                Some(format!("topic {name} is left out, because it is the audit topic of both clusters"));
+        }
         let planned = self.round(&stored, &source, RoundPurpose::Plan).run(&mut SyncState::default()).await;
         let RoundOutcome { mut plan, errors, .. } =
             planned.map_err(|reason| FailureKind::Source.because(reason))?;
-        plan.warnings.extend(errors);
+        plan.warnings.extend(errors.into_iter().chain(exclusion));
 
         let guard = if dry_run { None } else { Some(self.cancel_round_and_lock().await) };
         let (image, mut changes) = (self.host.image(), vec![stored.change()]);

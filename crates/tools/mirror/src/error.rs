@@ -7,6 +7,8 @@ use crate::source::{self, ClusterIdMismatch, InvalidSource};
 /// Why a round, or one of its steps, failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SyncError {
+    #[error(transparent)]
+    Roles(#[from] klamm_access_api::Error),
     /// A request to the source failed.
     #[error("{}", source::describe_error(.0))]
     Source(klamm_client::Error),

@@ -3,10 +3,12 @@
 //!
 //! Contract: a round may be cancelled at any point, because each step depends only on the current state of the two clusters.
 
+pub(crate) mod audit_topic;
 mod configs;
 pub(crate) mod coverage;
 mod groups;
 mod hidden;
+mod roles;
 mod schemas;
 mod security;
 mod topics;

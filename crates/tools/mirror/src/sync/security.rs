@@ -1,4 +1,4 @@
-//! Copies ACLs and quotas, and reports the missing SCRAM users and role members, which can't be copied.
+//! Copies ACLs and quotas, and reports the missing SCRAM users, which can't be copied.
 //!
 //! Invariant: the mirror changes or removes only the ACLs and quotas that it added. It marks each as imported before adding it, and clears
 //! the mark after removing it.
@@ -147,7 +147,7 @@ impl SyncRound<'_> {
     }
 
     /// Returns true if any mirror of this cluster has imported the ACL or quota with this key, and so follows its removal.
-    fn is_imported_by_any_mirror(&self, key: &str) -> bool {
+    pub(super) fn is_imported_by_any_mirror(&self, key: &str) -> bool {
         self.host.image().mirrors().values().any(|mirror| mirror.imported.contains(key))
     }
 
@@ -177,7 +177,7 @@ impl SyncRound<'_> {
         Some(Finding::new(format!("acl:{}", acl.principal), reason).only_for(topics))
     }
 
-    async fn set_imported(&self, keys: Vec<&String>, is_imported: bool) -> Result<(), SyncError> {
+    pub(super) async fn set_imported(&self, keys: Vec<&String>, is_imported: bool) -> Result<(), SyncError> {
         let changes = keys.into_iter().map(|key| MirrorChange::Imported(key.clone(), is_imported)).collect();
         Ok(self.host.change(self.name, changes).await?)
     }
@@ -202,18 +202,6 @@ impl SyncRound<'_> {
                 || patterns::is_topic_selected(&self.stored.settings, &acl.name)
                 || is_mirrored(&acl.name)
         });
-        let local: BTreeSet<_> = image.roles().iter().map(|membership| membership.role).collect();
-        let roles = at_source
-            .values()
-            .map(|acl| &acl.principal)
-            .filter(|principal| principal.starts_with(ROLE_PREFIX));
-        let empty: BTreeSet<_> = roles.filter(|role| !local.contains(*role)).cloned().collect();
-        if !empty.is_empty() {
-            outcome.plan.warnings.push(format!(
-                "the members of roles are not copied, so their ACLs neither allow nor deny here; add them with `klamm role add`: {}",
-                summarize_names(&Vec::from_iter(&empty))
-            ));
-        }
         if !self.host.has_acls() {
             let warning = format!(
                 "{} ACLs are not copied: this cluster does not authorize clients (docs/operate/security.md)",
@@ -225,8 +213,14 @@ impl SyncRound<'_> {
             }
             return Ok(());
         }
-        let reason = "the role has no members here, so its ACLs neither allow nor deny; add them with `klamm role add`";
-        outcome.findings.extend(empty.iter().map(|role| Finding::new(format!("acl:{role}"), reason)));
+        let roles = at_source
+            .values()
+            .map(|acl| acl.principal.as_str())
+            .filter(|name| name.starts_with(ROLE_PREFIX))
+            .collect();
+        if let Err(error) = Box::pin(self.sync_roles(roles, outcome)).await {
+            outcome.errors.push(format!("the members of roles are not copied: {error}"));
+        }
         outcome.plan.acls = at_source.len() as u64;
         if self.is_dry_run() {
             return Ok(());
