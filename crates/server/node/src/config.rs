@@ -22,7 +22,7 @@ mod open_files;
 mod overrides;
 mod prices;
 mod registry;
-mod secrets;
+pub(crate) mod secrets;
 mod streams_groups;
 mod tls_sources;
 mod users;

@@ -349,6 +349,7 @@ fn describe_key(key: &Key, static_config: &Config, overrides: &ClientOverrides) 
     let (value, default) = (reported(static_config), reported(&DEFAULTS));
     // A program that embeds the broker sets the fields directly, so they have no source.
     let is_set = static_config.sources.of(key.name).is_set() || value != default;
+    let has_secret = value.as_ref().is_some_and(|value| crate::config::secrets::is_secret(key.name, value));
     let at_start = is_set.then_some((ConfigSource::Static, value));
     Setting {
         name: key.name,
@@ -362,7 +363,7 @@ fn describe_key(key: &Key, static_config: &Config, overrides: &ClientOverrides) 
             _ => config_type(&key.kind),
         },
         doc: key.doc(),
-        sensitive: matches!(key.kind, Kind::Stores | Kind::Secret),
+        sensitive: has_secret || matches!(key.kind, Kind::Stores | Kind::Secret),
     }
 }
 

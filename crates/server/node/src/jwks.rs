@@ -17,7 +17,7 @@ use tokio::{
 };
 use url::Url;
 
-use crate::{Config, http_client};
+use crate::{Config, config::secrets::shown_url, http_client};
 
 /// The timeout for fetching the keys.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,9 +69,10 @@ impl TokenIssuer {
             let is_enabled = list.contains("OAUTHBEARER") && *list != default;
             return if is_enabled { Err(IssuerError::MissingUrl) } else { Ok(None) };
         }
-        let url = Url::parse(text).map_err(|cause| IssuerError::MalformedUrl { url: text.clone(), cause })?;
+        let url =
+            Url::parse(text).map_err(|cause| IssuerError::MalformedUrl { url: shown_url(text), cause })?;
         if !["http", "https", "file"].contains(&url.scheme()) {
-            return Err(IssuerError::UnsupportedScheme { url: text.clone() });
+            return Err(IssuerError::UnsupportedScheme { url: shown_url(text) });
         }
         let rules = config.token_rules(
             Some(config.sasl_oauthbearer_expected_issuer.clone()).filter(|issuer| !issuer.is_empty()),
@@ -159,7 +160,7 @@ async fn refresh_keys_forever(validator: Arc<JwksValidator>, url: Url, refresh: 
             Ok(keys) => {
                 if validator.keys.load().as_ref().is_none_or(|before| before.problems() != keys.problems()) {
                     for problem in keys.problems() {
-                        tracing::warn!(%url, %problem, "some tokens can't be verified with this key set");
+                        tracing::warn!(url = %shown_url(url.as_str()), %problem, "some tokens can't be verified with this key set");
                     }
                 }
                 validator.keys.store(Some(Arc::new(keys)));
@@ -167,7 +168,7 @@ async fn refresh_keys_forever(validator: Arc<JwksValidator>, url: Url, refresh: 
                 refresh
             }
             Err(error) => {
-                tracing::warn!(%url, %error, "can't read the token issuer's keys; trying again");
+                tracing::warn!(url = %shown_url(url.as_str()), %error, "can't read the token issuer's keys; trying again");
                 FETCH_BACKOFF.initial()
             }
         };

@@ -51,15 +51,29 @@ fn has_url_credentials(value: &str) -> bool {
     let is_secret_option = |name: &str| {
         has_secret_hint(name) || ["code", "key", "sig", "signature"].iter().any(|end| name.ends_with(end))
     };
-    authorities.into_iter().any(|(login, _)| login.contains(':'))
+    // In an HTTP URL, a user without a password is a token.
+    authorities
+        .into_iter()
+        .any(|(login, _)| login.contains(':') || value.starts_with("http") && !login.contains('/'))
         || options.any(|(name, _)| is_secret_option(&name.to_ascii_lowercase()))
 }
 
 /// Whether the value of one of Klamm's keys, or of a listener's override, is secret.
-pub(super) fn is_secret(key: &str, value: &str) -> bool {
+pub(crate) fn is_secret(key: &str, value: &str) -> bool {
     let is_unset = value.is_empty() || key.ends_with(".users") && value == "none";
     KEYS.iter().any(|known| known.kind == Kind::Secret && key.ends_with(known.name)) && !is_unset
         || has_url_credentials(value)
+}
+
+/// Returns a URL for a message. If it has a secret, only its host and path remain.
+pub(crate) fn shown_url(text: &str) -> String {
+    match url::Url::parse(text) {
+        _ if !has_url_credentials(text) => text.to_owned(),
+        Ok(url) => {
+            format!("{}://{}", url.scheme(), &url[url::Position::BeforeHost..url::Position::AfterPath])
+        }
+        Err(_) => HIDDEN.to_owned(),
+    }
 }
 
 /// Returns the environment variable that supplies the secret for `key`.
