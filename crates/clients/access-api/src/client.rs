@@ -3,7 +3,7 @@
 use klamm_client::{Client, JsonRequest};
 use serde::de::DeserializeOwned;
 
-use crate::{API, CLIENT_ID, Check, Decision, Failure, Members, Request, Role};
+use crate::{API, CLIENT_ID, Check, Decision, Failure, Members, Request, Revoked, Role};
 
 /// The error of a call to the access API.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -47,6 +47,11 @@ impl AccessClient {
     /// Deletes the members, the ACLs and the quotas of a role.
     pub async fn delete_role(&self, role: &str) -> Result<(), Error> {
         self.call(&Request::DeleteRole(role.to_owned())).await
+    }
+
+    /// Ends a user's connections and console logins, and removes its passwords, delegation tokens and memberships.
+    pub async fn revoke(&self, principal: &str) -> Result<Revoked, Error> {
+        self.call(&Request::Revoke(principal.to_owned())).await
     }
 
     /// Checks whether a principal may perform an operation on a resource.

@@ -32,6 +32,8 @@ pub enum Request {
     DeleteRole(String),
     /// Runs an access check, and returns a [`Decision`].
     Check(Check),
+    /// Ends the logins of the user with this principal, and returns what was [`Revoked`].
+    Revoke(String),
 }
 
 impl Request {
@@ -48,6 +50,17 @@ pub struct Members {
     pub role: String,
     /// The principals of the members.
     pub members: Vec<String>,
+}
+
+/// What the revocation of a user has removed.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Revoked {
+    /// Whether the cluster stored a password of the user.
+    pub had_password: bool,
+    /// The number of delegation tokens.
+    pub tokens: usize,
+    /// The number of memberships in roles.
+    pub memberships: usize,
 }
 
 /// A role. It exists while it has members or ACLs.

@@ -114,6 +114,14 @@ pub(super) async fn run(args: &DoctorArgs, remote: &ConnectionArgs) -> Result<()
     if !config.sasl_oauthbearer_jwks_endpoint_url.is_empty() {
         report(check_token_audience(&config.sasl_oauthbearer_expected_audience))?;
     }
+    if !config.sasl_oauthbearer_jwks_endpoint_url.is_empty() && config.klamm_delegation_tokens == "enabled" {
+        let message = "a provider's token can be traded for a login of up to 7 days; set klamm.delegation.tokens=no-bearer";
+        report(Finding {
+            subject: "delegation".to_owned(),
+            severity: Severity::Advice,
+            message: message.to_owned(),
+        })?;
+    }
     if config.sasl_oauthbearer_sub_claim_name == "email" && !config.sasl_oauthbearer_require_verified_email {
         let message = "a token with an unverified address can log in as its owner; set sasl.oauthbearer.require.verified.email=true";
         report(Finding {

@@ -3,10 +3,12 @@
 use std::io::Read as _;
 
 use clap::Subcommand;
+use klamm_access_api::{AccessClient, Revoked};
 use serde_json::json;
 
 use super::{
     CliError, ConnectionArgs,
+    acl::principal,
     listing::{OutputArgs, OutputTable, print},
     text,
 };
@@ -35,6 +37,11 @@ The user can authenticate with SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN. `klamm ac
         /// The user
         name: String,
     },
+    /// End a user's connections and console logins, and remove its password, tokens and memberships
+    Revoke {
+        /// The user
+        name: String,
+    },
 }
 
 /// Runs `klamm user`.
@@ -52,6 +59,20 @@ pub(super) async fn run(command: UserCommand, remote: &ConnectionArgs) -> Result
             let password = password.map_or_else(read_password, Ok)?;
             client.set_password(&name, &password).await?;
             print(&format!("user {name} has a new password\n"))
+        }
+        UserCommand::Revoke { name } => {
+            let user = principal(&name);
+            let Revoked { had_password, tokens, memberships } =
+                AccessClient::of(&client).revoke(&user).await?;
+            let password = match had_password {
+                true => "its password is deleted",
+                false => {
+                    "the cluster stores no password for it: check the name, and remove the user where it logs in"
+                }
+            };
+            print(&format!(
+                "ended the logins of {user}, and removed {tokens} delegation token(s) and {memberships} membership(s); its ACLs remain\n{password}\n"
+            ))
         }
         UserCommand::Delete { name } => {
             let users = client.users().await?;

@@ -21,6 +21,7 @@ mod members;
 mod production;
 mod recovery;
 mod registry;
+mod revocation;
 mod schema_validation;
 mod shards;
 mod share_storage;

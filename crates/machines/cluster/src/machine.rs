@@ -235,7 +235,7 @@ impl Machine for Cluster {
             }
             Command::AlterSecurity(changes) => self.decide_security(changes),
             Command::AddFirstUser(_) if self.has_users() => Decision::reply(Reply::Done),
-            Command::AddFirstUser(changes) => self.decide_security(changes),
+            Command::AddFirstUser(changes) => self.decide_first_users(changes),
             Command::Registry(command) => self.decide_registry(command),
             Command::Mirror(name, change) => self.decide_mirror(name, change),
             Command::ControllerHeartbeat => Decision::record(ClusterRecord::ControllerHeartbeat, Reply::Done),

@@ -12,7 +12,7 @@ use klamm_security::{
     session::{EndedSessions, SessionId},
 };
 
-use crate::{Cluster, ClusterRecord, Reply};
+use crate::{Cluster, ClusterRecord, Reply, Revocation, Revocations};
 
 const ACL_ADDED_TAG: u8 = 1;
 const ACL_REMOVED_TAG: u8 = 2;
@@ -28,6 +28,8 @@ const ROLE_MEMBER_ADDED_TAG: u8 = 9;
 const ROLE_MEMBER_REMOVED_TAG: u8 = 10;
 /// Since format level 3.
 const SESSION_ENDED_TAG: u8 = 11;
+/// Since format level 4.
+const REVOKED_TAG: u8 = 12;
 
 /// A change to users' permissions, quotas, credentials or sessions.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,6 +87,13 @@ pub enum SecurityChange {
         /// Sessions that were issued before this time have expired, and are dropped from the list of ended sessions.
         expired_before_ms: i64,
     },
+    /// Ends a principal's logins, and removes its passwords, delegation tokens and memberships.
+    Revoke {
+        /// The principal, such as `User:alice`.
+        principal: String,
+        /// The controller's wall time.
+        at_ms: i64,
+    },
 }
 
 /// The SCRAM credentials, by user and mechanism.
@@ -125,6 +134,7 @@ impl SecurityChange {
                 | Self::SetQuota { rate: None, .. }
                 | Self::RemoveMember(_)
                 | Self::EndSession { .. }
+                | Self::Revoke { .. }
         )
     }
 
@@ -136,6 +146,7 @@ impl SecurityChange {
         match self {
             Self::AddMember(_) | Self::RemoveMember(_) => level.require(FormatLevel::ROLES, "a role"),
             Self::EndSession { .. } => level.require(FormatLevel::SHARED_SESSIONS, "a logout on all brokers"),
+            Self::Revoke { .. } => level.require(Revocations::LEVEL, "a revocation"),
             _ => Ok(()),
         }
     }
@@ -225,6 +236,12 @@ impl SecurityChange {
                 out.u64(id.nonce);
                 out.i64(*expired_before_ms);
             }
+            Self::Revoke { principal, at_ms } => {
+                record_format_level_use(Revocations::LEVEL);
+                out.u8(REVOKED_TAG);
+                out.bytes(principal.as_bytes());
+                out.i64(*at_ms);
+            }
         }
     }
 
@@ -278,6 +295,7 @@ impl SecurityChange {
                 id: SessionId { issued_ms: input.i64()?, nonce: input.u64()? },
                 expired_before_ms: input.i64()?,
             }),
+            REVOKED_TAG => Ok(Self::Revoke { principal: input.text()?, at_ms: input.i64()? }),
             _ => Err(Corrupt::Unknown("an unknown change of security")),
         }
     }
@@ -343,6 +361,26 @@ impl Cluster {
         &self.ended_sessions
     }
 
+    /// Returns the principals whose logins were ended.
+    pub fn revocations(&self) -> &Revocations {
+        &self.revocations
+    }
+
+    /// Returns the removals that the revocation of a principal includes.
+    pub fn removals_at_revocation(&self, principal: &str) -> Vec<SecurityChange> {
+        let passwords = self.credentials().filter(|(user, ..)| principal.strip_prefix("User:") == Some(user));
+        let tokens = self.tokens().filter(|token| token.owner == principal || token.requester == principal);
+        let memberships = self.roles.iter().filter(|membership| membership.member == principal);
+        passwords
+            .map(|(user, mechanism, _)| SecurityChange::RemoveCredential {
+                user: user.to_string(),
+                mechanism,
+            })
+            .chain(tokens.map(|token| SecurityChange::RemoveToken(token.id.clone())))
+            .chain(memberships.map(SecurityChange::RemoveMember))
+            .collect()
+    }
+
     /// Returns a user's SCRAM credential for a mechanism.
     pub fn credential(&self, user: &str, mechanism: Mechanism) -> Option<&Arc<Credential>> {
         self.users.0.get(&(user.into(), mechanism))
@@ -376,7 +414,8 @@ impl Cluster {
         orphaned.map(|token| SecurityChange::RemoveToken(token.id.clone())).collect()
     }
 
-    fn has_user(&self, user: &str) -> bool {
+    /// Returns whether the cluster stores a password of this user.
+    pub fn has_user(&self, user: &str) -> bool {
         Mechanism::ALL.into_iter().any(|mechanism| self.credential(user, mechanism).is_some())
     }
 
@@ -393,6 +432,18 @@ impl Cluster {
 
     pub(crate) fn has_users(&self) -> bool {
         !self.users.0.is_empty()
+    }
+
+    /// Creates the initial users, except those that were revoked.
+    pub(crate) fn decide_first_users(
+        &self,
+        mut changes: Vec<SecurityChange>,
+    ) -> Decision<ClusterRecord, Reply> {
+        let is_revoked = |user: &str| self.revocations.of(&format!("User:{user}")).is_some();
+        changes.retain(
+            |change| !matches!(change, SecurityChange::SetCredential { user, .. } if is_revoked(user)),
+        );
+        self.decide_security(changes)
     }
 
     pub(crate) fn replay_security(&mut self, change: &SecurityChange) {
@@ -420,6 +471,13 @@ impl Cluster {
             SecurityChange::EndSession { user, id, expired_before_ms } => {
                 self.ended_sessions.evict_before(*expired_before_ms);
                 self.ended_sessions.insert(user, *id);
+            }
+            SecurityChange::Revoke { principal, at_ms } => {
+                self.removals_at_revocation(principal)
+                    .iter()
+                    .for_each(|removal| self.replay_security(removal));
+                let number = self.revocations.last_number() + 1;
+                self.revocations.insert(principal, Revocation { number, at_ms: *at_ms });
             }
         }
     }

@@ -11,7 +11,7 @@ use klamm_model::{
 };
 
 use crate::{
-    Broker, Cluster, ConfigOwner, Effect, EffectKind, MirrorChange, PartitionMove, Registration,
+    Broker, Cluster, ConfigOwner, Effect, EffectKind, MirrorChange, PartitionMove, Registration, Revocation,
     SecurityChange, Shard, brokers, format_level, pins, record, replica_order, security,
 };
 
@@ -50,6 +50,8 @@ const MIRROR_KEY_TAG: u8 = 23;
 const ROLE_MEMBERSHIP_KEY_TAG: u8 = 24;
 /// Since format level 3.
 const ENDED_SESSION_KEY_TAG: u8 = 25;
+/// Since format level 4.
+const REVOCATION_KEY_TAG: u8 = 26;
 
 fn pair(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> SnapshotPair {
     let mut out = PayloadWriter::default();
@@ -192,6 +194,10 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
         let change = SecurityChange::EndSession { user: user.to_owned(), id, expired_before_ms: i64::MIN };
         pairs.push(pair(ENDED_SESSION_KEY_TAG, &change.to_bytes(), |_| {}));
     }
+    for (principal, Revocation { number, at_ms }) in &cluster.revocations.by_principal {
+        let change = SecurityChange::Revoke { principal: principal.to_string(), at_ms: *at_ms };
+        pairs.push(pair(REVOCATION_KEY_TAG, &change.to_bytes(), |out| out.u64(*number)));
+    }
     pairs
 }
 
@@ -294,6 +300,12 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         ENDED_SESSION_KEY_TAG => match SecurityChange::decode(&mut key)? {
             SecurityChange::EndSession { user, id, .. } => cluster.ended_sessions.insert(&user, id),
             _ => return Err(Corrupt::Malformed("a change instead of an ended session")),
+        },
+        REVOCATION_KEY_TAG => match SecurityChange::decode(&mut key)? {
+            SecurityChange::Revoke { principal, at_ms } => {
+                cluster.revocations.insert(&principal, Revocation { number: input.u64()?, at_ms })
+            }
+            _ => return Err(Corrupt::Malformed("a change instead of a revocation")),
         },
         HIGHEST_BROKER_ID_KEY_TAG => cluster.highest_broker_id = input.i32()?,
         FORGOTTEN_PRODUCERS_KEY_TAG => cluster.forgotten_below = input.i64()?,

@@ -13,7 +13,8 @@ use klamm_registry::Registry;
 use klamm_security::{Acls, DelegationToken, Quotas, Roles, session::EndedSessions};
 
 use crate::{
-    Broker, ConfigOwner, Mirror, PartitionMove, security::ScramCredentials, snapshot, topic_config::Configs,
+    Broker, ConfigOwner, Mirror, PartitionMove, Revocations, security::ScramCredentials, snapshot,
+    topic_config::Configs,
 };
 
 /// The kind of state that a shard holds.
@@ -174,6 +175,7 @@ pub struct Cluster {
     pub(crate) users: ScramCredentials,
     pub(crate) roles: Roles,
     pub(crate) ended_sessions: EndedSessions,
+    pub(crate) revocations: Revocations,
     pub(crate) quotas: Quotas,
     pub(crate) tokens: OrdMap<Arc<str>, Arc<DelegationToken>>,
     /// The dynamic configurations of resources other than topics.

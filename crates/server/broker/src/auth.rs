@@ -8,6 +8,7 @@ pub(crate) mod authorizer;
 pub(crate) mod delegation_tokens;
 pub(crate) mod plain_users;
 pub(crate) mod principal;
+pub(crate) mod revocation;
 pub(crate) mod roles;
 pub(crate) mod sasl;
 pub(crate) mod sessions;

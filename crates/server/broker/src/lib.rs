@@ -34,6 +34,7 @@ mod tests;
 
 pub use auth::authentication::{Identity, LoginError, Proof, SignOnError};
 pub use auth::authorizer::{AclAuthorizer, Authorizer, NoAclAuthorizer, Operation, Resource};
+pub use auth::delegation_tokens::DelegationTokens;
 pub use auth::plain_users::PlainUsers;
 pub use auth::principal::Principal;
 pub use auth::sessions::LogoutError;

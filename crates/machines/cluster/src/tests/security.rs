@@ -92,3 +92,22 @@ fn roles_and_ended_sessions_need_level_3_and_survive_snapshots() {
     assert!(restored.roles().iter().eq([member("Group:g")]));
     assert!(restored.ended_sessions().contains("User:a", id));
 }
+
+#[test]
+fn a_revocation_needs_level_4_and_a_snapshot_keeps_the_later_password() {
+    let revoke =
+        || Command::AlterSecurity(vec![SecurityChange::Revoke { principal: "User:u".to_owned(), at_ms: 7 }]);
+    let mut harness = Harness::initialized();
+    harness.submit(Command::RaiseFormatLevel(FormatLevel(3)));
+    assert!(matches!(harness.submit(revoke()), Reply::LevelTooLow(_)));
+    harness.submit(Command::RaiseFormatLevel(FormatLevel(4)));
+    harness.submit(Command::AlterSecurity(vec![password("u", "1")]));
+    assert_eq!(harness.submit(revoke()), Reply::Done);
+    harness.submit(Command::AddFirstUser(vec![password("u", "1")]));
+    assert!(!harness.0.has_user("u"));
+    harness.submit(Command::AlterSecurity(vec![password("u", "2")]));
+    let mut restored = Cluster::default();
+    harness.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
+    assert_eq!(restored, harness.0);
+    assert_eq!([0, 1].map(|number| restored.revocations().is_revoked_since("User:u", number)), [true, false]);
+}

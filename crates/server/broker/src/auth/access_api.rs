@@ -56,6 +56,7 @@ async fn dispatch(
         Request::AddMembers(members) => json!(admin.change_members(MemberChange::Add, &members).await?),
         Request::RemoveMembers(members) => json!(admin.change_members(MemberChange::Remove, &members).await?),
         Request::DeleteRole(role) => admin.delete(&role).await.map(|()| Value::Null)?,
+        Request::Revoke(user) => json!(broker.revoke(&user, principal, address).await?),
         Request::Check(check) => {
             let Decision { allowed, reason, host, roles, rules } =
                 broker.check_access(&check, address.ip())?;

@@ -110,10 +110,13 @@ impl Broker {
         if changes.is_empty() {
             return Ok(());
         }
-        let submitted =
-            async { self.local_shards.cluster()?.submit_one(Command::AlterSecurity(changes)).await };
-        match submitted.await.map_err(|error| errors::shard_error_code(&error))? {
-            Reply::Done => Ok(()),
+        let failed = |error| errors::shard_error_code(&error);
+        let cluster = self.local_shards.cluster().map_err(failed)?;
+        match cluster.submit_one(Command::AlterSecurity(changes)).await.map_err(failed)? {
+            Reply::Done => {
+                self.followers.await_propagation(cluster.durable()).await;
+                Ok(())
+            }
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
         }
     }

@@ -7,9 +7,11 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use klamm_bearer::{BadToken, Bearer};
+use klamm_cluster::Cluster;
 use klamm_env::Clock;
 use klamm_model::LevelTooLow;
 use klamm_security::{Credential, Mechanism, session::LIFETIME_MS_MAX};
+use klamm_shard::Image;
 
 use crate::{
     Broker, Principal, Sasl,
@@ -86,6 +88,9 @@ pub struct Identity {
     pub(super) verified: VerifiedCredential,
     /// When the login expires, on the monotonic clock. None if it never does.
     pub(super) expires_at: Option<Duration>,
+    /// The number of the cluster's last revocation before the credential was verified.
+    known_revocation: u64,
+    image: Arc<Image<Cluster>>,
     clock: Arc<dyn Clock>,
     pub(crate) audit: Arc<AuditQueue>,
 }
@@ -121,12 +126,18 @@ impl Identity {
             .min(LIFETIME_MS_MAX)
     }
 
-    /// Waits until the login expires. Never completes if the login has no expiry time.
+    pub(super) fn is_revoked(&self) -> bool {
+        self.image.load().revocations().is_revoked_since(self.principal.as_str(), self.known_revocation)
+    }
+
+    /// Waits until the login expires, or its user is revoked.
     pub async fn expired(&self) -> LoginError {
+        let mut changes = self.image.changes();
+        let revoked = async { while !self.is_revoked() && changes.changed().await.is_ok() {} };
         match self.expires_at.map(|at| at.saturating_sub(self.clock.monotonic())) {
-            None => std::future::pending().await,
+            None => revoked.await,
             Some(remaining) if remaining.is_zero() => {}
-            Some(remaining) => tokio::time::sleep(remaining).await,
+            Some(remaining) => _ = tokio::time::timeout(remaining, revoked).await,
         }
         LoginError::Expired
     }
@@ -163,10 +174,10 @@ impl Broker {
     /// # Errors
     /// If the credentials are invalid, or if they are missing although a listener requires authentication.
     pub async fn authenticate(&self, proof: Proof<'_>, address: SocketAddr) -> Result<Identity, LoginError> {
-        let identity = self
-            .verify_proof(proof)
-            .await
-            .and_then(|(principal, verified)| self.create_identity(principal, address, verified));
+        let known_revocation = self.last_revocation();
+        let identity = self.verify_proof(proof).await.and_then(|(principal, verified)| {
+            self.create_identity(principal, address, verified, known_revocation)
+        });
         let (mechanism, user) = match proof {
             Proof::None => return identity,
             Proof::Password { user, .. } => ("password", Some(user)),
@@ -193,7 +204,8 @@ impl Broker {
     ) -> Result<Identity, SignOnError> {
         let identity = outcome.and_then(|bearer| {
             let verified = VerifiedCredential::SingleSignOn { expires_ms: bearer.expires_ms };
-            self.create_identity(self.principal_of(&bearer)?, address, verified).map_err(SignOnError::Login)
+            self.create_identity(self.principal_of(&bearer)?, address, verified, self.last_revocation())
+                .map_err(SignOnError::Login)
         });
         match &identity {
             Ok(identity) => self.log_login(&identity.principal, address, "oidc"),
@@ -211,7 +223,13 @@ impl Broker {
         {
             return None;
         }
-        self.create_identity(earlier.principal.clone(), earlier.address, earlier.verified.clone()).ok()
+        self.create_identity(
+            earlier.principal.clone(),
+            earlier.address,
+            earlier.verified.clone(),
+            earlier.known_revocation,
+        )
+        .ok()
     }
 
     async fn verify_proof(&self, proof: Proof<'_>) -> Result<(Principal, VerifiedCredential), LoginError> {
@@ -255,6 +273,7 @@ impl Broker {
         principal: Principal,
         address: SocketAddr,
         verified: VerifiedCredential,
+        known_revocation: u64,
     ) -> Result<Identity, LoginError> {
         let (clock, limit) = (Arc::clone(&self.env.clock), self.config.logins.valid_for);
         let valid_for = match verified {
@@ -268,6 +287,9 @@ impl Broker {
             return Err(LoginError::Expired);
         }
         let expires_at = valid_for.map(|valid_for| clock.monotonic() + valid_for);
-        Ok(Identity { principal, address, verified, expires_at, clock, audit: Arc::clone(&self.audit) })
+        let (image, audit) = (Arc::clone(&self.local_shards.image), Arc::clone(&self.audit));
+        let identity =
+            Identity { principal, address, verified, expires_at, known_revocation, image, clock, audit };
+        if identity.is_revoked() { Err(LoginError::Expired) } else { Ok(identity) }
     }
 }

@@ -2,10 +2,43 @@
 
 use std::sync::Arc;
 
-use klamm_protocol::{ErrorCode, Str};
+use klamm_protocol::{ApiKey, ErrorCode, Str};
 use klamm_security::DelegationToken;
 
-use crate::{Broker, request::context::Incoming};
+use crate::{Broker, auth::sasl::LoginSource, request::context::Incoming};
+
+pub(crate) const APIS: [ApiKey; 4] = [
+    ApiKey::CreateDelegationToken,
+    ApiKey::RenewDelegationToken,
+    ApiKey::ExpireDelegationToken,
+    ApiKey::DescribeDelegationToken,
+];
+
+/// The logins that may use delegation tokens (`klamm.delegation.tokens`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum DelegationTokens {
+    /// All logins.
+    #[default]
+    Enabled,
+    /// Not those with an identity provider's token, which a delegation token would outlast.
+    NoBearer,
+    /// None, and existing tokens don't log in.
+    Disabled,
+}
+
+/// Checks that the connection's login is still good for a new credential.
+pub(crate) fn check_login(incoming: &Incoming) -> Result<(), ErrorCode> {
+    let (image, policy) =
+        (incoming.broker.local_shards.image.load(), incoming.broker.config.logins.delegation_tokens);
+    let is_allowed = match incoming.login.source() {
+        _ if policy == DelegationTokens::Disabled => return Err(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED),
+        _ if incoming.login.is_revoked(&image) => false,
+        LoginSource::StoredPassword => image.has_user(incoming.principal.name()),
+        LoginSource::Bearer => policy == DelegationTokens::Enabled,
+        LoginSource::Other => true,
+    };
+    if is_allowed { Ok(()) } else { Err(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED) }
+}
 
 /// The maximum lifetime of a token, including renewals (Kafka's default of `delegation.token.max.lifetime.ms`).
 pub(crate) const LIFETIME_MAX_MS: i64 = 7 * 86_400_000;

@@ -3,13 +3,14 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use klamm_bearer::{BadToken, Bearer};
+use klamm_cluster::Cluster;
 use klamm_env::{Clock, busy};
 use klamm_kerberos::{KerberosError, ServerExchange, ServerStep};
 use klamm_model::{FormatLevel, LevelTooLow};
 use klamm_security::{Credential, Mechanism, plain, scram};
 use parking_lot::Mutex;
 
-use crate::{Broker, Listener, Principal, TokenValidator, request::listener::Sasl};
+use crate::{Broker, DelegationTokens, Listener, Principal, TokenValidator, request::listener::Sasl};
 
 /// The delay after each failed authentication, which slows down password guessing.
 pub(crate) const FAILED_LOGIN_DELAY: Duration = Duration::from_millis(100);
@@ -23,6 +24,8 @@ pub(crate) enum BearerTokenError {
     /// The verifier refused the token, for this reason.
     #[error("{0}")]
     Invalid(BadToken),
+    #[error("it was issued before its user was revoked")]
+    Revoked,
     /// The token has groups, which the cluster's format level does not allow.
     #[error(transparent)]
     LevelTooLow(#[from] LevelTooLow),
@@ -31,7 +34,18 @@ pub(crate) enum BearerTokenError {
 /// The authentication state of a connection.
 pub(crate) struct Login(Mutex<LoginState>);
 
+/// The kind of credential that a client has proved.
+#[derive(Clone, Copy)]
+pub(crate) enum LoginSource {
+    StoredPassword,
+    Bearer,
+    Other,
+}
+
 struct LoginState {
+    /// The number of the cluster's last revocation when the client connected.
+    known_revocation: u64,
+    source: LoginSource,
     /// Whether the listener requires SASL authentication.
     has_sasl: bool,
     /// The client's principal. None until the client has authenticated.
@@ -114,10 +128,12 @@ pub(crate) struct SaslStep {
 
 impl Login {
     /// Creates the state of a new connection. Without SASL, the client starts as the anonymous principal.
-    pub(crate) fn new(has_sasl: bool) -> Self {
+    pub(crate) fn new(has_sasl: bool, known_revocation: u64) -> Self {
         let principal = (!has_sasl).then(Principal::anonymous);
         let exchange = SaslExchange::None;
         Self(Mutex::new(LoginState {
+            known_revocation,
+            source: LoginSource::Other,
             has_sasl,
             principal,
             expires_at: None,
@@ -129,8 +145,8 @@ impl Login {
     }
 
     /// Creates the state of a client that was already authenticated elsewhere.
-    pub(crate) fn authenticated(principal: Principal) -> Self {
-        let login = Self::new(false);
+    pub(crate) fn authenticated(principal: Principal, known_revocation: u64) -> Self {
+        let login = Self::new(false, known_revocation);
         login.0.lock().principal = Some(principal);
         login
     }
@@ -164,6 +180,18 @@ impl Login {
     pub(crate) fn principal(&self, clock: &dyn Clock) -> Option<Principal> {
         let state = self.0.lock();
         state.principal.clone().filter(|_| state.expires_at.is_none_or(|at| clock.monotonic() < at))
+    }
+
+    pub(crate) fn is_revoked(&self, image: &Cluster) -> bool {
+        let state = self.0.lock();
+        state
+            .principal
+            .as_ref()
+            .is_some_and(|user| image.revocations().is_revoked_since(user.as_str(), state.known_revocation))
+    }
+
+    pub(crate) fn source(&self) -> LoginSource {
+        self.0.lock().source
     }
 
     /// Whether the client has never authenticated. False for a client whose login has only expired.
@@ -278,6 +306,14 @@ impl Login {
                 let valid_for =
                     lifetime(listener.login_valid_for, authenticated.expires_ms, broker.env.clock.wall_ms());
                 state.expires_at = valid_for.map(|valid_for| broker.env.clock.monotonic() + valid_for);
+                state.source = match Sasl::named(state.attempt.0) {
+                    Some(Sasl::Scram(_)) if !principal.is_token_authenticated() => {
+                        LoginSource::StoredPassword
+                    }
+                    Some(Sasl::Plain) if listener.plain_users.is_none() => LoginSource::StoredPassword,
+                    Some(Sasl::Token) => LoginSource::Bearer,
+                    _ => LoginSource::Other,
+                };
                 (state.principal, state.is_raw) = (Some(principal), false);
                 let lifetime_ms = valid_for.map_or(0, |valid_for| valid_for.as_millis() as i64);
                 let token = (state.attempt.0 != Sasl::Kerberos.name()).then_some(token);
@@ -333,7 +369,9 @@ impl LoginState {
                 let token = image.token(&user).filter(|token| token.expires_ms > broker.env.clock.wall_ms());
                 let (authenticated, credential) =
                     match (first.is_token, token, image.credential(&user, mechanism)) {
-                        (true, Some(token), _) => {
+                        (true, Some(token), _)
+                            if broker.config.logins.delegation_tokens != DelegationTokens::Disabled =>
+                        {
                             let principal = Principal::named(&token.owner).by_token(true);
                             let credential = busy(|| token.credential(mechanism, &secret));
                             (
@@ -393,7 +431,11 @@ impl Broker {
             .check_with_current_keys(token)
             .await
             .map_err(BearerTokenError::Invalid)?;
-        Ok((self.principal_of(&bearer)?, bearer.expires_ms))
+        let principal = self.principal_of(&bearer)?;
+        if self.is_token_revoked(&principal, token, bearer.expires_ms) {
+            return Err(BearerTokenError::Revoked);
+        }
+        Ok((principal, bearer.expires_ms))
     }
 
     /// Returns the principal of a verified token. A token with groups requires the format level of roles: a broker of an earlier release

@@ -1,6 +1,6 @@
 //! Console sessions: signed claims that any broker of the cluster accepts (`docs/adr/0055`).
 //!
-//! Contract: a session ends when it expires, when its password or provider changes, or when the user logs out. Below format level 3, a
+//! Contract: a session ends when it expires, when its password or provider changes, or at a logout or revocation. Below format level 3, a
 //! logout can't reach the other brokers, so sessions are signed with a key that only this process has.
 
 use std::{
@@ -13,7 +13,7 @@ use std::{
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use klamm_access_api::Failure;
-use klamm_cluster::{Cluster, SecurityChange};
+use klamm_cluster::{Cluster, Revocations, SecurityChange};
 use klamm_env::Backoff;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::FormatLevel;
@@ -112,7 +112,7 @@ fn sessions_are_cluster_wide(image: &Cluster) -> bool {
 }
 
 impl Broker {
-    /// Creates a signed session for a login, encoded as a cookie value. Returns None if the caller presented no credentials.
+    /// Creates a signed session for a login, encoded as a cookie value. Returns None if the caller presented no credentials, or is revoked.
     pub fn issue_session(&self, identity: &Identity) -> Option<String> {
         let method = match identity.verified {
             VerifiedCredential::Anonymous => return None,
@@ -131,7 +131,7 @@ impl Broker {
         let claims = SessionClaims { id, expires_ms, method, principal, is_reduced };
         let (binding, signed) = (self.session_binding(&identity.verified, &claims, &image), claims.encode());
         let signature = session::sign(&self.session_signing_key(&image), &binding, &signed);
-        Some(BASE64_URL_SAFE_NO_PAD.encode([signature, signed].concat()))
+        (!identity.is_revoked()).then(|| BASE64_URL_SAFE_NO_PAD.encode([signature, signed].concat()))
     }
 
     /// Keeps at least one group, for the rules of `Group:*`.
@@ -150,6 +150,12 @@ impl Broker {
         image: &Cluster,
     ) -> Vec<u8> {
         let mut binding = self.credential_binding(verified, &claims.principal);
+        if image.format_level() >= Revocations::LEVEL {
+            binding.extend(&self.config.logins.session_secret);
+        }
+        if let Some(revocation) = image.revocations().of(claims.principal.as_str()) {
+            binding.extend(revocation.number.to_be_bytes());
+        }
         if claims.is_reduced {
             for group in used_groups(image) {
                 binding.extend((group.len() as u32).to_be_bytes().iter().chain(group.as_bytes()));
@@ -160,13 +166,16 @@ impl Broker {
 
     /// Returns the identity of a session, if the session is valid. Authorization uses `address`, the address of the current request.
     pub fn resume_session(&self, session: &str, address: SocketAddr) -> Option<Identity> {
+        let known_revocation = self.last_revocation();
         let (claims, verified) = self.verify_session(session)?;
         let clock = &self.env.clock;
         let remaining_ms =
             u64::try_from(claims.expires_ms - clock.wall_ms()).ok().filter(|remaining| *remaining > 0)?;
         let is_ended = self.sessions.ended.lock().contains(claims.principal.as_str(), claims.id);
-        let mut identity =
-            self.create_identity(claims.principal, address, verified).ok().filter(|_| !is_ended)?;
+        let mut identity = self
+            .create_identity(claims.principal, address, verified, known_revocation)
+            .ok()
+            .filter(|_| !is_ended)?;
         identity.expires_at = Some(clock.monotonic() + Duration::from_millis(remaining_ms));
         Some(identity)
     }

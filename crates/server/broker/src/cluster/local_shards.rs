@@ -145,7 +145,7 @@ impl LocalShards {
         let is_outdated = condition.is_outdated;
         // Their requests would wait for a commit until the clients time out.
         if !self.served.condition.swap(Arc::new(condition)).is_outdated && is_outdated {
-            self.connections().close_all(STALE_METADATA_MESSAGE);
+            self.connections().close_if(STALE_METADATA_MESSAGE, |_| true);
         }
     }
 

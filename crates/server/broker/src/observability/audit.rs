@@ -32,7 +32,7 @@ macro_rules! audit {
             $change,
             $($name $(= $value)?,)+
             principal = display(&$incoming.principal),
-            client = &*$incoming.client.name,
+            client = truncate_name(&$incoming.client.name),
             address = display(&$incoming.peer),
             api = display(&$incoming.api),
         )
@@ -83,7 +83,9 @@ pub(crate) fn broker_configs_changed(incoming: &Incoming, owner: &ConfigOwner) {
 pub(crate) fn group_configs_changed(incoming: &Incoming, group: &str, before: &BTreeMap<String, String>) {
     let after = incoming.broker.local_shards.image.load().configs_of(&ConfigOwner::Group(group.to_owned()));
     let configs = config_diff(before, &after);
-    audit!(incoming, "group configuration changed", group, configs);
+    if configs.is_some() {
+        audit!(incoming, "group configuration changed", group, configs);
+    }
 }
 
 /// Audits that a broker starts or stops draining. A draining broker hands its shards over to other brokers.
@@ -216,6 +218,19 @@ pub(crate) fn role_changed(
     );
 }
 
+/// Audits that a user's logins were ended.
+pub(crate) fn user_revoked(broker: &Broker, principal: &Principal, address: SocketAddr, user: &str) {
+    report!(
+        broker.audit,
+        info,
+        Change,
+        "user revoked",
+        user,
+        principal = display(principal),
+        address = display(address)
+    );
+}
+
 /// Audits that replicas were told to move, to even out the disks.
 pub(crate) fn disks_balanced(broker: &Broker, principal: &Principal, address: SocketAddr) {
     report!(
@@ -321,7 +336,7 @@ pub(crate) fn registry_changed(
         change,
         subject,
         principal = display(&principal),
-        client,
+        client = truncate_name(client),
         address = display(&address)
     );
 }

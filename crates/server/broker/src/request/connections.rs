@@ -10,13 +10,15 @@ use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::auth::sasl::Login;
+
 #[derive(Default)]
 pub(crate) struct Connections(Mutex<Registry>);
 
 #[derive(Default)]
 struct Registry {
     last_id: u64,
-    open: BTreeMap<u64, oneshot::Sender<&'static str>>,
+    open: BTreeMap<u64, (Arc<Login>, oneshot::Sender<&'static str>)>,
 }
 
 /// One connection's entry in [`Connections`]. Dropping it removes the entry.
@@ -27,17 +29,17 @@ pub(crate) struct Registration {
 }
 
 impl Connections {
-    pub(crate) fn register(self: &Arc<Self>) -> Registration {
+    pub(crate) fn register(self: &Arc<Self>, login: &Arc<Login>) -> Registration {
         let ((close, closed), mut registry) = (oneshot::channel(), self.0.lock());
         registry.last_id += 1;
         let id = registry.last_id;
-        registry.open.insert(id, close);
+        registry.open.insert(id, (Arc::clone(login), close));
         Registration { id, closed, connections: Arc::clone(self) }
     }
 
-    pub(crate) fn close_all(&self, reason: &'static str) {
-        let open = std::mem::take(&mut self.0.lock().open);
-        open.into_values().for_each(|close| _ = close.send(reason));
+    pub(crate) fn close_if(&self, reason: &'static str, condition: impl Fn(&Login) -> bool) {
+        let closed = Vec::from_iter(self.0.lock().open.extract_if(.., |_, (login, _)| condition(login)));
+        closed.into_iter().for_each(|(_, (_, close))| _ = close.send(reason));
     }
 }
 

@@ -120,6 +120,7 @@ pub fn error_response(
             respond!(with!(UnregisterBrokerResponse { error_code, error_message: None }))
         }
         ApiKey::CreateDelegationToken => respond!(with!(CreateDelegationTokenResponse { error_code })),
+        ApiKey::DescribeDelegationToken => respond!(with!(DescribeDelegationTokenResponse { error_code })),
         ApiKey::RenewDelegationToken => respond!(with!(RenewDelegationTokenResponse { error_code })),
         ApiKey::ExpireDelegationToken => respond!(with!(ExpireDelegationTokenResponse { error_code })),
         _ => None,

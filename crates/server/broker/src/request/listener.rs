@@ -82,6 +82,10 @@ pub struct LoginConfig {
     pub single_sign_on: String,
     /// The maximum lifetime of a login through these protocols (`connections.max.reauth.ms`).
     pub valid_for: Option<Duration>,
+    /// The Kafka clients that may use delegation tokens.
+    pub delegation_tokens: crate::DelegationTokens,
+    /// A digest of `cluster.secret`, or nothing if that is not set. The signatures of console sessions cover it.
+    pub session_secret: Vec<u8>,
 }
 
 /// The configuration of one Kafka listener.

@@ -26,7 +26,8 @@ use tracing::{Instrument as _, Span, field::Empty, trace_span};
 use crate::{
     Broker, Listener, PeerClient, Principal, ServedApi,
     auth::{
-        access_api,
+        access_api, delegation_tokens,
+        revocation::REVOKED_MESSAGE,
         sasl::{FAILED_LOGIN_DELAY, Login, SaslStep},
     },
     backup,
@@ -156,10 +157,10 @@ async fn forward_if_needed(incoming: &Incoming) -> Option<CompletedRequest> {
     }
 }
 
-/// Fails a request with a retriable error. The connection stays open, because closing it would fail its other requests too.
+/// Fails a request with an error. The connection stays open, because closing it would fail its other requests too.
 fn fail_request(incoming: &Incoming, error: ErrorCode, cause: &dyn Display) -> CompletedRequest {
     let (api, mut body) = (incoming.api, Decoder::new(&incoming.frame));
-    tracing::debug!(%api, %cause, "the controller or a shard is unavailable");
+    tracing::debug!(%api, %cause, "a request fails before its handler");
     let frame = incoming
         .skip_header(&mut body)
         .ok()
@@ -224,6 +225,17 @@ async fn route_request(incoming: &Incoming) -> CompletedRequest {
     }
 }
 
+/// Routes a request about delegation tokens. Only the client's own broker knows how the client logged in.
+async fn route_token_request(incoming: &Incoming) -> CompletedRequest {
+    let routed = async {
+        delegation_tokens::check_login(incoming)?;
+        let completed = route_request(incoming).await;
+        // The user may have been deleted just before the token was stored, and must not learn its password.
+        delegation_tokens::check_login(incoming).map(|()| completed)
+    };
+    routed.await.unwrap_or_else(|code| fail_request(incoming, code, &code))
+}
+
 async fn handle_request(incoming: &Incoming) -> ResponseAction {
     let broker = &incoming.broker;
     let wait = incoming.throttle_delay();
@@ -236,6 +248,8 @@ async fn handle_request(incoming: &Incoming) -> ResponseAction {
     } else if matches!(incoming.api, ApiKey::Produce | ApiKey::Fetch) {
         // These need no routing, whose large future would be copied for each request.
         dispatch::dispatch(incoming).await
+    } else if delegation_tokens::APIS.contains(&incoming.api) {
+        Box::pin(route_token_request(incoming)).await
     } else {
         Box::pin(route_request(incoming)).await
     };
@@ -271,8 +285,8 @@ impl Session {
     /// Opens the session of a new connection to `listener`. `local` is the address by which the client reached the broker.
     pub fn open(broker: Arc<Broker>, listener: Arc<Listener>, local: SocketAddr, peer: SocketAddr) -> Self {
         Self {
+            login: Arc::new(Login::new(listener.has_sasl, broker.last_revocation())),
             broker,
-            login: Arc::new(Login::new(listener.has_sasl)),
             endpoint: Endpoint { listener, local },
             peer,
             client: Arc::new(ClientId::new("")),
@@ -290,7 +304,11 @@ impl Session {
 
     /// Turns this into the session of a proxied client, which another broker or interface has already authenticated as `principal`.
     pub(crate) fn with_principal(self, principal: Principal) -> Self {
-        Self { login: Arc::new(Login::authenticated(principal)), is_proxied: true, ..self }
+        Self {
+            login: Arc::new(Login::authenticated(principal, self.broker.last_revocation())),
+            is_proxied: true,
+            ..self
+        }
     }
 
     /// Authenticates the client by the subject of its TLS certificate, unless the listener uses SASL. Call this before the first request.
@@ -343,13 +361,16 @@ impl Session {
     /// Returns the reason once the broker wants the connection closed. It must not be polled after that.
     pub fn poll_closed(&mut self, context: &mut Context<'_>) -> Poll<&'static str> {
         let connections = self.broker.local_shards.connections();
-        self.registration.get_or_insert_with(|| connections.register()).poll_closed(context)
+        self.registration.get_or_insert_with(|| connections.register(&self.login)).poll_closed(context)
     }
 
     /// Starts handling a request frame. Returns whether the request may run concurrently with others of the connection, and its future.
     pub fn call(&mut self, frame: Bytes) -> (bool, impl Future<Output = ResponseAction> + Send + use<>) {
         if self.endpoint.listener.kerberos.is_some() && klamm_kerberos::is_initial_token(&frame) {
             self.login.select_kerberos_without_handshake();
+        }
+        if self.login.is_revoked(&self.broker.local_shards.image.load()) {
+            return (false, Either::Left(future::ready(self.refuse(REVOKED_MESSAGE.to_owned())).boxed()));
         }
         if self.login.is_raw() {
             return (false, Either::Left(self.handle_raw_sasl_token(frame)));

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use klamm_broker::{LoginConfig, PlainUsers, Sasl, TokenValidator};
+use klamm_broker::{DelegationTokens, LoginConfig, PlainUsers, Sasl, TokenValidator};
 use klamm_http::AllowedHosts;
 
 use super::{Config, Door, is_loopback};
@@ -28,6 +28,15 @@ impl Config {
             plain_users,
             http_requires_login: listeners.iter().any(|listener| self.authenticates_clients(listener)),
             mechanisms,
+            delegation_tokens: match self.klamm_delegation_tokens.as_str() {
+                "disabled" => DelegationTokens::Disabled,
+                "no-bearer" => DelegationTokens::NoBearer,
+                _ => DelegationTokens::Enabled,
+            },
+            session_secret: match self.cluster_secret.as_bytes() {
+                [] => Vec::new(),
+                secret => klamm_security::session::sign(secret, &[], &[]),
+            },
             single_sign_on: self.sign_on_binding(),
             valid_for: Some(Duration::from_millis(self.connections_max_reauth_ms))
                 .filter(|time| !time.is_zero()),

@@ -169,6 +169,8 @@ keys! {
     sasl_oauthbearer_groups_claim_name: String, "sasl.oauthbearer.groups.claim.name" = "", Kind::Text;
     /// The allowed clock skew between the token issuer and the broker, in seconds.
     sasl_oauthbearer_clock_skew_seconds: i64, "sasl.oauthbearer.clock.skew.seconds" = "30", Kind::Int { min: 0, max: 3600 };
+    /// Who may use delegation tokens. no-bearer: all but those who log in with OAUTHBEARER.
+    klamm_delegation_tokens: String, "klamm.delegation.tokens" = "enabled", Kind::Word(&["enabled", "no-bearer", "disabled"]);
     /// How long a SASL session lasts before the client must reauthenticate. 0: no limit.
     connections_max_reauth_ms: u64, "connections.max.reauth.ms" = "0", Kind::Millis { min: 0, max: MILLIS_MAX };
     /// How requests are authorized: acls, or none. auto: acls if a listener authenticates clients.

@@ -179,6 +179,9 @@ impl Klamm {
             broker.set_external_registry(Arc::new(FilterSchemas(registry.clone())));
         }
         let broker = Arc::new(broker);
+        if logins.http_requires_login {
+            tasks.spawn(Arc::clone(&broker).close_revoked_connections());
+        }
         if let Some(topic) = audit_topic {
             tasks.spawn(broker.start_audit_topic(topic));
             stores.audit_cluster_changes(&broker);

@@ -37,6 +37,7 @@ const BACKUP: Table = &[
 const ACCESS: Table = &[
     (Read, &["ListRoles", "Check"]),
     (Change("role changed"), &["AddMembers", "RemoveMembers", "DeleteRole"]),
+    (Change("user revoked"), &["Revoke"]),
 ];
 
 const MIRRORS: Table = &[
@@ -138,6 +139,7 @@ fn each_change_of_a_role_has_an_event() {
     run(&mut trail, &["role", "add", "readers", "User:alice", "Group:finance"], &["AddMembers"]);
     run(&mut trail, &["role", "remove", "readers", "User:alice"], &["RemoveMembers"]);
     run(&mut trail, &["role", "delete", "readers"], &["DeleteRole"]);
+    run(&mut trail, &["user", "revoke", "leaver"], &["Revoke"]);
     trail.finish();
 }
 
