@@ -16,9 +16,9 @@ def test_a_standby_keeps_its_own_audit_topic(start, name):
     source.create(name)
     eventually(lambda: source.partitions("_audit"), 1)
     mirror = Mirror(name, source, target)
-    assert any("topic _audit is left out" in warning for warning in mirror.start()["warnings"])
+    assert any("topic _audit is left out" in warning for warning in mirror.start("--topics", "*")["warnings"])
     mirror.catch_up()
-    assert mirror.discrepancies() == []
+    assert mirror.json("verify")["discrepancies"] == []
 
 
 def test_a_mirror_does_not_write_the_audit_topic(start, name):

@@ -145,7 +145,7 @@ def test_the_members_of_roles_follow_the_source(start, mirror_of, name):
     source.klamm("role", "remove", "analysts", "alice")
     source.klamm("role", "delete", "auditors")
     eventually(lambda: listed(target, "role"), listed(source, "role"))
-    assert mirror.discrepancies() == []
+    assert mirror.json("verify")["discrepancies"] == []
     target.klamm("role", "add", "analysts", "bob")
     assert mirror.discrepancies() == ["acl:Role:analysts"]
 
