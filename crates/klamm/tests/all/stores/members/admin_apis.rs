@@ -27,7 +27,9 @@ const TOPIC: &str = "numbers";
 /// Starts three brokers, and writes to a topic with one partition and three replicas. The broker at index N has the id N + 1.
 fn start() -> (Cluster, Vec<Broker>) {
     let cluster = Cluster::new(3);
-    let waiting: Vec<_> = (0..3).map(|index| cluster.launch(index, &["--bootstrap-expect", "3"])).collect();
+    // After the fencing timeout, a broker without a majority closes its connections. `healing` tests that.
+    let flags = ["--bootstrap-expect", "3", "-c", "klamm.fencing.timeout.ms=50s"];
+    let waiting: Vec<_> = (0..3).map(|index| cluster.launch(index, &flags)).collect();
     let brokers: Vec<_> = waiting.into_iter().map(ready).collect();
     brokers[0].await_broker_ids(3);
     brokers[0].run("klamm topic create numbers -p 1 --replicas 3 && seq 100 | klamm produce numbers -q");
