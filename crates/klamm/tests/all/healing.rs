@@ -1,7 +1,7 @@
 //! Tests of placement, repair, health and `may-stop`, with the real binary. `sim partial` and `faults` have the partial failures.
 
 use std::{
-    io::{Read as _, Write as _},
+    io::{ErrorKind, Read as _, Write as _},
     net::TcpStream,
     thread::sleep,
     time::{Duration, Instant},
@@ -110,7 +110,8 @@ fn health_and_may_stop_follow_the_replicas() {
     client.write_all(&api_versions).unwrap();
     client.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     two.process.signal(Signal::STOP).unwrap();
-    client.read_to_end(&mut Vec::new()).expect("a broker that is cut off sends its clients away");
+    let ended = client.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
+    assert_eq!(ended, Err(ErrorKind::ConnectionReset), "a broker that is cut off sends its clients away");
     wait_for("\"down\"", overview);
     for broker in [&mut two, &mut three] {
         broker.process.signal(Signal::CONT).unwrap();

@@ -121,6 +121,10 @@ impl<S: Session> ConnectionDriver<S> {
         let reason = poll_fn(|cx| self.step(cx)).await;
         reason.count(&self.shared().counters);
         self.log(&reason);
+        // After a clean close, franz-go would assume that TLS or SASL is missing.
+        if matches!(reason, CloseReason::Service(_)) && self.session.is_unavailable() {
+            return self.stream.reset_at_end(true);
+        }
         if !self.has_responded {
             if matches!(reason, CloseReason::Shutdown) {
                 return;

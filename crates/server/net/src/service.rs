@@ -56,6 +56,11 @@ pub trait Session: Send + 'static {
         Poll::Pending
     }
 
+    /// Whether the service wants its peers to go elsewhere. A connection that it closes then ends with a TCP reset, as after a crash.
+    fn is_unavailable(&self) -> bool {
+        false
+    }
+
     /// Whether the peer still has to authenticate. It must do so within [`Limits::login_max`](crate::Limits).
     fn is_before_login(&self) -> bool {
         false

@@ -61,6 +61,10 @@ impl Session for KafkaSession {
         self.0.poll_closed(context)
     }
 
+    fn is_unavailable(&self) -> bool {
+        self.0.is_broker_outdated()
+    }
+
     fn extra_bytes(&self) -> usize {
         self.0.extra_bytes()
     }

@@ -364,6 +364,11 @@ impl Session {
         self.registration.get_or_insert_with(|| connections.register(&self.login)).poll_closed(context)
     }
 
+    /// Returns whether the broker turns clients away, because its metadata is stale.
+    pub fn is_broker_outdated(&self) -> bool {
+        self.broker.local_shards.condition().is_outdated
+    }
+
     /// Starts handling a request frame. Returns whether the request may run concurrently with others of the connection, and its future.
     pub fn call(&mut self, frame: Bytes) -> (bool, impl Future<Output = ResponseAction> + Send + use<>) {
         if self.endpoint.listener.kerberos.is_some() && klamm_kerberos::is_initial_token(&frame) {
