@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use klamm_model::ShardId;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::{Replicas, node::Node};
 
@@ -12,6 +12,8 @@ use crate::{Replicas, node::Node};
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// A replica that applies a commit within this time has caught up.
 const LAG_MAX: Duration = Duration::from_secs(1);
+/// How long a new disk waits for its share of the replicas. It gets none while another broker is down.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between checks of a replica that has not started.
 const REPLICA_START_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -27,6 +29,9 @@ impl Replicas {
 pub(crate) async fn wait_until_caught_up(node: Arc<Node>, id: u32) {
     if ShardId(id).is_single() {
         return;
+    }
+    if id != ShardId::CLUSTER.0 {
+        let _ = timeout(PLACEMENT_TIMEOUT, wait_until_placed(&node)).await;
     }
     let mut last_had_leader = node.env.clock.monotonic();
     while node.known_cluster().is_some_and(|cluster| node.should_have_replica(&cluster, id)) {
@@ -54,6 +59,15 @@ pub(crate) async fn wait_until_caught_up(node: Arc<Node>, id: u32) {
             tracing::warn!(shard = id, "a shard's replicas have no leader; readiness does not wait for them");
             return;
         }
+        sleep(REPLICA_START_POLL_INTERVAL).await;
+    }
+}
+
+/// Waits until the placement has taken this disk into account. Before that, a new disk seems to need no replica.
+async fn wait_until_placed(node: &Node) {
+    while !node.placement().racks.contains_key(&node.disk)
+        && !Box::pin(node.current_placement()).await.is_ok_and(|table| table.version == 0)
+    {
         sleep(REPLICA_START_POLL_INTERVAL).await;
     }
 }

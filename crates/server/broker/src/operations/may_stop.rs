@@ -72,7 +72,10 @@ fn judge(
         return verdict;
     }
     if !image.live_brokers_from(0).any(|other| remains(&other)) {
-        verdict.blockers.push("no other broker can take its shards".to_owned());
+        verdict.blockers.push(
+            "no other broker can take its shards; if the others are gone for good, unregister them"
+                .to_owned(),
+        );
     }
     // The number of partitions in each shard, by the replicas that their writes need.
     let mut needs = BTreeMap::<ShardId, BTreeMap<usize, usize>>::new();

@@ -12,7 +12,7 @@ use klamm_broker::{
     operations::{DiskPlan, PlacementAction, ReplicaPlacement},
 };
 use klamm_cluster::{Cluster, ShardRole};
-use klamm_env::LogLimit;
+use klamm_env::{Backoff, LogLimit};
 use klamm_member::Disks;
 use klamm_model::{BrokerId, FormatLevel, ShardId};
 use klamm_peer::phase;
@@ -25,6 +25,7 @@ use super::Stores;
 /// How often the controller measures the disks, unless one joins, leaves or is lost.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
 const SURVEY_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const FIRST_PLACEMENT_ATTEMPTS: u32 = 10;
 
 impl Stores {
     /// Returns the replicated shards, or none if the cluster's level allows no stored placement.
@@ -47,10 +48,22 @@ impl Stores {
 impl Disks for Stores {
     async fn place_new_shards(&self, cluster: &Cluster) {
         let shards = self.demand(cluster);
-        if let Some(replicas) = self.replicas.as_ref().filter(|replicas| replicas.lacks_placement(&shards))
-            && let Err(error) = replicas.revise_placement(&shards, &Occasion::Change, false).await
-        {
-            tracing::info!(%error, "new shards are placed by their hashes");
+        let Some(replicas) = self.replicas.as_ref().filter(|replicas| replicas.lacks_placement(&shards))
+        else {
+            return;
+        };
+        // A new cluster whose first shards start without a table counts as upgraded, and neither balances nor repairs itself.
+        let attempts = if cluster.shards().any(|(_, shard)| shard.owner.is_some()) {
+            1
+        } else {
+            FIRST_PLACEMENT_ATTEMPTS
+        };
+        for attempt in 1..=attempts {
+            match replicas.revise_placement(&shards, &Occasion::Change, false).await {
+                Ok(_) => return,
+                Err(_) if attempt < attempts => sleep(Backoff::BROKER.delay(attempt)).await,
+                Err(error) => tracing::info!(%error, "new shards are placed by their hashes"),
+            }
         }
     }
 

@@ -146,10 +146,11 @@ pub(crate) fn revise(
     }
     // Racks change one broker at a time, so only an operator knows when they are final.
     let are_racks_final = next.racks.iter().all(|(id, rack)| layout.disks[id].rack == *rack);
-    let is_due = matches!(occasion, Occasion::Routine { .. })
+    let is_settled = matches!(occasion, Occasion::Routine { .. })
         && next.is_self_balancing
         && are_racks_final
-        && are_all_up
+        && are_all_up;
+    let is_due = is_settled
         && layout
             .groups
             .iter()
@@ -158,8 +159,12 @@ pub(crate) fn revise(
             .deviations()
             .iter()
             .any(|(_, share, bytes)| share.abs() > IMBALANCE_MAX.0 && bytes.abs() > IMBALANCE_MAX.1);
-    if is_requested || has_grown || is_due {
+    let should_balance = is_requested || has_grown || is_due;
+    // A balance leaves out the groups that lack a disk at that time.
+    if should_balance || is_settled {
         layout.restore_constraints(are_racks_final);
+    }
+    if should_balance {
         layout.balance();
     }
     let placed = layout.groups.into_iter().filter(|group| !group.disks.is_empty());

@@ -165,3 +165,16 @@ fn disks_fill_in_proportion_to_their_space() {
     world.revise(&Occasion::Balance);
     assert!((17..=19).contains(&world.contents(1).replicas.len()));
 }
+
+#[test]
+fn groups_that_a_balance_left_out_are_spread_over_the_racks_later() {
+    let mut world = World::new("xxxxxx", [GB / 100; 12], false);
+    world.nodes.values_mut().zip("aabbcc".chars()).for_each(|(info, rack)| info.rack = rack.into());
+    world.down.insert(1);
+    world.revise(&Occasion::Balance);
+    assert!(!world.spans_three_racks());
+    world.down.clear();
+    world.routine(HOUR, None);
+    assert!(world.spans_three_racks());
+    assert_eq!(world.routine(HOUR, None), 0);
+}
