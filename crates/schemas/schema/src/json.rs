@@ -15,6 +15,7 @@ mod model;
 mod numbers;
 mod pattern_cost;
 mod pattern_example;
+mod pattern_width;
 mod patterns;
 mod repairs;
 mod rules;

@@ -51,6 +51,8 @@ pub const JSON_BACKTRACKS_MAX: usize = 10_000;
 pub const JSON_VALIDATION_STEPS_BASE: usize = 1_000_000;
 /// The steps that each byte of a record adds to the budget for its validation.
 pub const JSON_VALIDATION_STEPS_PER_BYTE: usize = 100;
+/// The most automaton states that matching one record's strings may visit in the worst case. It takes about ten seconds.
+pub const JSON_PATTERN_STEPS_MAX: usize = 1_000_000_000;
 /// The step budget for comparing two JSON Schemas. One pair of subschemas takes a few tens of steps.
 pub const JSON_COMPARISON_STEPS_MAX: usize = 5_000_000;
 

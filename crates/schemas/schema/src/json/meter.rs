@@ -12,7 +12,7 @@ use jsonschema::{
 };
 use serde_json::{Map, Value};
 
-use crate::limits::{JSON_VALIDATION_STEPS_BASE, JSON_VALIDATION_STEPS_PER_BYTE};
+use crate::limits::{JSON_PATTERN_STEPS_MAX, JSON_VALIDATION_STEPS_BASE, JSON_VALIDATION_STEPS_PER_BYTE};
 
 const STACK_BYTES_MAX: usize = 768 << 10;
 /// The number of string bytes that are charged as one step.
@@ -22,10 +22,13 @@ const STRING_BYTES_PER_STEP: usize = 8;
 pub(super) enum ExceededLimit {
     Steps,
     Stack,
+    Patterns,
 }
 
 pub(super) struct StepMeter {
     steps_left: Cell<usize>,
+    pattern_steps: Cell<usize>,
+    pattern_width: usize,
     stack_start: usize,
     exceeded: Cell<Option<ExceededLimit>>,
 }
@@ -36,10 +39,16 @@ fn stack_position() -> usize {
 }
 
 impl StepMeter {
-    pub(super) fn new(record_bytes: usize) -> Self {
+    pub(super) fn new(record_bytes: usize, pattern_width: usize) -> Self {
         let steps = JSON_VALIDATION_STEPS_BASE
             .saturating_add(record_bytes.saturating_mul(JSON_VALIDATION_STEPS_PER_BYTE));
-        Self { steps_left: Cell::new(steps), stack_start: stack_position(), exceeded: Cell::new(None) }
+        Self {
+            steps_left: Cell::new(steps),
+            pattern_steps: Cell::new(0),
+            pattern_width,
+            stack_start: stack_position(),
+            exceeded: Cell::new(None),
+        }
     }
 
     pub(super) fn view<'a>(&'a self, value: &'a Value) -> MeteredView<'a, Value> {
@@ -48,6 +57,16 @@ impl StepMeter {
 
     pub(super) fn exceeded(&self) -> Option<ExceededLimit> {
         self.exceeded.get()
+    }
+
+    /// Charges a string that a pattern may be matched against. A match can't be interrupted, so it is charged for the worst case in advance.
+    fn spend_on_text(&self, text: &str) -> bool {
+        let steps = text.len().saturating_mul(text.len().min(self.pattern_width));
+        self.pattern_steps.set(self.pattern_steps.get().saturating_add(steps));
+        if self.pattern_steps.get() > JSON_PATTERN_STEPS_MAX {
+            self.exceeded.set(Some(ExceededLimit::Patterns));
+        }
+        self.spend(text.len() / STRING_BYTES_PER_STEP)
     }
 
     /// Charges `steps` and checks the stack depth. Returns whether the validation is still within both limits.
@@ -85,6 +104,10 @@ impl<'a, T: ?Sized> MeteredView<'a, T> {
 
     fn spend(&self, steps: usize) -> bool {
         self.meter.is_none_or(|meter| meter.spend(steps))
+    }
+
+    fn spend_on_text(&self, text: &str) -> bool {
+        self.meter.is_none_or(|meter| meter.spend_on_text(text))
     }
 
     fn wrap<U: ?Sized>(&self, inner: &'a U) -> MeteredView<'a, U> {
@@ -145,7 +168,7 @@ impl<'a> Node<'a, MeteredJson> for MeteredView<'a, Value> {
 
     fn as_string(&self) -> Option<Cow<'a, str>> {
         let text = self.access().as_str()?;
-        Some(Cow::Borrowed(if self.spend(text.len() / STRING_BYTES_PER_STEP) { text } else { "" }))
+        Some(Cow::Borrowed(if self.spend_on_text(text) { text } else { "" }))
     }
 
     fn as_number(&self) -> Option<Self::Number> {
@@ -188,8 +211,7 @@ impl<'a> Iterator for MeteredIter<'a, serde_json::map::Iter<'a>> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let (key, value) = self.inner.next()?;
-        self.parent
-            .spend(1 + key.len() / STRING_BYTES_PER_STEP)
+        (self.parent.spend(1) && self.parent.spend_on_text(key))
             .then(|| (key.as_str(), self.parent.wrap(value)))
     }
 }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::{
     meter::{MeteredJson, MeteredView},
     pattern_cost::ParseCost,
+    pattern_width::width,
     subschemas::Subschemas,
     translations::Translations,
 };
@@ -23,6 +24,8 @@ pub(super) struct MemoryBudget {
     bytes: usize,
     /// The estimated memory use of all automata of the schema.
     pub(super) used_bytes: usize,
+    /// The largest [`width`] of the schema's patterns.
+    pub(super) width: usize,
 }
 
 /// Estimates the memory of a compiled pattern from its text, because the regex library does not report it.
@@ -74,7 +77,8 @@ impl MemoryBudget {
         let bytes = JSON_PATTERN_MEMORY_BYTES_MAX / shares.max(4);
         let used_bytes =
             patterns.iter().map(|pattern| estimate_compiled_bytes(pattern)).fold(0, usize::saturating_add);
-        Ok(Self { bytes, used_bytes: used_bytes.min(JSON_PATTERN_MEMORY_BYTES_MAX) })
+        let width = patterns.into_iter().map(width).max().unwrap_or_default();
+        Ok(Self { bytes, width, used_bytes: used_bytes.min(JSON_PATTERN_MEMORY_BYTES_MAX) })
     }
 
     pub(super) fn options(self) -> PatternOptions<FancyRegex> {

@@ -19,6 +19,7 @@ use crate::{
 pub(super) struct Validator {
     compiled: jsonschema::Validator<MeteredJson>,
     translations: Arc<Translations>,
+    pattern_width: usize,
 }
 
 impl Validator {
@@ -52,11 +53,11 @@ impl Validator {
                 closest_error(&error).0.instance_path().as_str()
             ))
         })?;
-        Ok(Self { compiled, translations: Arc::clone(translations) })
+        Ok(Self { compiled, translations: Arc::clone(translations), pattern_width: patterns.width })
     }
 
     pub(super) fn check(&self, record: &Value, record_bytes: usize) -> Result<(), Mismatch> {
-        let meter = StepMeter::new(record_bytes);
+        let meter = StepMeter::new(record_bytes, self.pattern_width);
         let is_valid = self.compiled.is_valid(meter.view(record));
         match meter.exceeded() {
             Some(ExceededLimit::Steps) => Err(Mismatch::new(format!(
@@ -65,6 +66,9 @@ impl Validator {
             Some(ExceededLimit::Stack) => {
                 Err(Mismatch::new("it nests too deep for the chains of $ref in its schema"))
             }
+            Some(ExceededLimit::Patterns) => Err(Mismatch::new(
+                "its strings are too long for the largest pattern of its schema; use maxLength in place of a large counted repetition",
+            )),
             None if is_valid => Ok(()),
             None => Err(self.find_mismatch(record, record_bytes)),
         }
@@ -73,7 +77,7 @@ impl Validator {
     /// Validates an invalid record again to find the cause. This is a separate pass because it visits all alternatives, and so costs more
     /// than the plain check.
     fn find_mismatch(&self, record: &Value, record_bytes: usize) -> Mismatch {
-        let meter = StepMeter::new(record_bytes);
+        let meter = StepMeter::new(record_bytes, self.pattern_width);
         match self.compiled.validate(meter.view(record)) {
             Err(error) if meter.exceeded().is_none() => to_mismatch(&error, record, &self.translations),
             _ => {
