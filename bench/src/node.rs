@@ -42,6 +42,7 @@ fn broker_config() -> BrokerConfig {
         logins: LoginConfig::default(),
         storage_class: StorageClass::Memory,
         request_bytes_max: 100 << 20,
+        response_memory_bytes: usize::MAX,
         fetch_sessions_max: 16,
         slow_request: Duration::from_secs(1),
         log_dirs: Vec::new(),

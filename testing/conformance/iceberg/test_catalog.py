@@ -8,7 +8,7 @@ from lake import running
 from processes import PASSWORD, run
 from readers import connect_duckdb
 from servers import S3
-from topic import Topic
+from topic import Topic, record
 
 
 @pytest.fixture(scope="module")
@@ -64,3 +64,28 @@ def test_default_quotas_do_not_throttle_the_export(secured):
         secured.klamm("quota", "set", entity, "*", "--fetch", "10")
     for count in range(1, 4):
         assert topic.commit([bytes(100_000)] * 5)["rows"] == 5 * count
+
+
+def test_an_export_has_only_the_rights_of_its_owner(secured):
+    def enable(user):
+        body = {"configs": {"klamm.iceberg.mode": "append"}}
+        return secured.call("PATCH", "/api/v1/topics/shop.orders", auth=(user, PASSWORD), json=body)
+
+    topic = Topic(secured, "shop.orders").create("off")
+    own, foreign = topic.avro(record(total="long")), Topic(secured, "staff.plans").avro(record(severance="long"))
+    secured.klamm("user", "set", "clerk", "--password", PASSWORD)
+    secured.klamm("acl", "allow", "clerk", "describe,alterconfigs", "topic:shop.orders")
+    assert "needs the right Read" in enable("clerk").text
+    secured.klamm("acl", "allow", "clerk", "read", "topic:shop.orders")
+    assert enable("clerk").ok
+    topic.mode = "append"
+    status = topic.commit([own({"total": 1}), foreign({"severance": 2})])
+    assert (status["rows"], status["error_rows"]) == (1, 1)
+    assert "severance" not in str(topic.table().schema()) + str(topic.table("errors").scan().to_arrow())
+
+    secured.klamm("acl", "deny", "clerk", "read", "topic:shop.orders")
+    assert "User:clerk lacks the right Read" in topic.wait(state="paused")["message"]
+    topic.send([own({"total": 3})])
+    assert topic.wait(state="paused", lag=1)["rows"] == 1
+    assert enable(secured.user).ok
+    assert topic.caught_up()["rows"] == 2

@@ -5,6 +5,7 @@ mod cycles;
 mod generated_is_current;
 mod layers;
 mod links;
+mod principals;
 mod runner;
 mod tidy;
 mod timestamps;

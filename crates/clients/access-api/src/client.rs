@@ -3,7 +3,7 @@
 use klamm_client::{Client, JsonRequest};
 use serde::de::DeserializeOwned;
 
-use crate::{API, CLIENT_ID, Check, Decision, Failure, Members, Request, Revoked, Role};
+use crate::{API, CLIENT_ID, Caps, Check, Decision, Failure, Members, Request, Revoked, Role, Team};
 
 /// The error of a call to the access API.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -52,6 +52,16 @@ impl AccessClient {
     /// Ends a user's connections and console logins, and removes its passwords, delegation tokens and memberships.
     pub async fn revoke(&self, principal: &str) -> Result<Revoked, Error> {
         self.call(&Request::Revoke(principal.to_owned())).await
+    }
+
+    /// Returns the teams that the caller may see, with their caps and their use.
+    pub async fn teams(&self) -> Result<Vec<Team>, Error> {
+        self.call(&Request::ListTeams).await
+    }
+
+    /// Replaces a team's caps.
+    pub async fn set_caps(&self, team: &str, caps: Caps) -> Result<(), Error> {
+        self.call(&Request::SetCaps(team.to_owned(), caps)).await
     }
 
     /// Checks whether a principal may perform an operation on a resource.

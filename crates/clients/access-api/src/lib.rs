@@ -34,12 +34,16 @@ pub enum Request {
     Check(Check),
     /// Ends the logins of the user with this principal, and returns what was [`Revoked`].
     Revoke(String),
+    /// Returns every [`Team`], sorted by name. A caller without Describe on the cluster gets only its own.
+    ListTeams,
+    /// Replaces the caps of the team with this name.
+    SetCaps(String, Caps),
 }
 
 impl Request {
     /// Whether the request modifies the cluster's state.
     pub fn is_change(&self) -> bool {
-        !matches!(self, Self::ListRoles | Self::Check(_))
+        !matches!(self, Self::ListRoles | Self::Check(_) | Self::ListTeams)
     }
 }
 
@@ -72,6 +76,52 @@ pub struct Role {
     pub members: Vec<String>,
     /// The number of ACLs that refer to the role.
     pub acl_count: usize,
+}
+
+/// A role that has all rights on a prefix.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Team {
+    /// The name of the team's role.
+    pub name: String,
+    /// The prefixes of the team's topics.
+    pub prefixes: Vec<String>,
+    /// The team's caps.
+    pub caps: Caps,
+    /// The amounts that the team owns now.
+    pub usage: Usage,
+}
+
+/// The limits on what a team owns. A missing or null field means no limit.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schema(as = TeamCaps)]
+pub struct Caps {
+    /// The partitions of all its topics.
+    pub partitions: Option<u64>,
+    /// The retained bytes of all its topics, without replicas.
+    pub stored_bytes: Option<u64>,
+    /// Its groups of all types.
+    pub groups: Option<u64>,
+    /// The versions of all its subjects, including soft-deleted ones.
+    pub schemas: Option<u64>,
+    /// The longest `retention.ms` of a topic that is not only compacted.
+    pub retention_ms: Option<u64>,
+    /// The storage classes that its topics may have. Empty allows all.
+    pub classes: Vec<String>,
+}
+
+/// The amounts that a team owns.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[schema(as = TeamUsage)]
+pub struct Usage {
+    /// The partitions of all its topics.
+    pub partitions: u64,
+    /// The retained bytes of all its topics; null if a broker does not report its part.
+    pub stored_bytes: Option<u64>,
+    /// Its groups; null if a broker does not report its part.
+    pub groups: Option<u64>,
+    /// The versions of all its subjects.
+    pub schemas: u64,
 }
 
 /// An access check: a principal, an operation and a resource.

@@ -89,6 +89,11 @@ pub fn default_memory_budget() -> Option<u64> {
     NATIVE.memory_size().map(memory_budget)
 }
 
+/// Returns the most memory that this process can get, in bytes: the cgroup's limit, or else the machine's memory.
+pub fn available_memory() -> Option<u64> {
+    NATIVE.memory_size().map(|size| size.limit_bytes.unwrap_or(u64::MAX).min(size.machine_bytes))
+}
+
 fn memory_budget(MemorySize { machine_bytes, limit_bytes }: MemorySize) -> u64 {
     let part = (machine_bytes / MACHINE_MEMORY_DIVISOR).max(MACHINE_BUDGET_BYTES_MIN).min(machine_bytes / 2);
     limit_bytes.filter(|limit| *limit < machine_bytes).unwrap_or(part)

@@ -69,6 +69,17 @@ impl AclFilter {
 }
 
 impl Acl {
+    /// Returns whether the ACL makes a role the team that owns a prefix.
+    pub fn is_team_grant(&self) -> bool {
+        self.principal.starts_with(crate::ROLE_PREFIX)
+            && matches!(
+                self.resource,
+                ResourceType::Topic | ResourceType::Group | ResourceType::TransactionalId
+            )
+            && (self.pattern, self.operation, self.permission)
+                == (Pattern::Prefixed, Operation::All, Permission::Allow)
+    }
+
     fn matches_name(&self, name: &str) -> bool {
         match self.pattern {
             Pattern::Literal => self.name == name || self.name == ANY,

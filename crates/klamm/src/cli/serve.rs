@@ -196,13 +196,18 @@ pub(super) async fn run_with_logging(
     }
 }
 
-/// Sets `klamm.cores` and `klamm.memory.bytes` from this machine, unless they are configured. The runtime has a thread for each core that
+/// Sets `klamm.cores` and `klamm.memory.*` from this machine, unless they are configured. The runtime has a thread for each core that
 /// the process may use, unless `TOKIO_WORKER_THREADS` is set.
 pub(super) fn with_machine_defaults(mut config: Config) -> Config {
     let threads = tokio::runtime::Handle::current().metrics().num_workers();
     config.klamm_cores = config.klamm_cores.or(Some(threads.min(4096) as i64));
     let memory_bytes = || klamm_env::default_memory_budget().and_then(|bytes| i64::try_from(bytes).ok());
-    config.klamm_memory_bytes = config.klamm_memory_bytes.or_else(memory_bytes);
+    if config.klamm_memory_bytes.is_none() {
+        // Without a limit, the budget for buffers is a small part of the machine. Lasting state may use far more.
+        let state_bytes = || klamm_env::available_memory().and_then(|bytes| i64::try_from(bytes / 2).ok());
+        config.klamm_memory_state_bytes = config.klamm_memory_state_bytes.or_else(state_bytes);
+        config.klamm_memory_bytes = memory_bytes();
+    }
     config
 }
 

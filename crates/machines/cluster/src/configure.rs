@@ -55,8 +55,8 @@ fn apply_to_topic(topic: &Topic, change: &ConfigsChange) -> Result<(Configs, Sto
     let configs = match change {
         ConfigsChange::Replace(configs) => {
             let mut configs = configs.clone();
-            // A replacement that omits these two keeps their values, so that an omission never moves a topic's data.
-            for name in [STORAGE_CLASS, REPLICATION_FACTOR] {
+            // A replacement that omits these keeps their values, so that an omission never moves a topic's data or drops an owner.
+            for name in [STORAGE_CLASS, REPLICATION_FACTOR].into_iter().chain(topic_config::INTERNAL_KEYS) {
                 if let (false, Some(value)) = (configs.contains_key(name), topic.configs.get(name)) {
                     configs.insert(name.to_owned(), value.clone());
                 }

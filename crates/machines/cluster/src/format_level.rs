@@ -8,7 +8,10 @@ use std::{fmt, ops::RangeInclusive};
 use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
 use klamm_model::{BrokerId, FormatLevel, LevelTooLow, NEWER_RELEASE_PHRASE, ShardId};
 
-use crate::{Cluster, ClusterRecord, Registration, Reply, topic_config::Configs};
+use crate::{
+    Cluster, ClusterRecord, Registration, Reply,
+    topic_config::{self, Configs},
+};
 
 /// Separates a broker's version from its format levels, as in `0.1.0+levels.1-2`. Controllers of level 1 store that text without parsing
 /// it.
@@ -17,7 +20,10 @@ const LEVELS_SEPARATOR: &str = "+levels.";
 const BLOCKERS_LISTED_MAX: usize = 20;
 /// Topic configurations with the format level that each needs. A controller of a lower level would reject such a configuration, and every
 /// later change of a topic that has it.
-const TOPIC_CONFIG_LEVELS: [(&str, FormatLevel); 17] = [
+const TOPIC_CONFIG_LEVELS: [(&str, FormatLevel); 20] = [
+    (topic_config::EXPORT_OWNER, FormatLevel::OWNERS),
+    (topic_config::FORK_OWNER, FormatLevel::OWNERS),
+    (topic_config::FORK_ROOT, FormatLevel::OWNERS),
     ("klamm.iceberg.commit.interval.ms", FormatLevel::ICEBERG),
     ("klamm.iceberg.incompatible.schema", FormatLevel::ICEBERG),
     ("klamm.iceberg.mode", FormatLevel::ICEBERG),

@@ -31,6 +31,7 @@ mod security;
 mod snapshot;
 mod state;
 mod storage;
+mod teams;
 #[cfg(test)]
 mod tests;
 pub mod topic_config;
@@ -51,3 +52,4 @@ pub use revocations::{Revocation, Revocations};
 pub use security::SecurityChange;
 pub use state::{Cluster, Effect, EffectKind, Shard, ShardRole, Topic, TopicPartition};
 pub use storage::{JournalEnd, StoreBinding, StoreBindings};
+pub use teams::{Caps, Team};

@@ -13,7 +13,7 @@ use crate::{
     SecurityChange, Shard, ShardRole, Topic, TopicPartition,
     moving::PLACEMENTS_PER_RECORD_MAX,
     replica_order, snapshot,
-    topic_config::{CONFIGS_BYTES_MAX, configs_bytes},
+    topic_config::{CONFIGS_BYTES_MAX, configs_bytes, configs_memory_bytes},
 };
 
 /// The number of offsets that are reserved at a time for an in-memory partition. A restart skips the unused ones.
@@ -55,6 +55,7 @@ impl Cluster {
     pub(crate) fn insert_topic(&mut self, topic: Topic) {
         topic.partitions.iter().for_each(|partition| self.increment_partition_count(partition.shard));
         self.register_topic_name(&topic.name, topic.id);
+        self.configs_memory_bytes += configs_memory_bytes(&topic.configs);
         let id = topic.id;
         self.topics.insert(id, Arc::new(topic));
         self.update_misplaced(id);
@@ -142,6 +143,7 @@ impl Cluster {
     fn remove_topic(&mut self, id: TopicId) {
         let topic = self.topics.remove(&id).expect("the deleted topic exists");
         self.release_topic_name(&topic.name);
+        self.configs_memory_bytes -= configs_memory_bytes(&topic.configs);
         self.misplaced.remove(&id);
         self.remove_replica_orders(id);
         let all = PartitionId { topic: id, index: 0 }..=PartitionId { topic: id, index: i32::MAX };
@@ -411,6 +413,8 @@ impl Machine for Cluster {
                 let existing = self.topics.get_mut(topic).expect("the configured topic exists");
                 let existing = Arc::make_mut(existing);
                 let before = existing.pool();
+                self.configs_memory_bytes -= configs_memory_bytes(&existing.configs);
+                self.configs_memory_bytes += configs_memory_bytes(configs);
                 existing.configs.clone_from(configs);
                 existing.class = class.unwrap_or(existing.class);
                 if class.is_some() || existing.pool() != before {

@@ -9,7 +9,7 @@ use klamm_model::{BrokerId, FormatLevel, record_format_level_use};
 use crate::{
     Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange, Reply,
     configure::apply_change,
-    topic_config::{CONFIGS_BYTES_MAX, Configs, InvalidConfigs, configs_bytes},
+    topic_config::{CONFIGS_BYTES_MAX, Configs, InvalidConfigs, configs_bytes, configs_memory_bytes},
 };
 
 const ALL_BROKERS_TAG: u8 = 1;
@@ -40,6 +40,16 @@ pub enum ConfigOwner {
 }
 
 impl ConfigOwner {
+    /// Estimates the memory that the owner takes with these configurations.
+    pub fn memory_bytes(&self, configs: &Configs) -> usize {
+        match self {
+            Self::Group(name) | Self::ClientMetrics(name) if !configs.is_empty() => {
+                2 * name.len() + configs_memory_bytes(configs)
+            }
+            _ => configs_memory_bytes(configs),
+        }
+    }
+
     pub(crate) fn encode(&self, out: &mut PayloadWriter) {
         match self {
             Self::Brokers => out.u8(ALL_BROKERS_TAG),
@@ -143,6 +153,8 @@ impl Cluster {
     }
 
     pub(crate) fn replay_configured(&mut self, owner: ConfigOwner, configs: Configs) {
+        self.configs_memory_bytes -= owner.memory_bytes(&self.configs_of(&owner));
+        self.configs_memory_bytes += owner.memory_bytes(&configs);
         match configs.is_empty() {
             true => drop(self.configs.remove(&owner)),
             false => drop(self.configs.insert(owner, Arc::new(configs))),

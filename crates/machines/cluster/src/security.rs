@@ -12,7 +12,7 @@ use klamm_security::{
     session::{EndedSessions, SessionId},
 };
 
-use crate::{Cluster, ClusterRecord, Reply, Revocation, Revocations};
+use crate::{Caps, Cluster, ClusterRecord, Reply, Revocation, Revocations};
 
 const ACL_ADDED_TAG: u8 = 1;
 const ACL_REMOVED_TAG: u8 = 2;
@@ -30,6 +30,8 @@ const ROLE_MEMBER_REMOVED_TAG: u8 = 10;
 const SESSION_ENDED_TAG: u8 = 11;
 /// Since format level 4.
 const REVOKED_TAG: u8 = 12;
+/// Since format level 4.
+const CAPS_SET_TAG: u8 = 13;
 
 /// A change to users' permissions, quotas, credentials or sessions.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,6 +96,13 @@ pub enum SecurityChange {
         /// The controller's wall time.
         at_ms: i64,
     },
+    /// Replaces the caps of a team.
+    SetCaps {
+        /// The name of the team's role, without `Role:`.
+        team: String,
+        /// The new caps. The default removes them.
+        caps: Caps,
+    },
 }
 
 /// The SCRAM credentials, by user and mechanism.
@@ -135,7 +144,7 @@ impl SecurityChange {
                 | Self::RemoveMember(_)
                 | Self::EndSession { .. }
                 | Self::Revoke { .. }
-        )
+        ) || matches!(self, Self::SetCaps { caps, .. } if *caps == Caps::default())
     }
 
     /// Checks that a cluster at this level may store the change.
@@ -147,6 +156,7 @@ impl SecurityChange {
             Self::AddMember(_) | Self::RemoveMember(_) => level.require(FormatLevel::ROLES, "a role"),
             Self::EndSession { .. } => level.require(FormatLevel::SHARED_SESSIONS, "a logout on all brokers"),
             Self::Revoke { .. } => level.require(Revocations::LEVEL, "a revocation"),
+            Self::SetCaps { .. } => level.require(FormatLevel::TEAM_CAPS, "a team's cap"),
             _ => Ok(()),
         }
     }
@@ -242,6 +252,11 @@ impl SecurityChange {
                 out.bytes(principal.as_bytes());
                 out.i64(*at_ms);
             }
+            Self::SetCaps { team, caps } => {
+                out.u8(CAPS_SET_TAG);
+                out.bytes(team.as_bytes());
+                caps.encode(out);
+            }
         }
     }
 
@@ -296,6 +311,7 @@ impl SecurityChange {
                 expired_before_ms: input.i64()?,
             }),
             REVOKED_TAG => Ok(Self::Revoke { principal: input.text()?, at_ms: input.i64()? }),
+            CAPS_SET_TAG => Ok(Self::SetCaps { team: input.text()?, caps: Caps::decode(input)? }),
             _ => Err(Corrupt::Unknown("an unknown change of security")),
         }
     }
@@ -466,6 +482,10 @@ impl Cluster {
             }
             SecurityChange::RemoveToken(id) => drop(self.tokens.remove(id.as_str())),
             SecurityChange::SetQuota { owner, quota, rate } => self.quotas.set(owner.clone(), *quota, *rate),
+            SecurityChange::SetCaps { team, caps } if *caps == Caps::default() => {
+                drop(self.caps.remove(team))
+            }
+            SecurityChange::SetCaps { team, caps } => drop(self.caps.insert(team.clone(), caps.clone())),
             SecurityChange::AddMember(membership) => self.roles.add(membership),
             SecurityChange::RemoveMember(membership) => self.roles.remove(membership),
             SecurityChange::EndSession { user, id, expired_before_ms } => {

@@ -52,6 +52,8 @@ const ROLE_MEMBERSHIP_KEY_TAG: u8 = 24;
 const ENDED_SESSION_KEY_TAG: u8 = 25;
 /// Since format level 4.
 const REVOCATION_KEY_TAG: u8 = 26;
+/// Since format level 4.
+const CAPS_KEY_TAG: u8 = 27;
 
 fn pair(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> SnapshotPair {
     let mut out = PayloadWriter::default();
@@ -194,6 +196,11 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
         let change = SecurityChange::EndSession { user: user.to_owned(), id, expired_before_ms: i64::MIN };
         pairs.push(pair(ENDED_SESSION_KEY_TAG, &change.to_bytes(), |_| {}));
     }
+    for (team, caps) in &cluster.caps {
+        pairs.push(pair(CAPS_KEY_TAG, team.as_bytes(), |out| {
+            SecurityChange::SetCaps { team: team.clone(), caps: caps.clone() }.encode(out)
+        }));
+    }
     for (principal, Revocation { number, at_ms }) in &cluster.revocations.by_principal {
         let change = SecurityChange::Revoke { principal: principal.to_string(), at_ms: *at_ms };
         pairs.push(pair(REVOCATION_KEY_TAG, &change.to_bytes(), |out| out.u64(*number)));
@@ -252,7 +259,7 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         },
         CONFIGS_KEY_TAG => {
             let owner = ConfigOwner::decode(&mut key)?;
-            cluster.configs.insert(owner, Arc::new(record::decode_configs(&mut input)?));
+            cluster.replay_configured(owner, record::decode_configs(&mut input)?);
         }
         TOKEN_KEY_TAG => match SecurityChange::decode(&mut input)? {
             change @ SecurityChange::SetToken(_) => cluster.replay_security(&change),
@@ -306,6 +313,10 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
                 cluster.revocations.insert(&principal, Revocation { number: input.u64()?, at_ms })
             }
             _ => return Err(Corrupt::Malformed("a change instead of a revocation")),
+        },
+        CAPS_KEY_TAG => match SecurityChange::decode(&mut input)? {
+            change @ SecurityChange::SetCaps { .. } => cluster.replay_security(&change),
+            _ => return Err(Corrupt::Malformed("a change instead of a team's caps")),
         },
         HIGHEST_BROKER_ID_KEY_TAG => cluster.highest_broker_id = input.i32()?,
         FORGOTTEN_PRODUCERS_KEY_TAG => cluster.forgotten_below = input.i64()?,

@@ -13,7 +13,7 @@ use klamm_registry::Registry;
 use klamm_security::{Acls, DelegationToken, Quotas, Roles, session::EndedSessions};
 
 use crate::{
-    Broker, ConfigOwner, Mirror, PartitionMove, Revocations, security::ScramCredentials, snapshot,
+    Broker, Caps, ConfigOwner, Mirror, PartitionMove, Revocations, security::ScramCredentials, snapshot,
     topic_config::Configs,
 };
 
@@ -177,6 +177,7 @@ pub struct Cluster {
     pub(crate) ended_sessions: EndedSessions,
     pub(crate) revocations: Revocations,
     pub(crate) quotas: Quotas,
+    pub(crate) caps: OrdMap<String, Caps>,
     pub(crate) tokens: OrdMap<Arc<str>, Arc<DelegationToken>>,
     /// The dynamic configurations of resources other than topics.
     pub(crate) configs: OrdMap<ConfigOwner, Arc<Configs>>,
@@ -184,6 +185,8 @@ pub struct Cluster {
     pub(crate) mirrors: OrdMap<String, Arc<Mirror>>,
     /// The misplaced topics. The set is derived from the topics and the moves, and is not persisted.
     pub(crate) misplaced: OrdSet<TopicId>,
+    /// The estimated memory of the configurations of topics and of other resources. It is derived too.
+    pub(crate) configs_memory_bytes: usize,
 }
 
 impl Cluster {
@@ -210,6 +213,11 @@ impl Cluster {
     /// Returns the number of topics.
     pub fn topic_count(&self) -> usize {
         self.topics.len()
+    }
+
+    /// Returns the estimated memory of all configurations.
+    pub fn configs_memory_bytes(&self) -> usize {
+        self.configs_memory_bytes
     }
 
     /// Returns all shards except shard 0.

@@ -25,6 +25,20 @@ pub fn configs_bytes(configs: &Configs) -> usize {
     configs.iter().map(|(name, value)| name.len() + value.len() + 8).sum()
 }
 
+/// Estimates the memory of configurations: the nodes of their map, and their text with its copy in a checkpoint.
+pub fn configs_memory_bytes(configs: &Configs) -> usize {
+    configs.len().div_ceil(6) * 640 + 2 * configs_bytes(configs)
+}
+
+/// The entry that names the owner of a topic's Iceberg export.
+pub const EXPORT_OWNER: &str = "klamm.iceberg.owner";
+/// The entry that names the owner of a fork, until the fork is given its own copy of the records.
+pub const FORK_OWNER: &str = "klamm.fork.owner";
+/// The entry with the id of the topic that a fork descends from, in hexadecimal.
+pub const FORK_ROOT: &str = "klamm.fork.root";
+/// The entries that brokers store among a topic's configurations. Clients can neither see nor set them.
+pub const INTERNAL_KEYS: [&str; 3] = [EXPORT_OWNER, FORK_OWNER, FORK_ROOT];
+
 /// Returns the definition of the topic configuration with this name.
 pub fn find(name: &str) -> Option<&'static Config> {
     CONFIGS.iter().find(|config| config.name == name)
@@ -97,6 +111,10 @@ pub enum InvalidConfigs {
 pub fn check(configs: &Configs) -> Result<Configs, InvalidConfigs> {
     let mut canonical = Configs::new();
     for (name, value) in configs {
+        if INTERNAL_KEYS.contains(&name.as_str()) {
+            canonical.insert(name.clone(), value.clone());
+            continue;
+        }
         let config = find(name).ok_or_else(|| InvalidConfigs::UnknownName(name.clone()))?;
         canonical.insert(name.clone(), config.value_type.canonical(name, value)?);
     }

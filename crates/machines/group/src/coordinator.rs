@@ -12,6 +12,7 @@ mod context;
 mod describe;
 mod event;
 mod group;
+mod growth;
 mod join;
 mod liveness;
 mod notice;
@@ -45,6 +46,7 @@ pub use event::{
     Sync,
 };
 pub use group::GroupState;
+pub use growth::Growth;
 pub use notice::{Notice, RemovalReason};
 pub use output::{
     GroupResponse, JoinErrorResponse, JoinResponse, JoinedMember, LeaveResult, Output, SyncResponse,

@@ -47,9 +47,9 @@ pub use consumer::{
 };
 pub use coordinator::{
     ClassicGroupDescription, CommandId, Commit, Coordinator, DeleteOffsets, DescribedMember, Event,
-    GroupConfig, GroupListing, GroupResponse, GroupState, GroupType, Heartbeat, Join, JoinErrorResponse,
-    JoinResponse, JoinedMember, Leave, LeaveResult, LeavingMember, Notice, Output, Protocol, RemovalReason,
-    RequestToken, Sync, SyncResponse,
+    GroupConfig, GroupListing, GroupResponse, GroupState, GroupType, Growth, Heartbeat, Join,
+    JoinErrorResponse, JoinResponse, JoinedMember, Leave, LeaveResult, LeavingMember, Notice, Output,
+    Protocol, RemovalReason, RequestToken, Sync, SyncResponse,
 };
 pub use error::GroupError;
 pub use ids::{GroupId, InstanceId, MemberId};

@@ -193,6 +193,22 @@ impl Groups {
         self.groups.iter()
     }
 
+    /// Returns the number of groups of all types whose ids start with `prefix`.
+    pub fn count_with_prefix(&self, prefix: &str) -> usize {
+        fn count<T: Clone>(groups: &OrdMap<GroupId, T>, prefix: &str) -> usize {
+            groups
+                .range(GroupId::from(prefix)..)
+                .take_while(|(id, _)| id.as_str().starts_with(prefix))
+                .count()
+        }
+        count(&self.groups, prefix) + count(&self.shares, prefix)
+    }
+
+    /// Returns whether a group of any type has this id.
+    pub fn contains(&self, id: &str) -> bool {
+        self.groups.contains_key(id) || self.shares.contains_key(id)
+    }
+
     /// Returns the number of groups of all types.
     pub fn count(&self) -> usize {
         self.groups.len() + self.shares.len()

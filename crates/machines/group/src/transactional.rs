@@ -59,6 +59,14 @@ pub(crate) struct TransactionalOffsets {
 }
 
 impl TransactionalOffsets {
+    /// Returns the metadata of each pending offset.
+    pub(crate) fn pending_metadata(&self) -> impl Iterator<Item = &str> {
+        self.by_producer
+            .values()
+            .flat_map(|entry| entry.offsets.values())
+            .map(|pending| &*pending.offset.metadata)
+    }
+
     fn producers_of(&self, group: &GroupId) -> impl Iterator<Item = (ProducerId, &Arc<ProducerOffsets>)> {
         let all = (group.clone(), ProducerId::MIN)..=(group.clone(), ProducerId::MAX);
         self.by_producer.range(all).map(|((_, producer), entry)| (*producer, entry))

@@ -21,6 +21,8 @@ pub struct Produce {
     pub producer_expiration_ms: i64,
     /// Whether this cluster never issued the producer id, as when the client obtained it before the cluster's data was wiped.
     pub foreign_producer: bool,
+    /// Whether the batch must be refused if the partition has no state for its producer yet.
+    pub refuses_new_producer: bool,
     /// The number of the transaction that the batch belongs to, as reported by the transaction coordinator.
     pub transaction: Option<u64>,
 }
@@ -143,6 +145,8 @@ pub enum ProduceError {
     InTransaction,
     /// The reserved offsets are used up. The caller must reserve more and retry.
     Unreserved,
+    /// The broker lacks the memory for the state of another producer.
+    TooManyProducers,
     /// The disk is full.
     Full,
     /// The batch is too large for a journal entry.

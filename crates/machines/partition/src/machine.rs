@@ -23,6 +23,8 @@ const PARTITIONS_PER_PRODUCER_EXPIRY_MAX: usize = 10_000;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Partitions {
     partitions: BTreeMap<PartitionId, Arc<Partition>>,
+    /// The sum of the partitions' [`Partition::producer_count`].
+    pub(crate) producer_count: usize,
 }
 
 fn topic_range(topic: TopicId) -> RangeInclusive<PartitionId> {
@@ -40,6 +42,22 @@ impl Partitions {
         self.partitions.iter().map(|(id, partition)| (*id, partition.as_ref()))
     }
 
+    /// Returns the number of producers that the partitions have state for. A producer counts once for each partition.
+    pub fn producer_count(&self) -> usize {
+        self.producer_count
+    }
+
+    /// Replaces or removes a partition, and returns the previous one.
+    fn replace(&mut self, id: PartitionId, new: Option<Arc<Partition>>) -> Option<Arc<Partition>> {
+        self.producer_count += new.as_ref().map_or(0, |new| new.producer_count());
+        let old = match new {
+            Some(new) => self.partitions.insert(id, new),
+            None => self.partitions.remove(&id),
+        };
+        self.producer_count -= old.as_ref().map_or(0, |old| old.producer_count());
+        old
+    }
+
     pub(crate) fn get_arc(&self, id: PartitionId) -> Option<&Arc<Partition>> {
         self.partitions.get(&id)
     }
@@ -50,7 +68,7 @@ impl Partitions {
 
     /// Adds a partition. Panics if it already exists.
     pub(crate) fn insert(&mut self, id: PartitionId, partition: Partition) {
-        let old = self.partitions.insert(id, Arc::new(partition));
+        let old = self.replace(id, Some(Arc::new(partition)));
         assert!(old.is_none(), "a partition is created only once");
     }
 
@@ -94,6 +112,9 @@ impl Partitions {
                         first.last_offset + 1,
                         first.append_time_ms,
                     ));
+                }
+                Ok(SequenceOutcome::Append) if producer.is_none() && produce.refuses_new_producer => {
+                    return refuse(ProduceError::TooManyProducers);
                 }
                 Ok(SequenceOutcome::Append) => {}
             }
@@ -172,7 +193,9 @@ impl Partitions {
             return;
         }
         partition.transactions.append(batch);
+        self.producer_count -= partition.producers.len();
         partition.expire_producers_if_due(at.time_ms, batch.producer_expiration_ms);
+        self.producer_count += partition.producers.len();
         let append_time = header.attributes.timestamp_type() == klamm_records::TimestampType::LogAppendTime;
         let metadata = BatchMetadata {
             base_sequence: header.base_sequence,
@@ -182,7 +205,10 @@ impl Partitions {
             append_time_ms: if append_time { header.max_timestamp } else { -1 },
         };
         let producer = partition.producers.entry(header.producer_id);
-        let producer = producer.or_insert_with(|| Producer::new(header.producer_id, header.producer_epoch));
+        let producer = producer.or_insert_with(|| {
+            self.producer_count += 1;
+            Producer::new(header.producer_id, header.producer_epoch)
+        });
         if let Some((marker, number)) = batch.marker().zip(batch.transaction) {
             return producer.record_marker(
                 header.producer_epoch,
@@ -315,7 +341,7 @@ impl Machine for Partitions {
             }
             PartitionRecord::Dropped { topic } => {
                 let ids: Vec<_> = self.partitions.range(topic_range(*topic)).map(|(id, _)| *id).collect();
-                ids.iter().for_each(|id| drop(self.partitions.remove(id)));
+                ids.iter().for_each(|id| drop(self.replace(*id, None)));
             }
             PartitionRecord::Forked(fork) => self.replay_fork(fork),
             PartitionRecord::Arriving { partition, number, stored_id, start } => {
@@ -327,9 +353,9 @@ impl Machine for Partitions {
                 }
             }
             PartitionRecord::Served { partition, state } => {
-                self.partitions.insert(*partition, Arc::clone(state));
+                self.replace(*partition, Some(Arc::clone(state)));
             }
-            PartitionRecord::Forgotten(partition) => drop(self.partitions.remove(partition)),
+            PartitionRecord::Forgotten(partition) => drop(self.replace(*partition, None)),
             PartitionRecord::LogStartMoved { partition: id, to } => {
                 if let Some(partition) = self.partitions.get_mut(id).map(Arc::make_mut) {
                     partition.advance_log_start(*id, *to);
@@ -354,7 +380,9 @@ impl Machine for Partitions {
             PartitionRecord::ProducersExpired { partitions, expiration_ms } => {
                 for id in partitions {
                     if let Some(partition) = self.partitions.get_mut(id) {
+                        self.producer_count -= partition.producer_count();
                         Arc::make_mut(partition).expire_producers(at.time_ms, *expiration_ms);
+                        self.producer_count += partition.producer_count();
                     }
                 }
             }
@@ -379,7 +407,7 @@ impl Machine for Partitions {
         if planted(Bug::ReuseOffset) {
             partition.next_offset = partition.log_start_offset.max(partition.next_offset - 1);
         }
-        self.partitions.insert(id, Arc::new(partition));
+        self.replace(id, Some(Arc::new(partition)));
         Ok(())
     }
 }

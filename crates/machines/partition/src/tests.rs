@@ -88,6 +88,7 @@ impl Harness {
             append_time: false,
             producer_expiration_ms,
             foreign_producer,
+            refuses_new_producer: false,
             transaction,
         };
         match self.apply(Command::Produce(produce)) {

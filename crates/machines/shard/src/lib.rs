@@ -41,9 +41,9 @@ pub use klamm_store::{
 };
 pub use partitions::{
     ChangeTracker, Compacted, CompactionPlan, DamageCheckStep, DirtyStats, EraseError, Fetched, LiveOffsets,
-    PartitionRead, PartitionView, Partitions, PartitionsView, ReadError, ReadLimits, RecordsMemory,
-    SegmentMetrics, TimestampQuery, Waiter, Watermarks, are_batches_intact, grown_file_bytes,
-    read_partitions,
+    PRODUCER_BYTES, PartitionRead, PartitionView, Partitions, PartitionsView, ReadError, ReadLimits,
+    RecordsMemory, SegmentMetrics, TimestampQuery, Waiter, Watermarks, are_batches_intact, grown_file_bytes,
+    read_partitions, reserve_and_read_partitions,
 };
 pub use read_replica::ReadReplica;
 pub use recovery::Evidence;

@@ -360,6 +360,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
         let mut hold_timer = pin!(tokio::time::sleep(Duration::ZERO));
         let mut stop = pin!(stop_requested(&mut stop_signal));
         loop {
+            self.view.measure(&self.machine);
             // The cleaner goes first, because it may request a checkpoint.
             self.cleaner.start(self.view, self.trimmed, self.context.config.file_bytes);
             if !is_stopping {

@@ -46,6 +46,11 @@ pub trait View<M: Machine>: Send + 'static {
     fn restore(&mut self, machine: &M, segments: &[CompressedSegment]);
     /// Signals that loading is complete: all entries that were durable at the takeover have been published.
     fn loaded(&mut self) {}
+    /// Accounts for the memory of the owner's state machine. It is called whenever that may have changed.
+    fn measure(&mut self, machine: &M) {
+        let _ = machine;
+    }
+
     /// Applies the next durable entry.
     fn publish(&mut self, entry: PublishedEntry<'_, M::Record>);
     /// Returns the batches in these slots, sorted by partition and offset.

@@ -18,6 +18,13 @@ pub(crate) type SubjectReadCheck = Arc<dyn Fn(&[String]) -> bool + Send + Sync>;
 #[derive(Clone)]
 pub(crate) struct Permissions(pub(crate) SubjectReadCheck);
 
+impl Error {
+    /// Returns whether the caller lacks the right to read the schema or the subject.
+    pub fn is_denied(&self) -> bool {
+        matches!(self, Self::Refused { code: DENIED_ERROR_CODE, .. })
+    }
+}
+
 impl Permissions {
     pub(crate) fn require_readable_subject(&self, subject: &str) -> Result<(), Error> {
         if (self.0)(&[subject.to_owned()]) {

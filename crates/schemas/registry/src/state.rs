@@ -45,6 +45,8 @@ pub(crate) struct State {
     /// The reverse index of references, as pairs of a referenced version and a version that references it.
     referrers: OrdSet<(VersionKey, VersionKey)>,
     counts: Counts,
+    /// The total size of the stored schemas, with their references, metadata and rules.
+    content_bytes: usize,
 }
 
 /// The number of subjects and schemas in a registry, and the size of the schemas.
@@ -72,6 +74,15 @@ pub struct SchemaUse<'a> {
 }
 
 impl Registry {
+    /// The estimated memory of a version or of a scope's settings, with its name and its entries in the indexes.
+    pub const ENTRY_BYTES: usize = 1500;
+
+    /// Estimates the registry's memory. A checkpoint holds a second copy of each schema.
+    pub fn memory_bytes(&self) -> usize {
+        let entries = self.0.versions.len() + self.0.settings.len() + self.0.strictness.len();
+        2 * self.0.content_bytes + entries * Self::ENTRY_BYTES
+    }
+
     /// Returns the number of changes that were replayed. An image with a higher revision includes all changes of one with a lower revision.
     pub fn revision(&self) -> u64 {
         self.0.revision
@@ -280,6 +291,7 @@ impl State {
                     self.contents.insert(content.guid(), content.clone());
                     self.counts.schemas += 1;
                     self.counts.bytes += content.text.len() as u64;
+                    self.content_bytes += content.bytes();
                 }
             }
             Edit::Id { context, id, guid } => {
@@ -366,6 +378,7 @@ impl State {
             self.contents.remove(&guid);
             self.counts.schemas -= 1;
             self.counts.bytes -= version.content.text.len() as u64;
+            self.content_bytes -= version.content.bytes();
         }
     }
 

@@ -46,7 +46,7 @@ use crate::{
         producer_ids::ProducerIds,
     },
     registry::{external::ExternalRegistry, metrics::ResponseCounters},
-    request::quotas::QuotaAccounts,
+    request::{quotas::QuotaAccounts, response_memory::ResponseMemory},
     share::sessions::ShareSessions,
     snapshot::HostInfo,
     transactions::CommitGate,
@@ -68,6 +68,8 @@ pub struct BrokerConfig {
     pub storage_class: StorageClass,
     /// The maximum size of a request, in bytes (`socket.request.max.bytes`). It also bounds the decompressed size of a request's batches.
     pub request_bytes_max: usize,
+    /// The memory for the responses that clients have not read yet.
+    pub response_memory_bytes: usize,
     /// The maximum number of cached fetch sessions.
     pub fetch_sessions_max: usize,
     /// A request that takes longer is logged (`klamm.log.slow.request.ms`).
@@ -102,6 +104,9 @@ pub struct Broker {
     /// Limits the memory of large batches that are being filtered.
     pub(crate) filter_pools: FilterMemoryPools,
     pub(crate) fetch_sessions: FetchSessions,
+    pub(crate) response_memory: Arc<ResponseMemory>,
+    /// Rate-limits warnings about refused state and evicted readers.
+    pub(crate) limit_log_limit: LogLimit,
     /// Limits the memory of the partitions that connections keep between fetches.
     pub(crate) fetch_cache_memory: Arc<MemoryPool>,
     pub(crate) derived_logs: DerivedLogCache,
@@ -182,6 +187,8 @@ impl Broker {
             serial_lane: SerialValidationQueue::default(),
             filter_pools: FilterMemoryPools::default(),
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
+            response_memory: ResponseMemory::new(config.response_memory_bytes, Arc::clone(&env.clock)),
+            limit_log_limit: LogLimit::for_client_events(),
             fetch_cache_memory: MemoryPool::new(CONNECTION_CACHES_BYTES_MAX),
             derived_logs: DerivedLogCache::default(),
             read_replicas: ReadReplicas::default(),
@@ -331,7 +338,20 @@ impl Broker {
         group: &str,
         event: impl FnOnce(RequestToken) -> Event + Send + 'static,
     ) -> Result<GroupResponse, ErrorCode> {
-        self.coordinator_shard(group)?.ask(event).await
+        self.ask_coordinator(group, event).await.map_err(|(code, _)| code)
+    }
+
+    /// Like [`Self::send_group_event`], for an API whose errors have a message.
+    pub(crate) async fn ask_coordinator(
+        &self,
+        group: &str,
+        event: impl FnOnce(RequestToken) -> Event + Send + 'static,
+    ) -> Result<GroupResponse, (ErrorCode, Option<String>)> {
+        let admitted = async { self.coordinator_shard(group)?.ask(event).await }.await;
+        admitted.map_err(|code| (code, None))?.map_err(|error| {
+            let (code, message) = self.refuse_state(&error);
+            (code, Some(message))
+        })
     }
 
     /// Describes classic groups, in the order of `names`, with one query for each coordinator. A group that does not exist yields

@@ -5,6 +5,7 @@ pub(crate) mod broker_configs;
 pub(crate) mod dead_letter_owner;
 pub(crate) mod dynamic;
 pub(crate) mod entries;
+pub(crate) mod export_owner;
 pub(crate) mod group_configs;
 pub(crate) mod group_keys;
 pub(crate) mod log_config;

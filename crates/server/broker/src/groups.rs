@@ -11,7 +11,7 @@ mod task;
 
 use std::sync::Arc;
 
-use klamm_env::Env;
+use klamm_env::{Env, StateKind, StateLease};
 use klamm_group::{
     ClassicGroupDescription, ConsumerConfig, Event, GroupConfig, GroupListing, GroupResponse, GroupState,
     GroupType, RequestToken,
@@ -20,7 +20,15 @@ use klamm_protocol::ErrorCode;
 use klamm_shard::{Image, Shard};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::{LocalShards, groups::coordinators::Coordinators, transactions};
+use crate::{
+    LocalShards,
+    groups::coordinators::Coordinators,
+    limits::{
+        error::LimitError,
+        groups::{GroupAdmission, transactional_id_bytes},
+    },
+    transactions,
+};
 
 pub(crate) use errors::wire_code;
 
@@ -29,7 +37,7 @@ const REQUEST_QUEUE_CAPACITY: usize = 1024;
 
 /// A request to the coordinator task, with the channel for its response.
 enum CoordinatorRequest {
-    Event(Box<dyn FnOnce(RequestToken) -> Event + Send>, oneshot::Sender<GroupResponse>),
+    Event(Box<dyn FnOnce(RequestToken) -> Event + Send>, oneshot::Sender<Result<GroupResponse, LimitError>>),
     Describe(Vec<String>, oneshot::Sender<Vec<Option<ClassicGroupDescription>>>),
     List(Option<Vec<GroupState>>, Option<Vec<GroupType>>, oneshot::Sender<Vec<GroupListing>>),
 }
@@ -45,6 +53,8 @@ pub struct GroupShard {
     /// The configuration of the shard's consumer groups.
     pub(crate) consumer_config: Arc<ConsumerConfig>,
     requests: mpsc::Sender<CoordinatorRequest>,
+    /// The memory of the shard's groups and transactional ids.
+    memory: Arc<StateLease>,
 }
 
 impl GroupShard {
@@ -60,6 +70,13 @@ impl GroupShard {
         let (requests, receiver) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let transaction_completed = Arc::<Notify>::default();
         let (cluster, consumer_config) = (Arc::clone(&local_shards.image), Arc::new(config.consumer.clone()));
+        let memory = Arc::new(local_shards.ledger().memory.lease(StateKind::Groups));
+        let admission = GroupAdmission::new(
+            local_shards.clone(),
+            Arc::clone(&image),
+            Arc::clone(&env.clock),
+            Arc::clone(&memory),
+        );
         let (local_shards, notifier) = (local_shards.clone(), Arc::clone(&transaction_completed));
         tokio::spawn(transactions::run(
             env.clone(),
@@ -74,9 +91,19 @@ impl GroupShard {
             Arc::clone(&image),
             cluster,
             config,
+            admission,
             receiver,
         )));
-        Self { shard, image, transaction_completed, consumer_config, requests }
+        Self { shard, image, transaction_completed, consumer_config, requests, memory }
+    }
+
+    /// Admits a transactional id, unless the shard has it.
+    pub(crate) fn admit_transactional_id(&self, id: &str) -> Result<(), LimitError> {
+        if self.image().transactions.get(id).is_none() {
+            self.memory.memory().require(StateKind::Groups, transactional_id_bytes(id))?;
+            self.memory.add(transactional_id_bytes(id));
+        }
+        Ok(())
     }
 
     /// Returns the shard's durable state, from which committed offsets are read.
@@ -84,11 +111,11 @@ impl GroupShard {
         self.image.load()
     }
 
-    /// Sends an event to the group coordinator and waits for its reply.
+    /// Sends an event to the group coordinator and waits for its reply. The inner error says that a limit has refused the event.
     pub(crate) async fn ask(
         &self,
         event: impl FnOnce(RequestToken) -> Event + Send + 'static,
-    ) -> Result<GroupResponse, ErrorCode> {
+    ) -> Result<Result<GroupResponse, LimitError>, ErrorCode> {
         self.send(|reply| CoordinatorRequest::Event(Box::new(event), reply)).await
     }
 

@@ -14,6 +14,7 @@ pub(crate) mod occurrences;
 pub(crate) mod private_api;
 pub(crate) mod quotas;
 pub(crate) mod response_budget;
+pub(crate) mod response_memory;
 pub(crate) mod restoring;
 pub(crate) mod session;
 pub(crate) mod throttling;

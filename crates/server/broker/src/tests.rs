@@ -126,6 +126,7 @@ async fn broker_in(
         logins: LoginConfig::default(),
         storage_class: StorageClass::Disk,
         request_bytes_max: 100 << 20,
+        response_memory_bytes: usize::MAX,
         fetch_sessions_max: 16,
         slow_request: Duration::from_secs(1),
         log_dirs: Vec::new(),

@@ -135,6 +135,8 @@ pub(crate) fn router() -> Router<AppState> {
         .routes(routes!(access::set_user, access::delete_user))
         .routes(routes!(access::acls, access::add_acls, access::remove_acls))
         .routes(routes!(acl_check::check_access))
+        .routes(routes!(roles::list_teams))
+        .routes(routes!(roles::set_caps))
         .routes(routes!(roles::list_roles))
         .routes(routes!(roles::show_role, roles::delete_role))
         .routes(routes!(roles::add_members, roles::remove_members))

@@ -140,6 +140,12 @@ impl AppState {
     fn encode_memory(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let (mut all, requests) = (self.host_metrics.memory(), self.server.request_memory());
         all.push(("requests", requests.used() as u64, requests.limit() as u64));
+        all.extend(
+            self.broker
+                .memory_usage()
+                .into_iter()
+                .map(|(name, used, limit)| (name, used as u64, limit as u64)),
+        );
         let series =
             |name: &str, bytes: u64| ([("component", name.to_owned())], saturating_i64(bytes as usize));
         let used = all.iter().map(|(name, bytes, _)| series(name, *bytes));

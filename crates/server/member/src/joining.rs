@@ -192,7 +192,8 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
     // The secret is random for each cluster, so it also keeps the brokers of other clusters out.
     let secret = image.load().secret().unwrap_or_default();
     let me = Peer::new(registration.id, Secret::new(secret));
-    let (id, local_shards) = (registration.id, LocalShards::new(image));
+    let (id, local_shards) =
+        (registration.id, LocalShards::within(image, Arc::clone(&settings.records_memory.state)));
     Ok(Joined { id, local_shards, env, stores, settings, registration, listener, me, role })
 }
 

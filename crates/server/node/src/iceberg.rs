@@ -12,17 +12,17 @@ use std::{
 
 use async_trait::async_trait;
 use klamm_broker::{
-    Broker, IN_PROCESS_ADDRESS, LocalShards, Operation, Principal, Resource,
+    Broker, IN_PROCESS_ADDRESS, LocalShards, Operation, Owner, Principal, Resource,
     iceberg::{EXPORT_CLIENT_ID, Service, is_exported},
 };
 use klamm_client::{Client, Options};
 use klamm_cluster::{
     Cluster, Topic,
-    topic_config::{ICEBERG_MODE, value_or_default},
+    topic_config::{EXPORT_OWNER, ICEBERG_MODE, value_or_default},
 };
 use klamm_env::Env;
 use klamm_http::IcebergMetrics;
-use klamm_iceberg::{ExportedTopic, Exports, Host, Mode, OnIncompatible, Partitioning};
+use klamm_iceberg::{Denial, ExportedTopic, Exports, Host, Mode, OnIncompatible, Owners, Partitioning};
 use klamm_iceberg_api::{Failure, Request};
 use klamm_model::{Offset, PartitionId};
 use klamm_registry_client::RegistryClient;
@@ -49,6 +49,22 @@ struct IcebergService {
     scanned: Mutex<(Weak<Cluster>, Vec<Arc<Topic>>)>,
 }
 
+struct ExportOwners(Arc<Broker>);
+
+impl Owners for ExportOwners {
+    fn authorize(&self, topic: &ExportedTopic) -> Result<(), Denial> {
+        let Some(owner) = topic.owner.as_deref().map(Owner::parse) else { return Ok(()) };
+        Ok(self.0.authorize_owner(&owner, Operation::Read, Resource::Topic(&topic.name))?)
+    }
+
+    fn restrict(&self, topic: &ExportedTopic, registry: &RegistryClient) -> RegistryClient {
+        let owner = topic.owner.as_deref().map(Owner::parse);
+        registry.restricted_to(
+            owner.and_then(|owner| self.0.subject_read_check(owner.principal().clone(), owner.address())),
+        )
+    }
+}
+
 /// Starts the exports, and registers them with the broker. Returns the source of their metrics, and their folder if it is temporary.
 pub(crate) fn start(
     config: &Config,
@@ -72,12 +88,14 @@ pub(crate) fn start(
         cluster_id,
         registry: external_registry.unwrap_or_else(|| RegistryClient::of_cluster(client.clone())),
         client,
+        owners: Box::new(ExportOwners(Arc::clone(broker))),
         warehouse: match location::configured_warehouse(config, env)? {
             Some(warehouse) => Ok(warehouse),
             None => location::default_warehouse(&stores.plan, env, temporary.as_deref()).map_err(Arc::new),
         },
         scratch_folder: stores.plan.folder().unwrap_or_else(std::env::temp_dir),
         memory_bytes: stores.memory.iceberg_bytes,
+        peak_memory_bytes: stores.memory.iceberg_peak_bytes,
         outside_catalog: location::outside_catalog(config, env)?,
     });
     let weak_exports = Arc::downgrade(&exports);
@@ -132,6 +150,7 @@ impl IcebergService {
             name: topic.name.to_string(),
             id: topic.id.0,
             partitions: topic.partitions.len(),
+            owner: topic.configs.get(EXPORT_OWNER).cloned(),
             is_local: self.broker.runs_export_of(topic),
             is_mirrored: self.shards.image.load().mirror_of(topic).is_some(),
             mode: Mode::parse(value(ICEBERG_MODE))?,

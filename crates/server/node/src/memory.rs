@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use klamm_env::MemoryPool;
+use klamm_env::{MemoryPool, StateKind, StateLease, StateMemory};
 use klamm_shard::RecordsMemory;
+use klamm_store::memory::MemoryAccount;
 use tokio::sync::Semaphore;
 
 use crate::Config;
@@ -16,7 +17,7 @@ const BUDGET_BYTES_MIN: u64 = 128 << 20;
 /// The upper limit on the number of segments that are merged concurrently, and on the number that are copied concurrently.
 const CONCURRENT_SEGMENTS_MAX: u64 = 1024;
 
-/// The shares of the memory budget. The remainder is for metadata, responses and allocator overhead.
+/// The shares of the memory budget. They add up to more than the whole, because no broker fills all of them.
 pub(crate) struct MemoryBudget {
     /// The memory for the tails and the unsealed entries of all shards.
     pub(crate) records: RecordsMemory,
@@ -24,6 +25,8 @@ pub(crate) struct MemoryBudget {
     pub(crate) replica_entries: Arc<MemoryPool>,
     /// The memory for the in-flight requests of all connections.
     pub(crate) requests_bytes: usize,
+    /// The memory for the responses that clients have not read yet.
+    pub(crate) responses_bytes: usize,
     /// The size of the read cache for remote stores.
     pub(crate) cache_bytes: u64,
     /// How many segments the replicas may hold at a time while they copy or verify them.
@@ -33,9 +36,30 @@ pub(crate) struct MemoryBudget {
     /// The memory that all Iceberg exports share.
     #[cfg(feature = "iceberg")]
     pub(crate) iceberg_bytes: usize,
+    /// The same for very large batches. It is more if the budget is not all that the broker may use.
+    #[cfg(feature = "iceberg")]
+    pub(crate) iceberg_peak_bytes: usize,
+}
+
+/// The part of the lasting state that one in-memory store holds.
+struct StoreAccount(StateLease);
+
+impl MemoryAccount for StoreAccount {
+    fn set(&self, bytes: usize) {
+        self.0.set(bytes);
+    }
+
+    fn is_full(&self) -> bool {
+        self.0.memory().require(StateKind::MemoryRecords, 1).is_err()
+    }
 }
 
 impl MemoryBudget {
+    /// Returns the account of a new in-memory store for partitions.
+    pub(crate) fn store_account(&self) -> Box<dyn MemoryAccount> {
+        Box::new(StoreAccount(self.records.state.lease(StateKind::MemoryRecords)))
+    }
+
     pub(crate) fn of(config: &Config) -> Self {
         let total =
             config.klamm_memory_bytes.map_or(EMBEDDED_BUDGET_BYTES, i64::unsigned_abs).max(BUDGET_BYTES_MIN);
@@ -55,11 +79,20 @@ impl MemoryBudget {
         );
         let segments_max = (sixteenths(2) as u64 / config.klamm_journal_file_bytes.max(1))
             .clamp(1, CONCURRENT_SEGMENTS_MAX) as usize;
+        // An embedded broker without a budget can't know how much its host program allows.
+        let state_bytes = match (config.klamm_memory_state_bytes, config.klamm_memory_bytes) {
+            (Some(bytes), _) => usize::try_from(bytes).unwrap_or(usize::MAX),
+            (None, Some(_)) => sixteenths(8),
+            (None, None) => usize::MAX,
+        };
         Self {
             #[cfg(feature = "iceberg")]
             iceberg_bytes: sixteenths(4),
+            #[cfg(feature = "iceberg")]
+            iceberg_peak_bytes: sixteenths(4).max(state_bytes / 2),
             records: RecordsMemory {
                 pool: MemoryPool::new(sixteenths(3)),
+                state: StateMemory::new(state_bytes),
                 merges: Arc::new(Semaphore::new(segments_max)),
                 limits_tails: is_default(
                     "klamm.tail.bytes",
@@ -72,6 +105,7 @@ impl MemoryBudget {
             },
             replica_entries: MemoryPool::new(sixteenths(1)),
             requests_bytes: sixteenths(2),
+            responses_bytes: sixteenths(2),
             copies_max: segments_max,
             cache_bytes: cache_bytes as u64,
             compaction_bytes: at_most_an_eighth(

@@ -502,6 +502,9 @@ impl Stores {
             }
         }
         match self.plan.log(class) {
+            Some(StoreLocation::Memory) => {
+                Ok(Some(MemoryStore::open_within(shard, self.memory.store_account())))
+            }
             Some(location) => self.open_shard(shard, location).await.map(Some),
             None => Ok(None),
         }

@@ -15,7 +15,8 @@ use parking_lot::Mutex;
 
 use crate::{
     BatchAt, Carrier, Driver, DriverError, Extent, Listing, Merge, MergeSink, Name, Pace, PutError,
-    SegmentError, SegmentId, SegmentInfo, Segments, ShardStore, SnapshotError, Snapshots, Value, Written,
+    SegmentError, SegmentId, SegmentInfo, Segments, ShardStore, SnapshotError, Snapshots, SpacePressure,
+    Value, Written,
     entry::HEADER_BYTES,
     segments::{Place, extents},
     slice, value_bytes,
@@ -23,10 +24,23 @@ use crate::{
 
 pub use blobs::MemoryBlobs;
 
+/// The estimated memory of an entry or a batch, beside its bytes.
+const OVERHEAD_BYTES: usize = 384;
+
+/// The budget that a broker's in-memory stores share. It is not a stable interface.
+#[doc(hidden)]
+pub trait MemoryAccount: Send + Sync {
+    /// Records the bytes that the store holds now.
+    fn set(&self, bytes: usize);
+    /// Returns whether new records must be refused.
+    fn is_full(&self) -> bool;
+}
+
 /// A shard's store in memory.
 #[derive(Default)]
 pub struct MemoryStore {
     state: Mutex<State>,
+    account: Option<Box<dyn MemoryAccount>>,
 }
 
 #[derive(Default)]
@@ -37,6 +51,10 @@ struct State {
     active_bytes: u64,
     segments: BTreeMap<SegmentId, Segment>,
     chunks: HashMap<String, Bytes>,
+    /// The entries below this slot share their buffers with segments, so `held_bytes` leaves them out.
+    sealed_end: u64,
+    /// The estimated memory of the segments and the unsealed entries.
+    held_bytes: usize,
 }
 
 struct Segment {
@@ -45,10 +63,32 @@ struct Segment {
     bytes: Vec<Value>,
 }
 
+impl Segment {
+    fn held_bytes(&self) -> usize {
+        self.info.bytes as usize + self.batches.len() * OVERHEAD_BYTES
+    }
+}
+
 impl MemoryStore {
     /// Creates the store of an empty shard.
     pub fn open(shard: ShardId) -> ShardStore {
-        let store = Arc::new(Self::default());
+        Self::default().into_shard_store(shard)
+    }
+
+    /// Like [`Self::open`], for a store that refuses records while its account is full. It is not a stable interface.
+    #[doc(hidden)]
+    pub fn open_within(shard: ShardId, account: Box<dyn MemoryAccount>) -> ShardStore {
+        Self { account: Some(account), ..Self::default() }.into_shard_store(shard)
+    }
+
+    fn report(&self, state: &State) {
+        if let Some(account) = &self.account {
+            account.set(state.held_bytes);
+        }
+    }
+
+    fn into_shard_store(self, shard: ShardId) -> ShardStore {
+        let store = Arc::new(self);
         ShardStore {
             journal: Arc::new(Carrier::new(Arc::clone(&store), shard)),
             segments: Arc::clone(&store) as Arc<dyn Segments>,
@@ -70,7 +110,9 @@ impl Driver for MemoryStore {
         if let Name::Entry(_) = name {
             state.active_bytes += value_bytes(&value) as u64;
         }
+        state.held_bytes += state.unsealed_bytes(name, &value);
         state.values.insert(name, value);
+        self.report(&state);
         written.tell();
         Ok(())
     }
@@ -92,7 +134,12 @@ impl Driver for MemoryStore {
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
         let mut state = self.state.lock();
-        names.iter().for_each(|name| drop(state.values.remove(name)));
+        for name in names {
+            if let Some(value) = state.values.remove(name) {
+                state.held_bytes -= state.unsealed_bytes(*name, &value);
+            }
+        }
+        self.report(&state);
         Ok(())
     }
 }
@@ -101,6 +148,11 @@ impl Driver for MemoryStore {
 impl Segments for MemoryStore {
     fn active_bytes(&self) -> u64 {
         self.state.lock().active_bytes
+    }
+
+    fn pressure(&self) -> Option<SpacePressure> {
+        // Merges keep their usual size, because they free their inputs at once.
+        self.account.as_ref()?.is_full().then_some(SpacePressure::new(true, u32::MAX.into()))
     }
 
     fn room(&self) -> u64 {
@@ -146,7 +198,12 @@ impl Segments for MemoryStore {
         }
         let total = bytes.iter().map(|value| value_bytes(value) as u64).sum();
         let info = SegmentInfo { id, slots, bytes: total, extents: extents(&batches) };
-        state.segments.insert(id, Segment { info: info.clone(), batches: placed, bytes });
+        let is_sealed = |name: &Name| matches!(name, Name::Entry(key) if key.slot < info.slots.end);
+        let sealed = state.values.iter().filter(|(name, _)| is_sealed(name));
+        state.held_bytes -= sealed.map(|(name, value)| state.unsealed_bytes(*name, value)).sum::<usize>();
+        state.sealed_end = state.sealed_end.max(info.slots.end.0);
+        state.insert_segment(Segment { info: info.clone(), batches: placed, bytes });
+        self.report(&state);
         Ok(info)
     }
 
@@ -182,7 +239,8 @@ impl Segments for MemoryStore {
         let segment = Segment { info: info.clone(), batches, bytes: sink.bytes };
         let mut state = self.state.lock();
         state.resolve_merge_inputs(merge)?;
-        state.segments.insert(info.id, segment);
+        state.insert_segment(segment);
+        self.report(&state);
         Ok(Some(info))
     }
 
@@ -194,7 +252,10 @@ impl Segments for MemoryStore {
 
     async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
         let mut state = self.state.lock();
-        if state.segments.remove(&id).is_some() && id.generation == 0 {
+        let Some(segment) = state.segments.remove(&id) else { return Ok(()) };
+        state.held_bytes -= segment.held_bytes();
+        self.report(&state);
+        if id.generation == 0 {
             state.files.retain(|first| *first != id.first);
         }
         Ok(())
@@ -227,6 +288,18 @@ impl MergeSink for MergeBuffer {
 }
 
 impl State {
+    fn unsealed_bytes(&self, name: Name, value: &Value) -> usize {
+        match name {
+            Name::Entry(key) if key.slot.0 >= self.sealed_end => value_bytes(value) + OVERHEAD_BYTES,
+            _ => 0,
+        }
+    }
+
+    fn insert_segment(&mut self, segment: Segment) {
+        self.held_bytes += segment.held_bytes();
+        self.held_bytes -= self.segments.insert(segment.info.id, segment).map_or(0, |old| old.held_bytes());
+    }
+
     /// Returns true if a merged segment of a later generation covers this segment's slots.
     fn is_replaced(&self, info: &SegmentInfo) -> bool {
         let others = self.segments.range(..=SegmentId { generation: u32::MAX, ..info.id });

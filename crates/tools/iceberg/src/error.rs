@@ -64,6 +64,10 @@ pub(crate) enum Error {
          set klamm.iceberg.incompatible.schema to add-column or reject"
     )]
     Incompatible { id: SchemaId, partition: i32, offset: i64, reason: Box<Incompatible> },
+    #[error(
+        "the export is paused, because {0}; a reader of the topic takes it over by setting klamm.iceberg.mode again"
+    )]
+    Denied(crate::host::Denial),
     #[error(transparent)]
     Publish(#[from] PublishError),
 }
@@ -82,6 +86,7 @@ impl Error {
                 | Self::Unavailable(_)
                 | Self::Truncated { .. }
                 | Self::Registry(_)
+                | Self::Denied(_)
                 | Self::Incompatible { .. }
         )
     }
@@ -90,6 +95,7 @@ impl Error {
         match self {
             Self::NoWarehouse(_)
             | Self::Newer
+            | Self::Denied(_)
             | Self::Moved(_)
             | Self::Truncated { .. }
             | Self::Incompatible { .. } => ExportState::Paused,

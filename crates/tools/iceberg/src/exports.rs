@@ -39,7 +39,7 @@ impl Exports {
     /// Creates the service, without any topic.
     pub fn new(host: Host) -> Arc<Self> {
         Arc::new(Self {
-            memory: Arc::new(Memory::new(host.memory_bytes)),
+            memory: Arc::new(Memory::new(host.memory_bytes, host.peak_memory_bytes)),
             host: Arc::new(host),
             topics: Mutex::default(),
         })

@@ -18,14 +18,33 @@ pub struct Host {
     pub client: Client,
     /// The registry of the topics' schemas.
     pub registry: RegistryClient,
+    /// The rights of the exports' owners.
+    pub owners: Box<dyn Owners>,
     /// The store of the tables, or the reason why there is none.
     pub warehouse: Result<Warehouse, Arc<NoWarehouse>>,
     /// An existing folder for the temporary files of key indexes.
     pub scratch_folder: PathBuf,
     /// The memory that all exports share.
     pub memory_bytes: usize,
+    /// The memory that they may take while they convert very large batches.
+    pub peak_memory_bytes: usize,
     /// Another catalog, which gets each commit too.
     pub outside_catalog: Option<OutsideCatalog>,
+}
+
+/// The reason why an export's owner may not read its topic.
+pub type Denial = Box<dyn std::error::Error + Send + Sync>;
+
+/// The rights of the users who started the exports. An export has no others.
+pub trait Owners: Send + Sync {
+    /// Checks that the owner may read the topic now.
+    ///
+    /// # Errors
+    /// If the export must pause.
+    fn authorize(&self, topic: &ExportedTopic) -> Result<(), Denial>;
+
+    /// Returns a client of `registry` that reads only the schemas that the owner may read.
+    fn restrict(&self, topic: &ExportedTopic, registry: &RegistryClient) -> RegistryClient;
 }
 
 /// An exported topic and its settings.
@@ -37,6 +56,8 @@ pub struct ExportedTopic {
     pub id: [u8; 16],
     /// The number of its partitions.
     pub partitions: usize,
+    /// The user who started the export, in a form that only [`Owners`] reads.
+    pub owner: Option<String>,
     /// True if this broker runs the export.
     pub is_local: bool,
     /// True while a mirror copies the topic.

@@ -16,8 +16,6 @@ use klamm_records::{
 
 use crate::error::{Error, Result};
 
-/// The fetcher's limit. It accepts a record whose headers take this much memory, and a batch of eight times this size.
-pub(crate) const PARTITION_BYTES_MAX: usize = 32 << 20;
 const RESPONSE_BYTES_MAX: i32 = 1 << 20;
 
 /// Offsets of one batch that the fetcher can't decode.
@@ -75,8 +73,8 @@ async fn fetch(client: &Client, of: &TopicPartition, offset: i64) -> Result<Resp
     Ok(Response { batches, is_first_aborted })
 }
 
-fn payload(batch: &ValidBatch) -> Result<Bytes, BatchError> {
-    let cap = DecompressCap { bytes_max: 8 * PARTITION_BYTES_MAX, ratio_max: usize::MAX };
+fn payload(batch: &ValidBatch, partition_bytes: usize) -> Result<Bytes, BatchError> {
+    let cap = DecompressCap { bytes_max: 8 * partition_bytes, ratio_max: usize::MAX };
     decompress(batch.codec(), &batch.payload(), cap)
 }
 
@@ -86,17 +84,18 @@ pub(crate) async fn unreadable(
     client: &Client,
     of: &TopicPartition,
     position: i64,
+    partition_bytes: usize,
 ) -> Result<Option<Unreadable>> {
     let Response { batches, is_first_aborted } = fetch(client, of, position).await?;
     let Some(batch) = batches.into_iter().next().filter(|_| !is_first_aborted) else { return Ok(None) };
     let header = *batch.header();
     let find_oversized = || -> Result<Option<i64>, BatchError> {
-        let (payload, mut first) = (payload(&batch)?, None);
+        let (payload, mut first) = (payload(&batch, partition_bytes)?, None);
         for record in RecordIter::new(&payload, header.record_count) {
             first = first.or(Some(record?).filter(|record| record.offset(&header) >= position));
         }
         let first = first.filter(|record| {
-            size_of::<Record>() + record.headers.len() * size_of::<Header>() > PARTITION_BYTES_MAX
+            size_of::<Record>() + record.headers.len() * size_of::<Header>() > partition_bytes
         });
         Ok(first.map(|record| record.offset(&header)))
     };
@@ -115,6 +114,7 @@ pub(crate) async fn unreadable(
 pub(crate) async fn invalid_header_names(
     client: &Client,
     fetched: &Fetched,
+    partition_bytes: usize,
 ) -> Result<BTreeMap<i64, Rejection>> {
     let is_suspect =
         |record: &&Record| record.headers.iter().any(|(name, _)| name.contains(char::REPLACEMENT_CHARACTER));
@@ -128,7 +128,7 @@ pub(crate) async fn invalid_header_names(
                 continue;
             }
             busy(|| -> Result<()> {
-                for record in RecordIter::new(&payload(&batch)?, header.record_count) {
+                for record in RecordIter::new(&payload(&batch, partition_bytes)?, header.record_count) {
                     let record = record?;
                     let Some(offset) = suspects.pop_if(|next| *next == record.offset(header)) else {
                         continue;

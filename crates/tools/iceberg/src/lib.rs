@@ -32,7 +32,7 @@ mod tests;
 
 pub use error::NoWarehouse;
 pub use exports::Exports;
-pub use host::{ExportedTopic, Host};
+pub use host::{Denial, ExportedTopic, Host, Owners};
 pub use klamm_iceberg_format::{Mode, OnIncompatible, Partitioning};
 pub use outside::{InvalidCatalog, OutsideCatalog, OutsideCatalogSettings};
 pub use warehouse::Warehouse;

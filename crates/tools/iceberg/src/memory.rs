@@ -8,6 +8,8 @@ const TURNS_MAX: usize = 4;
 pub(crate) struct Memory {
     turns: Semaphore,
     pub(crate) limits: Limits,
+    /// The fetcher's limit. It accepts a record whose headers take this much memory, and a batch of eight times this size.
+    pub(crate) partition_bytes: usize,
 }
 
 /// The limits of one turn.
@@ -20,13 +22,15 @@ pub(crate) struct Limits {
 }
 
 impl Memory {
-    pub(crate) fn new(bytes: usize) -> Self {
+    pub(crate) fn new(bytes: usize, peak_bytes: usize) -> Self {
         let turns = (bytes / TURN_BYTES_MIN).clamp(1, TURNS_MAX);
         let limits = Limits {
             file_bytes: (bytes / turns / 3).min(128 << 20),
             buffer_bytes: (bytes / turns / 16).min(16 << 20),
         };
-        Self { turns: Semaphore::new(turns), limits }
+        // A batch is held decompressed, as columns, and encoded.
+        let partition_bytes = (peak_bytes / turns / 4 / 8).min(32 << 20);
+        Self { turns: Semaphore::new(turns), limits, partition_bytes }
     }
 
     pub(crate) async fn turn(&self) -> SemaphorePermit<'_> {

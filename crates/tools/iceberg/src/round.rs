@@ -8,7 +8,7 @@ use klamm_iceberg_api::ExportGap;
 use klamm_iceberg_format::{
     Converter, Interruption, Mapping, Mode, Outcome, Rejection, system_columns::KafkaRecord,
 };
-use klamm_registry_client::Error as RegistryError;
+use klamm_registry_client::{Error as RegistryError, RegistryClient};
 use klamm_schema::Mismatch;
 use tokio::{sync::SemaphorePermit, time::timeout};
 
@@ -18,7 +18,7 @@ use crate::{
     export::{Export, Progress},
     file_name::RowId,
     host::{ExportedTopic, Host},
-    inspect::{self, PARTITION_BYTES_MAX, Unreadable},
+    inspect::{self, Unreadable},
     key_index::KeyIndex,
     memory::{Limits, Memory},
     schema_wait::SchemaWait,
@@ -33,6 +33,8 @@ const FAILING_TIME_MAX: Duration = Duration::from_millis(500);
 const FILES_MAX: usize = 1000;
 const RESPONSE_BYTES_MIN: usize = 64 << 10;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
+/// The fetcher's limit for a partition before the round has its turn.
+const PROBE_BYTES_MAX: usize = 256 << 10;
 
 /// The reason why a round stopped reading.
 pub(crate) enum RoundEnd {
@@ -76,6 +78,7 @@ impl Export {
             host,
             topic,
             memory,
+            registry: host.owners.restrict(topic, &host.registry),
             turn: None,
             deadline: None,
             needs_tombstones: has_rows && topic.mode == Mode::Upsert,
@@ -118,6 +121,8 @@ struct Round<'a> {
     host: &'a Host,
     topic: &'a ExportedTopic,
     memory: &'a Memory,
+    /// It has the rights of the export's owner.
+    registry: RegistryClient,
     /// It is taken when the first records arrive, so that an unavailable topic does not hold up others.
     turn: Option<SemaphorePermit<'a>>,
     /// The end of the time limit, which starts with the first records.
@@ -146,7 +151,6 @@ impl Round<'_> {
         // The partitions that are not finished, each with the first end that a fetch reported.
         let mut ends: BTreeMap<_, Option<i64>> = positions.keys().map(|of| (of.partition, None)).collect();
         let mut fetcher = Fetcher::new(client, Isolation::ReadCommitted, positions).at_once();
-        fetcher.limit(PARTITION_BYTES_MAX);
         fetcher.limit_memory(self.memory.limits.buffer_bytes);
         fetcher.client().refresh(Some(std::slice::from_ref(&self.topic.name)), false).await?;
         let (mut response_bytes, mut advanced_at) = (RESPONSE_BYTES_MIN, clock.monotonic());
@@ -158,11 +162,18 @@ impl Round<'_> {
             if self.is_full() || wait.is_zero() {
                 return Ok(RoundEnd::Backlog);
             }
+            // Many tables may probe at once, so a large batch is decompressed only during a turn.
+            fetcher.limit(if self.turn.is_some() { self.memory.partition_bytes } else { PROBE_BYTES_MAX });
             fetcher = fetcher.in_responses_of(if is_stepping { 1 } else { response_bytes as i32 });
             let Ok(response) = timeout(wait, self.fetch(&mut fetcher)).await else {
                 return self.deadline.map(|_| RoundEnd::Backlog).ok_or(Error::Unavailable(unfinished));
             };
             let response = match response {
+                Err(Error::Fetch(klamm_client::Error::Other(_))) if self.turn.is_none() => {
+                    fetcher.forget();
+                    (self.turn, advanced_at) = (Some(self.memory.turn().await), clock.monotonic());
+                    continue;
+                }
                 Err(error @ Error::Fetch(klamm_client::Error::Other(_))) => {
                     if is_stepping
                         && !self.skip_unreadable(&mut fetcher, ends.keys().copied().collect()).await?
@@ -263,15 +274,12 @@ impl Round<'_> {
     /// Moves the unreadable batches at the partitions' offsets to the error table. Returns false if there is none.
     #[klamm_env::boxed]
     async fn skip_unreadable(&mut self, fetcher: &mut Fetcher, partitions: Vec<i32>) -> Result<bool> {
-        if self.turn.is_none() {
-            self.turn = Some(self.memory.turn().await);
-        }
         let mut has_skipped = false;
         for partition in partitions {
             let (of, from) =
                 (TopicPartition::new(&self.topic.name, partition), self.progress.offsets[partition as usize]);
             let Some(Unreadable { offsets, batch, reason }) =
-                inspect::unreadable(fetcher.client(), &of, from).await?
+                inspect::unreadable(fetcher.client(), &of, from, self.memory.partition_bytes).await?
             else {
                 continue;
             };
@@ -309,7 +317,7 @@ impl Round<'_> {
             true => inspect::compacted_offsets(client, fetched, self.progress.offsets[index]).await?,
             false => Vec::new(),
         };
-        self.rejections = inspect::invalid_header_names(client, fetched).await?;
+        self.rejections = inspect::invalid_header_names(client, fetched, self.memory.partition_bytes).await?;
         let result = self.append(partition, &fetched.records).await;
         if matches!(result, Ok(true)) {
             self.progress.offsets[index] = fetched.next;
@@ -401,7 +409,12 @@ impl Round<'_> {
                 self.converter.set_has_subject(side, has_subject);
             }
             Interruption::NeedsSchema(side, id) => {
-                match registry.schema(&side.subject(&topic.name), id).await {
+                match self.registry.schema(&side.subject(&topic.name), id).await {
+                    Err(error) if error.is_denied() => {
+                        // An owner who has just lost the whole topic pauses the export instead.
+                        self.host.owners.authorize(topic).map_err(Error::Denied)?;
+                        self.converter.add_schema(id, Err(Mismatch::new(error.to_string())));
+                    }
                     Err(error @ (RegistryError::Record(_) | RegistryError::Invalid(_))) => {
                         self.await_mirror(partition, offset).await?;
                         self.converter.add_schema(id, Err(Mismatch::new(error.to_string())));

@@ -114,8 +114,9 @@ impl Task {
             let started_ms = export.table.now_ms();
             let (started_at, lag) = (self.now(), self.shared.measure_lag(&self.host).await.lag);
             let topic = self.shared.topic();
-            let end = match lag {
-                Some(0) => {
+            let end = match (self.host.owners.authorize(&topic), lag) {
+                (Err(denial), _) => RoundEnd::Stopped(Error::Denied(denial)),
+                (Ok(()), Some(0)) => {
                     export.progress.caught_up_ms = started_ms;
                     RoundEnd::CaughtUp
                 }

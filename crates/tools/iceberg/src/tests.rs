@@ -16,7 +16,7 @@ use crate::{
 };
 
 fn memory() -> Memory {
-    Memory::new(32 << 20)
+    Memory::new(32 << 20, 32 << 20)
 }
 
 /// Opens an export whose two tables both have the columns of an error table.

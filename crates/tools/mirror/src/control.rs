@@ -161,6 +161,15 @@ impl MirrorController {
             self.observed.lock().error = promotion_error;
             return ROUND_BACKOFF.initial();
         };
+        if let Err(denied) = stored.authorize_owner(self.host.broker()) {
+            let error = format!(
+                "the mirror is paused, because {denied}; repeat `klamm mirror start` to take it over"
+            );
+            if self.observed.lock().error.replace(error.clone()).is_none() {
+                tracing::warn!(mirror = self.name, error, "a mirror can't sync with its source; retrying");
+            }
+            return ROUND_BACKOFF.initial();
+        }
         let settings = &stored.settings.source;
         let known = connected.take().filter(|(known, _)| known == settings).map(|(_, source)| source);
         let started_ms = self.env.clock.wall_ms();
@@ -206,10 +215,16 @@ impl MirrorController {
         observed.error.is_none() && observed.schema_progress.is_none()
     }
 
-    pub(crate) async fn start(&self, settings: Settings, dry_run: bool) -> Result<Plan, Failure> {
+    pub(crate) async fn start(
+        &self,
+        settings: Settings,
+        owner: Option<String>,
+        dry_run: bool,
+    ) -> Result<Plan, Failure> {
         let conflict = |reason: String| FailureKind::Conflict.because(reason);
         let mut stored =
             StoredMirror::new(settings).map_err(|reason| FailureKind::Invalid.because(reason))?;
+        stored.owner = owner;
         if let Some(registry) = &stored.settings.registry {
             klamm_registry_client::check_url(&registry.url.0)
                 .map_err(|reason| FailureKind::Invalid.because(reason))?;

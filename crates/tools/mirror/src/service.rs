@@ -107,12 +107,18 @@ impl Service {
     fn reconcile(&self) -> bool {
         let image = self.host.image();
         let mirrors = image.mirrors();
+        let is_paused = |name: &&String| {
+            StoredMirror::find(&image, name).is_ok_and(|(_, stored)| {
+                stored.state == MirrorState::Running && stored.authorize_owner(self.host.broker()).is_err()
+            })
+        };
+        let paused = Vec::from_iter(mirrors.keys().filter(is_paused));
         let mut copiers = self.copiers.lock();
         copiers.retain(|name, (settings, _)| {
-            mirrors.get(name).is_some_and(|mirror| mirror.settings == *settings)
+            !paused.contains(&name) && mirrors.get(name).is_some_and(|mirror| mirror.settings == *settings)
         });
         for (name, mirror) in mirrors {
-            if !copiers.contains_key(name) {
+            if !copiers.contains_key(name) && !paused.contains(&name) {
                 let copier = self.start_copier_if_running(name).unwrap_or_else(|failure| {
                     tracing::error!(
                         mirror = name,
@@ -186,7 +192,8 @@ impl Service {
         Ok(match request {
             Request::Start { name, settings, dry_run } => {
                 let source = settings.source.bootstrap.join(",");
-                let plan = Box::pin(self.control(&name)?.start(*settings, dry_run)).await?;
+                let owner = self.host.broker().new_owner(&caller.principal, caller.address.ip());
+                let plan = Box::pin(self.control(&name)?.start(*settings, owner, dry_run)).await?;
                 if !dry_run {
                     audit("started", &name, &source);
                 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use klamm_broker::{Broker, Operation, Owner, OwnerDenied, Resource};
 use klamm_cluster::{Cluster, Mirror, MirrorChange, MirrorSettings};
 use klamm_mirror_api::{Failure, FailureKind, MirrorState, Part, Settings};
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,9 @@ pub(crate) struct StoredMirror {
     /// Stored separately, because it can't be derived from `settings` once a stopped mirror's TLS and SASL settings are erased.
     pub(crate) security_protocol: String,
     pub(crate) settings: Settings,
+    /// The user who started the mirror, as [`Owner`] stores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) owner: Option<String>,
 }
 
 impl StoredMirror {
@@ -62,7 +66,7 @@ impl StoredMirror {
             (Some(_), Some(_)) => "SASL_SSL",
         };
         let (state, security_protocol) = (MirrorState::Running, security_protocol.to_owned());
-        let stored = Self { state, cluster_id: String::new(), security_protocol, settings };
+        let stored = Self { state, cluster_id: String::new(), security_protocol, settings, owner: None };
         match stored.encode().len() <= SETTINGS_BYTES_MAX {
             true => Ok(stored),
             false => Err(InvalidSettings::TooLarge),
@@ -92,6 +96,12 @@ impl StoredMirror {
     pub(crate) fn stopped(mut self) -> Self {
         (self.settings.source.tls, self.settings.source.sasl, self.settings.registry) = (None, None, None);
         Self { state: MirrorState::Stopped, ..self }
+    }
+
+    /// Checks that the owner could still start the mirror. Alter on the cluster lets a user grant itself all other rights.
+    pub(crate) fn authorize_owner(&self, broker: &Broker) -> Result<(), OwnerDenied> {
+        let Some(owner) = self.owner.as_deref().map(Owner::parse) else { return Ok(()) };
+        broker.authorize_owner(&owner, Operation::Alter, Resource::Cluster)
     }
 
     pub(crate) fn copies(&self, part: Part) -> bool {

@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use klamm_store::{BatchAt, SegmentError, Value};
 
 use super::{
-    fetch_plan::{FetchBudget, FetchPlan, PartitionRead, StoreRead},
+    fetch_plan::{CandidateBatches, FetchBudget, FetchPlan, PartitionRead, StoreRead},
     read::{BatchVerifier, Fetched, ReadError, report_unreadable},
 };
 
@@ -21,8 +21,25 @@ pub async fn read_partitions(
     stored_bytes_max: usize,
     at_least_one: bool,
 ) -> Vec<Result<Fetched, ReadError>> {
+    let results =
+        reserve_and_read_partitions(reads, bytes_max, stored_bytes_max, at_least_one, &mut |_| true).await;
+    results.expect("the reservation is never refused")
+}
+
+/// Like [`read_partitions`], but first passes the number of bytes that the stores will return to `reserve`. Returns None if that refuses.
+pub async fn reserve_and_read_partitions(
+    reads: &[PartitionRead<'_>],
+    bytes_max: usize,
+    stored_bytes_max: usize,
+    at_least_one: bool,
+    reserve: &mut (dyn FnMut(usize) -> bool + Send),
+) -> Option<Vec<Result<Fetched, ReadError>>> {
     let budget = FetchBudget { bytes: bytes_max, stored_bytes: stored_bytes_max, at_least_one };
     let FetchPlan { mut results, store_reads, first } = FetchPlan::new(reads, budget).await;
+    let chosen = store_reads.iter().flat_map(|read| &read.candidates).flat_map(CandidateBatches::chosen);
+    if !store_reads.is_empty() && !reserve(chosen.map(|batch| batch.bytes as usize).sum()) {
+        return None;
+    }
     let calls: Vec<_> = store_reads.iter().map(execute_store_read).collect();
     let responses: Vec<Result<Vec<Value>, SegmentError>> =
         futures_util::stream::iter(calls).buffered(CONCURRENT_STORE_READS_MAX).collect().await;
@@ -51,7 +68,7 @@ pub async fn read_partitions(
     if has_failed {
         read_one_by_one(reads, &mut results, budget, first).await;
     }
-    results.into_iter().map(|result| result.unwrap_or_else(|| Ok(Fetched::default()))).collect()
+    Some(results.into_iter().map(|result| result.unwrap_or_else(|| Ok(Fetched::default()))).collect())
 }
 
 async fn execute_store_read(store_read: &StoreRead<'_>) -> Result<Vec<Value>, SegmentError> {

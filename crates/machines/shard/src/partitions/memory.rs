@@ -3,9 +3,11 @@
 
 use std::sync::Arc;
 
-use klamm_env::{MemoryLease, MemoryPool};
+use klamm_env::{MemoryLease, MemoryPool, StateMemory};
 use tokio::sync::Semaphore;
 
+/// The estimated memory of one producer's state in one partition, with its copy during a checkpoint.
+pub const PRODUCER_BYTES: usize = 400;
 /// The minimum size of a shard's tail, however small its share of the memory is.
 const TAIL_BYTES_MIN: usize = 2 << 20;
 /// The minimum size of a remote segment, however small the shard's share is, because tiny segments would have to be merged again.
@@ -17,6 +19,8 @@ const SEGMENT_BYTES_MIN: usize = 12 << 20;
 pub struct RecordsMemory {
     /// The pool that accounts for the tails of all shards.
     pub pool: Arc<MemoryPool>,
+    /// The account of the broker's lasting state, to which the shards charge their producers.
+    pub state: Arc<StateMemory>,
     /// Limits concurrent merges on remote stores, because each builds its result in memory.
     pub merges: Arc<Semaphore>,
     /// Whether a tail shrinks to its shard's share.

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use klamm_env::MemoryLease;
+use klamm_env::{MemoryLease, StateKind, StateLease};
 use klamm_model::{FormatLevel, Offset, PartitionId, Slot, TopicId};
 use klamm_partition::{
     Fork, MovePhase, Partition, PartitionRecord, Partitions as Machine, StoredBatch, Transactions, layers,
@@ -20,7 +20,7 @@ use klamm_store::{
 };
 
 use super::{
-    PartitionView, Partitions, RecordsMemory,
+    PRODUCER_BYTES, PartitionView, Partitions, RecordsMemory,
     file_size::{self, UnsealedBatchCounts},
     held::{LiveSize, SegmentTracker},
     state::PartitionState,
@@ -36,6 +36,7 @@ pub struct PartitionsView {
     tail_bytes: usize,
     /// The lease that accounts for `resident_bytes` in the broker's memory pool for records.
     memory: Option<(RecordsMemory, MemoryLease)>,
+    producers: Option<StateLease>,
     segments: SegmentTracker,
     unsealed: UnsealedBatchCounts,
     /// For each stored partition id, the partitions with a different id (forks and moved partitions) whose batches are stored under it.
@@ -59,6 +60,7 @@ impl PartitionsView {
             resident_bytes: 0,
             tail_bytes,
             memory: None,
+            producers: None,
             segments: SegmentTracker::default(),
             unsealed: UnsealedBatchCounts::default(),
             borrowers: HashMap::new(),
@@ -75,7 +77,8 @@ impl PartitionsView {
     /// Limits the shard to its share of the broker's memory for records.
     #[must_use]
     pub fn with_memory(self, memory: &RecordsMemory) -> Self {
-        Self { memory: Some((memory.clone(), memory.pool.lease())), ..self }
+        let producers = Some(memory.state.lease(StateKind::Producers));
+        Self { memory: Some((memory.clone(), memory.pool.lease())), producers, ..self }
     }
 
     fn publish_batch(&mut self, key: Key, at: u32, time_ms: i64, batch: &StoredBatch, served: &ServedBytes) {
@@ -418,6 +421,12 @@ impl View<Machine> for PartitionsView {
 
     fn merge_permits(&self) -> Option<Arc<tokio::sync::Semaphore>> {
         self.memory.as_ref().map(|(memory, _)| Arc::clone(&memory.merges))
+    }
+
+    fn measure(&mut self, machine: &Machine) {
+        if let Some(lease) = &self.producers {
+            lease.set(machine.producer_count() * PRODUCER_BYTES);
+        }
     }
 
     fn adapt_to_pressure(&mut self, pressure: Option<SpacePressure>) {

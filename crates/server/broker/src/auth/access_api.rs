@@ -44,6 +44,11 @@ async fn dispatch(
     let request: Request = serde_json::from_slice(body)
         .map_err(|_| Failure::Invalid("this broker does not know the call; upgrade it".to_owned()))?;
     let operation = if request.is_change() { Operation::Alter } else { Operation::Describe };
+    if matches!(request, Request::ListTeams)
+        && !broker.may(principal, address.ip(), operation, Resource::Cluster)
+    {
+        return Ok(json!(broker.list_teams(Some(principal)).await?));
+    }
     if !broker.authorize(principal, address, operation, Resource::Cluster) {
         return Err(Failure::Denied(format!(
             "{principal} lacks the right {} on the cluster",
@@ -56,6 +61,8 @@ async fn dispatch(
         Request::AddMembers(members) => json!(admin.change_members(MemberChange::Add, &members).await?),
         Request::RemoveMembers(members) => json!(admin.change_members(MemberChange::Remove, &members).await?),
         Request::DeleteRole(role) => admin.delete(&role).await.map(|()| Value::Null)?,
+        Request::ListTeams => json!(broker.list_teams(None).await?),
+        Request::SetCaps(team, caps) => admin.set_caps(team, caps).await.map(|()| Value::Null)?,
         Request::Revoke(user) => json!(broker.revoke(&user, principal, address).await?),
         Request::Check(check) => {
             let Decision { allowed, reason, host, roles, rules } =

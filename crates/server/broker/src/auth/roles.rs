@@ -6,7 +6,7 @@ use std::{
 };
 
 use klamm_access_api::{Failure, Members, Role};
-use klamm_cluster::{Command, Reply, SecurityChange};
+use klamm_cluster::{Caps, Command, Reply, SecurityChange};
 use klamm_model::FormatLevel;
 use klamm_security::{InvalidName, Membership, Named, ROLE_PREFIX, role_principal};
 
@@ -65,7 +65,7 @@ impl RoleAdmin<'_> {
         Ok(memberships.len())
     }
 
-    /// Deletes the role's members, ACLs and quotas in one record.
+    /// Deletes the role's members, ACLs, quotas and caps in one record.
     pub(super) async fn delete(&self, name: &str) -> Result<(), Failure> {
         let role = role_principal(name).map_err(invalid_name)?;
         self.require_controller().await?;
@@ -80,6 +80,9 @@ impl RoleAdmin<'_> {
                 |quota: &_| SecurityChange::SetQuota { owner: owner.clone(), quota: *quota, rate: None };
             changes.extend(rates.keys().map(removal));
         }
+        if image.caps().contains_key(name) {
+            changes.push(SecurityChange::SetCaps { team: name.to_owned(), caps: Caps::default() });
+        }
         if changes.is_empty() {
             return Err(Failure::NotFound(format!("there is no role {name}")));
         }
@@ -90,7 +93,7 @@ impl RoleAdmin<'_> {
 
     /// Checks that ACLs are enabled and that this broker is still the controller. A deposed controller must not conclude from its stale
     /// image that nothing has to change.
-    async fn require_controller(&self) -> Result<(), Failure> {
+    pub(super) async fn require_controller(&self) -> Result<(), Failure> {
         self.broker.require_authorizer()?;
         let proven = async { self.broker.local_shards.cluster()?.prove_ownership().await };
         proven
@@ -144,7 +147,7 @@ impl Broker {
         }
     }
 
-    fn require_authorizer(&self) -> Result<(), Failure> {
+    pub(super) fn require_authorizer(&self) -> Result<(), Failure> {
         if self.authorizer.has_acls() { Ok(()) } else { Err(Failure::NoAuthorizer) }
     }
 }

@@ -113,7 +113,7 @@ pub(super) fn retention_configs(log: &LogConfig) -> Configs {
     ])
 }
 
-/// Returns the changes that recreate this cluster's users, ACLs, roles and quotas in another cluster.
+/// Returns the changes that recreate this cluster's users, ACLs, roles, caps and quotas in another cluster.
 fn export_security_changes(image: &Cluster) -> Vec<SecurityChange> {
     let mut changes: Vec<_> = image.acls().iter().cloned().map(SecurityChange::AddAcl).collect();
     changes.extend(image.roles().iter().map(SecurityChange::AddMember));
@@ -121,6 +121,9 @@ fn export_security_changes(image: &Cluster) -> Vec<SecurityChange> {
         let (user, credential) = (user.to_string(), credential.as_ref().clone());
         changes.push(SecurityChange::SetCredential { user, mechanism, credential });
     }
+    let caps = image.caps().iter();
+    changes
+        .extend(caps.map(|(team, caps)| SecurityChange::SetCaps { team: team.clone(), caps: caps.clone() }));
     for (owner, quotas) in image.quotas().iter() {
         for (quota, rate) in quotas {
             changes.push(SecurityChange::SetQuota { owner: owner.clone(), quota: *quota, rate: Some(*rate) });

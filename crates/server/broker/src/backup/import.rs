@@ -166,7 +166,10 @@ async fn create_consumer_group(caller: &Caller, name: &str) -> Result<(), Failur
             session_timeout_ms: groups.consumer_config.session_timeout_ms,
             assignment_interval_ms: 0,
         };
-        let response = groups.ask(move |token| Event::ConsumerHeartbeat(token, heartbeat)).await;
+        let response = caller
+            .broker
+            .send_group_event(name, move |token| Event::ConsumerHeartbeat(token, heartbeat))
+            .await;
         if let GroupResponse::ConsumerHeartbeat(Err(refusal)) = response.map_err(failed)? {
             return Err(failed(crate::groups::wire_code(refusal.error)));
         }

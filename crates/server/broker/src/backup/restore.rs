@@ -7,9 +7,9 @@ use klamm_backup_api::{self as api, Failure};
 use klamm_cluster::{
     Cluster, Command, ConfigChange, ConfigOwner, ConfigsChange, NewTopic, OFFSETS_PER_RESERVATION, Reply,
     SecurityChange,
-    topic_config::{Configs, STORAGE_CLASS},
+    topic_config::{Configs, EXPORT_OWNER, FORK_OWNER, FORK_ROOT, STORAGE_CLASS},
 };
-use klamm_model::{PartitionId, ProducerId, StorageClass, TopicId};
+use klamm_model::{FormatLevel, PartitionId, ProducerId, StorageClass, TopicId};
 use klamm_protocol::ErrorCode;
 use klamm_shard::Ack;
 
@@ -307,6 +307,12 @@ pub(super) fn plan_restored_topic(
     let (name, default) = (&topic.name, broker.config.storage_class);
     let (image, mut configs, mut notes) =
         (broker.local_shards.image.load(), topic.configs.clone(), Vec::new());
+    // A restored fork shares no records.
+    configs.retain(|key, _| ![FORK_OWNER, FORK_ROOT].contains(&key.as_str()));
+    if image.format_level() < FormatLevel::OWNERS && configs.remove(EXPORT_OWNER).is_some() {
+        notes
+            .push(format!("the export of topic {name} has no owner: this cluster's format level is too low"));
+    }
     let has_class =
         |class: &str| StorageClass::parse(class).and_then(|class| image.first_unhomed_shard(class)).is_some();
     if let Some(class) = topic.configs.get(STORAGE_CLASS).filter(|class| !has_class(class)) {

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::{
     Broker,
-    cluster::topics::{TopicError, create_reply_to_result},
+    cluster::topics::{MAY_BE_CREATED, TopicError, create_reply_to_result},
     request::errors,
 };
 
@@ -69,10 +69,13 @@ impl Broker {
         lists: Vec<Vec<BrokerId>>,
     ) -> Result<(), TopicError> {
         let (name, id) = (new.name.clone(), new.id);
-        let failed = |_| errors::timed_out("the topic may have been created");
+        let failed = |_| errors::timed_out(MAY_BE_CREATED);
         let assignment = self.choose_shards_for_replicas(new.pool(), lists).await.map_err(failed)?;
         let command = Command::CreateAssigned { new, shards: assignment.shards.clone() };
-        create_reply_to_result(&name, self.change_topic(id, command).await.map_err(failed)?)?;
+        create_reply_to_result(
+            &name,
+            self.change_topic(id, command).await.map_err(|error| error.or_timed_out(MAY_BE_CREATED))?,
+        )?;
         self.pin_leaders(id, 0, assignment).await;
         Ok(())
     }

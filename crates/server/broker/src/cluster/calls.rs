@@ -88,7 +88,16 @@ klamm_peer::calls! {
         DescribeShareLogs = 59: (String, Repeated<(PartitionId, bool)>) => Raw,
         /// Likewise: read the records of a partition that the proxy can offer to a share group. Since format level 3.
         ReadShareOffer = 60: (PartitionId, Raw) => Raw,
+        /// To any broker: return the bytes or the number of groups that it holds for each of these names. Since format level 4.
+        MeasureNames = 61: Repeated<NameSelector> => Repeated<u64>,
     }
+}
+
+/// The topics or groups that one figure of [`MeasureNames`] covers.
+pub(crate) enum NameSelector {
+    Topic(String),
+    TopicPrefix(String),
+    GroupPrefix(String),
 }
 
 /// A client's request that is forwarded to another broker, with the client's principal and addresses.

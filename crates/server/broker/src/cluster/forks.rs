@@ -6,12 +6,13 @@
 //! its own. `leader` has the steps that run on the partitions' leaders.
 
 mod leader;
+mod separation;
 
 use std::sync::Arc;
 
 use klamm_cluster::{
     Command, NewTopic, Topic,
-    topic_config::{Configs, ICEBERG_MODE},
+    topic_config::{Configs, FORK_OWNER, FORK_ROOT, ICEBERG_MODE, INTERNAL_KEYS},
 };
 use klamm_model::{PartitionId, StorageClass};
 use klamm_protocol::ErrorCode;
@@ -21,7 +22,7 @@ use crate::{
     auth::authorizer::Operation,
     cluster::{
         calls::ForkPoint,
-        topics::{TopicError, create_reply_to_result},
+        topics::{MAY_BE_CREATED, TopicError, create_reply_to_result},
     },
     offsets_topic,
     request::{context::Incoming, errors},
@@ -65,8 +66,13 @@ impl Fork {
         let source = source.map_err(|code| (code, format!("can't fork topic '{name}': {}", code.text())))?;
         offsets_topic::require_stored_topic(source.id, "forked")?;
         // A fork copies no records, but its table would.
-        for (name, value) in source.configs.iter().filter(|(name, _)| *name != ICEBERG_MODE) {
+        let is_inherited = |name: &str| name != ICEBERG_MODE && !INTERNAL_KEYS.contains(&name);
+        for (name, value) in source.configs.iter().filter(|(name, _)| is_inherited(name)) {
             configs.entry(name.clone()).or_insert_with(|| value.clone());
+        }
+        if let Some(owner) = incoming.owner() {
+            configs.insert(FORK_ROOT.to_owned(), separation::root_of(&source));
+            configs.insert(FORK_OWNER.to_owned(), owner);
         }
         Ok(Some(Self { source, until }))
     }
@@ -90,6 +96,8 @@ impl Fork {
 impl Broker {
     /// Creates a topic that starts with the records of another one.
     pub(crate) async fn fork_topic(self: &Arc<Self>, fork: &Fork, new: NewTopic) -> Result<(), TopicError> {
+        self.check_name_available(&new.name)?;
+        self.admit_fork(&fork.source, new.name.as_str()).await.map_err(|error| self.refuse_state(&error))?;
         let mut cuts = Vec::with_capacity(fork.source.partitions.len());
         for index in 0..fork.source.partitions.len() as i32 {
             let cut = self.find_fork_boundary(PartitionId { topic: fork.source.id, index }, fork.until).await;
@@ -99,11 +107,11 @@ impl Broker {
         }
         let (name, id, source) = (new.name.clone(), new.id, fork.source.id);
         let end_offsets = cuts.iter().map(|cut| cut.end).collect();
-        let failed = || errors::timed_out("the topic may have been created");
+        let failed = || errors::timed_out(MAY_BE_CREATED);
         let reply = self
             .change_topic(id, Command::ForkTopic { source, new, end_offsets })
             .await
-            .map_err(|_| failed())?;
+            .map_err(|error| error.or_timed_out(MAY_BE_CREATED))?;
         create_reply_to_result(&name, reply)?;
         for (index, cut) in (0..).zip(cuts) {
             if let Some(batch) = cut.partial_batch {

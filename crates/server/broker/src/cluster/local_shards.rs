@@ -11,6 +11,7 @@ use std::{
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use klamm_cluster::Cluster;
+use klamm_env::StateMemory;
 use klamm_model::{BrokerId, Bug, ShardId, planted};
 use klamm_partition::Partitions as PartitionMachine;
 use klamm_records::crc32c;
@@ -22,7 +23,7 @@ use super::{
     placement::ReplicaPlacement,
     store_waits::{ReadWaits, StoreWaits},
 };
-use crate::{GroupShard, PeerClient, Tunables, request::connections::Connections};
+use crate::{GroupShard, PeerClient, Tunables, limits::ledger::Ledger, request::connections::Connections};
 
 pub(crate) const STALE_METADATA_MESSAGE: &str = "its metadata is stale, and other brokers may lead";
 
@@ -62,6 +63,7 @@ struct ServingState {
     read_waits: ReadWaits,
     condition: ArcSwap<ClusterCondition>,
     connections: Arc<Connections>,
+    ledger: Arc<Ledger>,
     placement: OnceLock<Weak<dyn ReplicaPlacement>>,
     /// Whether this broker has been out of contact with the controller for so long that other brokers may own its shards.
     is_cut_off: AtomicBool,
@@ -86,10 +88,19 @@ fn update_map<T: Clone>(map: &ArcSwap<BTreeMap<ShardId, T>>, id: ShardId, value:
 }
 
 impl LocalShards {
-    /// Creates an empty set of shards.
+    /// Creates an empty set of shards, whose state has no memory limit.
     pub fn new(image: Arc<Image<Cluster>>) -> Self {
-        let served = ServingState { down_broker: AtomicI32::new(NO_BROKER), ..ServingState::default() };
-        Self { image, served: Arc::new(served) }
+        Self::within(image, StateMemory::new(usize::MAX))
+    }
+
+    /// Creates an empty set of shards, whose state is admitted against `memory`.
+    pub fn within(image: Arc<Image<Cluster>>, memory: Arc<StateMemory>) -> Self {
+        let (down_broker, ledger) = (AtomicI32::new(NO_BROKER), Arc::new(Ledger::new(memory)));
+        Self { image, served: Arc::new(ServingState { down_broker, ledger, ..ServingState::default() }) }
+    }
+
+    pub(crate) fn ledger(&self) -> &Arc<Ledger> {
+        &self.served.ledger
     }
 
     /// Returns shard 0.

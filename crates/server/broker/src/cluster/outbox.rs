@@ -14,6 +14,7 @@ use klamm_cluster::{Cluster, Command, Effect, EffectKind, OFFSETS_PER_RESERVATIO
 use klamm_env::{Backoff, Clock, LogLimit, watch};
 use klamm_model::{Bug, Epoch, Offset, PartitionId, ProducerId, ShardId, StorageClass, TopicId, planted};
 use klamm_partition::Command as PartitionCommand;
+use klamm_protocol::ErrorCode;
 use klamm_shard::{Ack, ShardError, ShardState};
 use tokio::{sync::Notify, task::JoinHandle};
 
@@ -21,6 +22,7 @@ use crate::{
     Broker, LocalShards,
     cluster::effects::{EffectError, check_not_full, create_partition_commands},
     produce::producer_ids::ProducerIds,
+    request::errors,
 };
 
 /// The maximum time that a request waits for the effects that it caused. It outlasts a failover, and ends before clients give up at 30 s.
@@ -43,6 +45,25 @@ fn is_deferrable_cleanup(image: &Cluster, effect: &Effect) -> bool {
     // A late `Forget` is safe: a partition that has since moved back to the shard rejects it by its move number.
     let frees_space = matches!(effect.kind, EffectKind::DropTopic | EffectKind::DropPartitions(_));
     frees_space && effect.shard.is_homed() && image.lacks_quorum(effect.shard)
+}
+
+/// The reason why [`Broker::change_topic`] has no reply.
+#[derive(Debug)]
+pub(crate) enum TopicChangeError {
+    /// A limit has refused the change, with this error for the client.
+    Refused((ErrorCode, String)),
+    /// The change may have been made.
+    Shard(ShardError),
+}
+
+impl TopicChangeError {
+    /// Returns the error for the client. `doubt` says what may have happened.
+    pub(crate) fn or_timed_out(self, doubt: &str) -> (ErrorCode, String) {
+        match self {
+            Self::Refused(refusal) => refusal,
+            Self::Shard(_) => errors::timed_out(doubt),
+        }
+    }
 }
 
 /// The handle of the outbox's task. Dropping it aborts the task.
@@ -375,9 +396,13 @@ impl Broker {
         self: &Arc<Self>,
         topic: TopicId,
         command: Command,
-    ) -> Result<Reply, ShardError> {
+    ) -> Result<Reply, TopicChangeError> {
+        let claim = self
+            .admit_topic_change(&command)
+            .map_err(|error| TopicChangeError::Refused(self.refuse_state(&error)))?;
         let broker = Arc::clone(self);
         let change = tokio::spawn(async move {
+            let _claim = claim;
             let (cluster, tasks) = (broker.local_shards.cluster()?, broker.controller_tasks()?);
             let reply = match cluster.submit_one(command).await {
                 Ok(reply) => reply,
@@ -394,7 +419,7 @@ impl Broker {
             broker.followers.await_propagation(cluster.durable()).await;
             Ok(reply)
         });
-        change.await.unwrap_or(Err(ShardError::NotServing))
+        change.await.unwrap_or(Err(ShardError::NotServing)).map_err(TopicChangeError::Shard)
     }
 }
 

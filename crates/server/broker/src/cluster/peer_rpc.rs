@@ -282,6 +282,12 @@ impl Broker {
                 serve(calls::ReadShareOffer, input, |request| Box::pin(self.handle_read_share_offer(request)))
                     .await
             }
+            Kind::MeasureNames => {
+                serve(calls::MeasureNames, input, |names| {
+                    ready(Ok(klamm_peer::Repeated(self.measure_names(&names.0))))
+                })
+                .await
+            }
             Kind::CopyHistory => {
                 serve(calls::CopyHistory, input, |age_ms| ready(Ok(self.handle_copy_history(age_ms)))).await
             }

@@ -17,6 +17,8 @@ pub(crate) type TopicError = (ErrorCode, String);
 /// The maximum number of partitions of one topic. The response must fit in a frame, and the record in a journal entry.
 pub(crate) const PARTITIONS_MAX: i32 = 100_000;
 
+pub(crate) const MAY_BE_CREATED: &str = "the topic may have been created";
+
 fn create_error(name: &TopicName, error: &CreateError) -> TopicError {
     match error {
         CreateError::Exists => (ErrorCode::TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists.")),
@@ -173,9 +175,9 @@ impl Broker {
     /// Creates a topic. When this returns, its partitions accept batches.
     pub(crate) async fn create_topic(self: &Arc<Self>, new: NewTopic) -> Result<(), TopicError> {
         let (name, id) = (new.name.clone(), new.id);
-        let failed = |_| errors::timed_out("the topic may have been created");
-        self.add_missing_pool_shards(new.pool()).await.map_err(failed)?;
-        create_reply_to_result(&name, self.change_topic(id, Command::CreateTopic(new)).await.map_err(failed)?)
+        self.add_missing_pool_shards(new.pool()).await.map_err(|_| errors::timed_out(MAY_BE_CREATED))?;
+        let reply = self.change_topic(id, Command::CreateTopic(new)).await;
+        create_reply_to_result(&name, reply.map_err(|error| error.or_timed_out(MAY_BE_CREATED))?)
     }
 
     /// Deletes a topic and its data.

@@ -7,7 +7,8 @@ use std::{
 };
 
 use klamm_cluster::{
-    BrokerStatus, Command, ConfigError, ConfigOwner, ConfigsChange, Reply, Topic, topic_config::Configs,
+    BrokerStatus, Command, ConfigChange, ConfigError, ConfigOwner, ConfigsChange, Reply, Topic,
+    topic_config::{Configs, EXPORT_OWNER, ICEBERG_MODE},
 };
 use klamm_model::{BrokerId, TopicName};
 use klamm_protocol::{ErrorCode, Str, Uuid};
@@ -15,8 +16,8 @@ use klamm_protocol::{ErrorCode, Str, Uuid};
 use crate::{
     auth::authorizer::{Operation, Resource},
     cluster::mover,
-    config::dead_letter_owner,
     config::entries::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC},
+    config::{dead_letter_owner, export_owner, topic_configs::reject_internal_keys},
     observability::{audit, loggers, telemetry},
     request::{context::Incoming, errors, occurrences::Occurrences},
 };
@@ -265,6 +266,11 @@ async fn alter_owner_configs(
     let failed = |error| (errors::shard_error_code(&error), "it may have been changed; try again".to_owned());
     let cluster = broker.local_shards.cluster().map_err(failed)?;
     let before = broker.local_shards.image.load().configs_of(&owner);
+    if let (ConfigOwner::Group(_), Ok(after)) =
+        (&owner, broker.local_shards.image.load().configs_after(&owner, &change))
+    {
+        broker.admit_group_configs(&owner, &after).map_err(|error| broker.refuse_state(&error))?;
+    }
     match cluster.submit_one(Command::Configure { owner: owner.clone(), change }).await.map_err(failed)? {
         Reply::Configured(Ok(())) => {
             match &owner {
@@ -279,6 +285,39 @@ async fn alter_owner_configs(
         }
         _ => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),
     }
+}
+
+/// Checks what a change of a topic's configuration starts or costs. Returns the change with the owner of a new export.
+fn admit_topic_change(
+    incoming: &Incoming,
+    topic: &Topic,
+    mut change: ConfigsChange,
+) -> Result<ConfigsChange, Refusal> {
+    let names: Vec<&String> = match &change {
+        ConfigsChange::Replace(configs) => configs.keys().collect(),
+        ConfigsChange::Incremental(changes) => changes.iter().map(|(name, _)| name).collect(),
+    };
+    reject_internal_keys(names.iter().copied())?;
+    let (broker, names_mode) = (&incoming.broker, names.iter().any(|name| *name == ICEBERG_MODE));
+    // The state machine reports an invalid change.
+    let Ok((after, class)) = broker.local_shards.image.load().topic_configs_after(topic.id, &change) else {
+        return Ok(change);
+    };
+    if !crate::iceberg::is_exported(&topic.configs) {
+        broker.require_export_support(&after)?;
+    }
+    broker.admit_topic_configs(topic, &after, class).map_err(|error| broker.refuse_state(&error))?;
+    if let Some(owner) =
+        export_owner::after_change(incoming, topic.name.as_str(), &topic.configs, &after, names_mode)?
+    {
+        match &mut change {
+            ConfigsChange::Replace(configs) => drop(configs.insert(EXPORT_OWNER.to_owned(), owner)),
+            ConfigsChange::Incremental(changes) => {
+                changes.push((EXPORT_OWNER.to_owned(), ConfigChange::Set(owner)))
+            }
+        }
+    }
+    Ok(change)
 }
 
 async fn alter_topic(
@@ -298,11 +337,7 @@ async fn alter_topic(
             return Err(refusal);
         }
     }
-    if !crate::iceberg::is_exported(&topic.configs)
-        && let Ok((after, _)) = broker.local_shards.image.load().topic_configs_after(topic.id, &change)
-    {
-        broker.require_export_support(&after)?;
-    }
+    let change = admit_topic_change(incoming, topic, change)?;
     let result = if validate_only {
         broker.local_shards.image.load().topic_configs_after(topic.id, &change).map(drop)
     } else {

@@ -1,7 +1,6 @@
-//! The user on whose behalf a group's dead letters are written: the last user who set the dead-letter topic or enabled record copying.
+//! The [`Owner`](crate::Owner) of a group's dead letters: the last user who set the dead-letter topic or enabled record copying.
 //!
-//! The owner is an entry in the group's stored configuration that clients can neither see nor change. A configuration has no owner if it
-//! was written without ACLs, or below [`FormatLevel::DEAD_LETTER_OWNERS`]. Its dead letters are then written without further checks.
+//! The owner is an entry in the group's stored configuration that clients can neither see nor change.
 
 use klamm_cluster::{ConfigChange, ConfigsChange, topic_config::Configs};
 use klamm_model::FormatLevel;
@@ -70,7 +69,9 @@ fn owner_after_change(
         let reason = "Copying records into dead letters needs the right Read on the group.".to_owned();
         return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, reason));
     }
-    let level = incoming.broker.local_shards.image.load().format_level();
-    let is_recorded = incoming.broker.authorizer.has_acls() && level >= FormatLevel::DEAD_LETTER_OWNERS;
-    Ok(is_recorded.then(|| format!("{} {}", incoming.peer.ip(), incoming.principal.to_text())))
+    Ok(incoming.broker.new_owner_since(
+        FormatLevel::DEAD_LETTER_OWNERS,
+        &incoming.principal,
+        incoming.peer.ip(),
+    ))
 }

@@ -1,9 +1,6 @@
 //! The effective settings of a share group, from its own configuration and the broker's.
 
-use std::{
-    net::{Ipv4Addr, SocketAddr},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use klamm_cluster::topic_config::Configs;
 use klamm_group::DeliveryRules;
@@ -14,7 +11,7 @@ use super::group_keys::{
     SHARE_OFFSET_RESET, SHARE_RECORD_LOCKS_MAX, SHARE_RENEW_ENABLE, SHARE_SESSION_TIMEOUT,
     SHARE_SESSIONS_MAX, setting,
 };
-use crate::{Broker, Operation, Principal, Resource};
+use crate::{Broker, Operation, Owner, Resource};
 
 /// The first level of `share.version` that supports dead-letter topics.
 const DEAD_LETTERS_SHARE_VERSION_MIN: i16 = 2;
@@ -43,10 +40,10 @@ impl DeadLetterTopic {
     /// Whether the owner of the dead letters currently may perform the operation on a topic. True if there is no owner. A denial is written
     /// to the audit log.
     pub(crate) fn authorize_owner(&self, broker: &Broker, operation: Operation, topic: &str) -> bool {
-        let Some(owner) = self.group_configs.get(DEAD_LETTER_OWNER_KEY) else { return true };
-        let (ip, principal) = owner.split_once(' ').unwrap_or_default();
-        let address = SocketAddr::new(ip.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0);
-        broker.authorize(&Principal::from_text(principal), address, operation, Resource::Topic(topic))
+        let owner = self.group_configs.get(DEAD_LETTER_OWNER_KEY);
+        owner.is_none_or(|owner| {
+            broker.authorize_owner(&Owner::parse(owner), operation, Resource::Topic(topic)).is_ok()
+        })
     }
 }
 

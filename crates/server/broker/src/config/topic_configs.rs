@@ -1,11 +1,14 @@
 //! The configurations of topics as DescribeConfigs and CreateTopics report them: each value with its source.
 
-use klamm_cluster::topic_config::{CONFIGS, Config, Configs, REPLICATION_FACTOR, STORAGE_CLASS, ValueType};
+use klamm_cluster::topic_config::{
+    CONFIGS, Config, Configs, INTERNAL_KEYS, InvalidConfigs, REPLICATION_FACTOR, STORAGE_CLASS, ValueType,
+};
 use klamm_model::StorageClass;
+use klamm_protocol::ErrorCode;
 
 use crate::{
     Tunables,
-    config::entries::{ConfigRow, ConfigType, SOURCE_DEFAULT, SOURCE_TOPIC, Setting, synonyms},
+    config::entries::{ConfigRow, ConfigType, Refusal, SOURCE_DEFAULT, SOURCE_TOPIC, Setting, synonyms},
 };
 
 fn kind(value_type: &ValueType) -> ConfigType {
@@ -93,4 +96,12 @@ pub(crate) fn defaults_without_broker_key(settings: &[Setting]) -> impl Iterator
 /// Returns the storage class that a topic's configurations set, or else `default`.
 pub(crate) fn storage_class(overrides: &Configs, default: StorageClass) -> StorageClass {
     overrides.get(STORAGE_CLASS).and_then(|name| StorageClass::parse(name)).unwrap_or(default)
+}
+
+/// Fails if a client names an entry that only brokers may set.
+pub(crate) fn reject_internal_keys<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), Refusal> {
+    match names.find(|name| INTERNAL_KEYS.contains(&name.as_str())) {
+        Some(name) => Err((ErrorCode::INVALID_CONFIG, InvalidConfigs::UnknownName(name.clone()).to_string())),
+        None => Ok(()),
+    }
 }

@@ -8,7 +8,7 @@ use klamm_model::{ShardId, StorageClass, TopicId};
 use klamm_partition::{MovePhase, Transactions};
 use klamm_protocol::ErrorCode;
 use klamm_shard::{
-    Fetched, PartitionRead, PartitionView, ReadError, ReadLimits, Watermarks, read_partitions,
+    Fetched, PartitionRead, PartitionView, ReadError, ReadLimits, Watermarks, reserve_and_read_partitions,
 };
 
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
         requested::{FetchParams, RequestedPartitions},
         result::PartitionResult,
     },
-    request::{context::Incoming, errors},
+    request::{context::Incoming, errors, response_memory::ResponseLease},
 };
 
 /// The limit on the bytes of a response that come from storage, as opposed to batches that are already in memory. The response pins these
@@ -28,6 +28,9 @@ use crate::{
 /// cheaper: data that is still in the CPU cache costs half as much to send. Kafka's clients request the remainder in their next fetch, with
 /// other partitions first.
 pub(crate) const STORAGE_READ_BYTES_MAX: usize = 4 << 20;
+
+/// The least memory that is reserved for a read whose size is not known in advance. It is the usual limit of a batch.
+pub(crate) const UNPLANNED_READ_BYTES_MIN: usize = 1 << 20;
 
 /// The uncompressed bytes that a filtered read scans, divided among its partitions.
 const FILTER_SCAN_BYTES_MAX: usize = 32 << 20;
@@ -163,8 +166,14 @@ impl<'a> FetchReader<'a> {
     pub(super) async fn read(&self) -> ReadOutput {
         let count = self.found.len();
         let mut output = ReadOutput::with_capacity(count);
+        let bytes_max = self.params.bytes_max.min(self.incoming.await_response_allowance().await);
         let mut remaining =
-            ReadLimits { stored_bytes: STORAGE_READ_BYTES_MAX, ..ReadLimits::from(self.params.bytes_max) };
+            ReadLimits { stored_bytes: STORAGE_READ_BYTES_MAX, ..ReadLimits::from(bytes_max) };
+        // The caller charges the finished response.
+        let mut lease = self.incoming.response_lease();
+        if self.selection.is_some() {
+            lease.add(self.incoming, bytes_max.clamp(UNPLANNED_READ_BYTES_MIN, STORAGE_READ_BYTES_MAX));
+        }
         for first in (0..count).step_by(CHUNK_PARTITIONS_MAX) {
             let chunk = first..count.min(first + CHUNK_PARTITIONS_MAX);
             let (reads, states) = self.plan(chunk.clone());
@@ -174,7 +183,15 @@ impl<'a> FetchReader<'a> {
                 }
                 None => {
                     let at_least_one = output.volumes.is_empty();
-                    let fetched = self.read_watched(&reads, remaining, at_least_one).await;
+                    let fetched = loop {
+                        match self.read_watched(&reads, remaining, at_least_one, &mut lease).await {
+                            Some(fetched) => break fetched,
+                            None => {
+                                remaining.bytes =
+                                    remaining.bytes.min(self.incoming.await_response_allowance().await)
+                            }
+                        }
+                    };
                     fetched.into_iter().map(|fetched| Ok(without_empty_batches(fetched?))).collect()
                 }
             };
@@ -185,13 +202,22 @@ impl<'a> FetchReader<'a> {
     }
 
     /// Reads partitions, and records any wait for a store. A broker that has withdrawn gives up, so that the client finds the new leader.
+    /// Returns None if the response must wait for memory.
     async fn read_watched(
         &self,
         reads: &[PartitionRead<'_>],
         limits: ReadLimits,
         at_least_one: bool,
-    ) -> Vec<Result<Fetched, ReadError>> {
-        let mut read = pin!(read_partitions(reads, limits.bytes, limits.stored_bytes, at_least_one));
+        lease: &mut ResponseLease,
+    ) -> Option<Vec<Result<Fetched, ReadError>>> {
+        let mut reserve = |bytes| lease.try_add(self.incoming, bytes);
+        let mut read = pin!(reserve_and_read_partitions(
+            reads,
+            limits.bytes,
+            limits.stored_bytes,
+            at_least_one,
+            &mut reserve
+        ));
         if let Poll::Ready(results) =
             std::future::poll_fn(|context| Poll::Ready(read.as_mut().poll(context))).await
         {
@@ -204,12 +230,12 @@ impl<'a> FetchReader<'a> {
         loop {
             if let Ok(results) = tokio::time::timeout(WITHDRAWAL_CHECK_INTERVAL, read.as_mut()).await {
                 wait.has_succeeded =
-                    !results.iter().any(|result| matches!(result, Err(ReadError::Storage(_))));
+                    !results.iter().flatten().any(|result| matches!(result, Err(ReadError::Storage(_))));
                 replicas_wait.iter_mut().for_each(|wait| wait.has_succeeded = true);
                 return results;
             }
             if broker.local_shards.condition().unreliable.contains(&broker.config.id) {
-                return vec![Err(ReadError::Dropped); reads.len()];
+                return Some(vec![Err(ReadError::Dropped); reads.len()]);
             }
         }
     }

@@ -20,6 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{CoordinatorRequest, notices::NoticeLog};
 use crate::{
     groups::coordinators::{Coordinators, submit_group_command},
+    limits::{error::LimitError, groups::GroupAdmission},
     offsets_topic,
 };
 
@@ -45,7 +46,7 @@ impl TopicLookup for ClusterTopics {
 struct OutputExecutor {
     env: Env,
     shard: Shard<Coordinators>,
-    waiting: HashMap<RequestToken, oneshot::Sender<GroupResponse>>,
+    waiting: HashMap<RequestToken, oneshot::Sender<Result<GroupResponse, LimitError>>>,
     last_token: u64,
     writes: FuturesOrdered<PendingWrite>,
     notices: NoticeLog,
@@ -58,7 +59,7 @@ impl OutputExecutor {
                 Output::Respond(token, response) => {
                     if let Some(reply) = self.waiting.remove(&token) {
                         // The requester may have gone away, which is not an error.
-                        let _ = reply.send(response);
+                        let _ = reply.send(Ok(response));
                     }
                 }
                 Output::Submit(ticket, mut command) => {
@@ -89,6 +90,7 @@ pub(super) async fn run(
     image: Arc<Image<Coordinators>>,
     cluster: Arc<Image<Cluster>>,
     config: GroupConfig,
+    mut admission: GroupAdmission,
     mut requests: mpsc::Receiver<CoordinatorRequest>,
 ) {
     // Once the shard has stopped, this task exits, and further requests fail on the closed channel.
@@ -108,8 +110,13 @@ pub(super) async fn run(
             writes: FuturesOrdered::new(),
             notices: NoticeLog::new(),
         };
+        admission.measure(&coordinator);
         executor.perform(outputs).await;
         loop {
+            if admission.next_measurement() == Some(Duration::ZERO) {
+                admission.measure(&coordinator);
+            }
+            let measurement = admission.next_measurement();
             let wait = coordinator.deadline_ms().map_or(Duration::from_secs(3600), |deadline| {
                 Duration::from_millis(deadline.saturating_sub(now_ms()))
             });
@@ -137,9 +144,20 @@ pub(super) async fn run(
                         continue;
                     }
                 },
-                () = tokio::time::sleep(wait) => Event::Tick,
+                () = tokio::time::sleep(measurement.map_or(wait, |due| due.min(wait))) => match measurement {
+                    Some(due) if due < wait => continue,
+                    _ => Event::Tick,
+                },
             };
             coordinator.set_topics(Topics::new(ClusterTopics(cluster.load())));
+            // Only a request can be refused, and it is the newest one.
+            if let Err(error) = admission.admit(&coordinator, &event) {
+                let _ = executor
+                    .waiting
+                    .remove(&RequestToken(executor.last_token))
+                    .map(|reply| reply.send(Err(error)));
+                continue;
+            }
             let outputs = coordinator.step(event, now_ms());
             executor.perform(outputs).await;
         }

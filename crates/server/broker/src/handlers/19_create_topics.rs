@@ -3,7 +3,7 @@
 
 use klamm_cluster::{
     NewTopic,
-    topic_config::{Configs, REPLICATION_FACTOR},
+    topic_config::{Configs, EXPORT_OWNER, REPLICATION_FACTOR},
 };
 use klamm_model::BrokerId;
 use klamm_protocol::{
@@ -15,7 +15,11 @@ use klamm_security::Quota;
 use crate::{
     auth::authorizer::{Operation, Resource},
     cluster::{forks::Fork, topics::TopicError},
-    config::{entries::ConfigRow, topic_configs},
+    config::{
+        entries::ConfigRow,
+        export_owner,
+        topic_configs::{self, reject_internal_keys},
+    },
     observability::audit,
     request::{
         context::{Incoming, NoResponse},
@@ -65,6 +69,7 @@ async fn create(
         };
         configs.insert(config.name.to_string(), value.to_string());
     }
+    reject_internal_keys(configs.keys())?;
     let fork = Fork::extract(incoming, &mut configs)?;
     // A fork puts records into the new topic, which the Create permission alone does not allow.
     if fork.is_some() && !incoming.authorize(Operation::Write, Resource::Topic(&topic.name)) {
@@ -80,6 +85,8 @@ async fn create(
     let class = fork.as_ref().map_or(broker.config.storage_class, Fork::class);
     let mut plan = broker.plan_topic(&topic.name, partitions, configs.clone(), class)?;
     broker.require_export_support(&plan.configs)?;
+    let owner = export_owner::after_change(incoming, &topic.name, &Configs::new(), &plan.configs, true)?;
+    plan.configs.extend(owner.map(|owner| (EXPORT_OWNER.to_owned(), owner)));
     let assigned = topic.assignments.first().map(|assignment| assignment.broker_ids.len());
     let factor = assigned.or(usize::try_from(topic.replication_factor).ok());
     if let Some(factor) = factor
@@ -98,6 +105,7 @@ async fn create(
     broker.check_name_not_reserved(&plan.name)?;
     if validate_only {
         broker.check_name_available(&plan.name)?;
+        broker.admit_topic(&plan).map_err(|error| broker.refuse_state(&error))?;
     } else {
         if incoming.has_quota(Quota::Mutations) {
             // Check the name first, so that a client that only ensures that a topic exists gets TOPIC_ALREADY_EXISTS and is not throttled.

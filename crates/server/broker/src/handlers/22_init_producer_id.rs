@@ -65,6 +65,8 @@ async fn init_transactional_id(
     if !(1..=incoming.broker.tunables().transaction_timeout_max_ms).contains(&timeout_ms) {
         return Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT);
     }
+    let admitted = incoming.broker.coordinator_shard(id)?.admit_transactional_id(id);
+    admitted.map_err(|error| incoming.broker.refuse_state(&error).0)?;
     let previous = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let previous = (previous.id >= 0).then_some(previous);
     match incoming

@@ -82,20 +82,26 @@ async fn add_partitions(
         broker.check_new_replica_list(&topic, list)?;
     }
     if validate_only {
-        return Ok(());
+        let change = Command::AddPartitions { topic: topic.id, total: requested.count, assigned: None };
+        return broker.admit_topic_change(&change).map(drop).map_err(|error| broker.refuse_state(&error));
     }
     incoming.check_mutation_quota()?;
-    let failed = |_| errors::timed_out("the partitions may have been created");
+    let doubt = "the partitions may have been created";
     let assignment = match &requested.assignments {
         Some(lists) => {
             let lists: Vec<_> = lists.iter().map(|list| list.broker_ids.clone()).collect();
-            Some(broker.choose_shards_for_replicas(topic.pool(), lists).await.map_err(failed)?)
+            Some(
+                broker
+                    .choose_shards_for_replicas(topic.pool(), lists)
+                    .await
+                    .map_err(|_| errors::timed_out(doubt))?,
+            )
         }
         None => None,
     };
     let shards = assignment.as_ref().map(|assignment| assignment.shards.clone());
     let change = Command::AddPartitions { topic: topic.id, total: requested.count, assigned: shards };
-    match broker.change_topic(topic.id, change).await.map_err(failed)? {
+    match broker.change_topic(topic.id, change).await.map_err(|error| error.or_timed_out(doubt))? {
         Reply::PartitionsAdded(result) => {
             result.map_err(refused)?;
             incoming.charge(Quota::Mutations, f64::from(requested.count) - topic.partitions.len() as f64);

@@ -89,10 +89,9 @@ async fn heartbeat<'a>(
         )
         .await?;
     }
-    match groups
-        .ask(move |token| Event::ConsumerHeartbeat(token, heartbeat))
-        .await
-        .map_err(|code| (code, None))?
+    match broker
+        .ask_coordinator(&request.group_id, move |token| Event::ConsumerHeartbeat(token, heartbeat))
+        .await?
     {
         GroupResponse::ConsumerHeartbeat(Ok(progress)) => Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(member.into()),

@@ -77,11 +77,10 @@ async fn heartbeat(
     }
     let heartbeat = Box::new(streams::request::convert(incoming, request).map_err(invalid)?);
     let config = heartbeat.config.clone();
-    let shard = incoming.broker.coordinator_shard(&request.group_id).map_err(|code| (code, None))?;
-    match shard
-        .ask(move |token| Event::StreamsHeartbeat(token, heartbeat))
-        .await
-        .map_err(|code| (code, None))?
+    match incoming
+        .broker
+        .ask_coordinator(&request.group_id, move |token| Event::StreamsHeartbeat(token, heartbeat))
+        .await?
     {
         GroupResponse::StreamsHeartbeat(Ok(response)) => Ok(success(incoming, request, &config, response)),
         GroupResponse::StreamsHeartbeat(Err(refusal)) => {

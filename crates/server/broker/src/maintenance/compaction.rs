@@ -113,6 +113,8 @@ impl Broker {
     async fn compaction_loop(self: Arc<Self>, schedules: Arc<Mutex<SchedulesByShard>>) {
         loop {
             self.await_compaction_backoff().await;
+            // The next round repeats a step that failed.
+            let _ = self.separate_forks().await;
             let mut schedules = schedules.lock().await;
             *schedules = self.refresh_schedules(std::mem::take(&mut schedules));
             for (id, partitions) in schedules.iter_mut() {

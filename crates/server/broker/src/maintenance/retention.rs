@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use klamm_cluster::{Cluster, Topic};
-use klamm_model::{Bug, PartitionId, ShardId, planted};
+use klamm_model::{Bug, PartitionId, ShardId, StorageClass, planted};
 use klamm_partition::{Command, Reply};
 use klamm_shard::{Ack, Image, Keep, Partitions};
 use tokio::task::JoinHandle;
@@ -15,7 +15,7 @@ use crate::{Broker, LogConfig, PartitionShard, iceberg::Cleanup};
 /// The maximum number of `MoveLogStart` commands in one submission to a shard.
 const LOG_START_MOVES_PER_SUBMIT_MAX: usize = 128;
 
-/// While a disk is full, retention runs this often, regardless of the configured interval.
+/// While a disk or the storage class `memory` is full, retention runs this often, regardless of the configured interval.
 const FULL_DISK_RETENTION_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The background task that applies retention. Dropping this handle aborts it.
@@ -30,7 +30,9 @@ impl Retention {
                 let step = remaining.min(FULL_DISK_RETENTION_INTERVAL);
                 tokio::time::sleep(step).await;
                 remaining -= step;
-                if remaining.is_zero() || broker.is_disk_full() {
+                if remaining.is_zero()
+                    || broker.local_shards.shards().values().any(|shard| shard.view.is_disk_full())
+                {
                     broker.apply_retention().await;
                     broker.seal_journals_to_free_disk().await;
                     remaining = interval;
@@ -56,7 +58,9 @@ fn retention_limits(log: &LogConfig, now_ms: Option<i64>) -> Option<Keep> {
 impl Broker {
     /// Returns true if any shard of this broker rejects records because its disk is full.
     pub(crate) fn is_disk_full(&self) -> bool {
-        self.local_shards.shards().values().any(|shard| shard.view.is_disk_full())
+        let image = self.local_shards.image.load();
+        let is_on_disk = |id: &ShardId| image.class_of(*id) != Some(StorageClass::Memory);
+        self.local_shards.shards().iter().any(|(id, shard)| shard.view.is_disk_full() && is_on_disk(id))
     }
 
     /// Seals the journals that hold deleted records on a full disk. Only sealed records can be freed, and a journal is normally sealed once

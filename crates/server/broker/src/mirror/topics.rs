@@ -9,7 +9,7 @@ use klamm_model::{LevelTooLow, Offset, PartitionId, TopicId};
 use klamm_shard::{Ack, ShardError};
 
 use super::Host;
-use crate::config::topic_configs;
+use crate::{cluster::outbox::TopicChangeError, config::topic_configs};
 
 /// The maximum number of commands in one submission to shard 0.
 const COMMANDS_PER_SUBMIT_MAX: usize = 500;
@@ -106,7 +106,8 @@ impl Host {
         match self.0.change_topic(topic, Command::AddPartitions { topic, total, assigned: None }).await {
             Ok(Reply::PartitionsAdded(_)) => Ok(()),
             Ok(other) => reply_to_result(other),
-            Err(error) => Err(error.into()),
+            Err(TopicChangeError::Refused((_, message))) => Err(ChangeError::TopicRefused(message)),
+            Err(TopicChangeError::Shard(error)) => Err(error.into()),
         }
     }
 

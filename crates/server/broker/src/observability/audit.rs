@@ -6,7 +6,7 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-use klamm_cluster::{ConfigOwner, NewTopic, Topic};
+use klamm_cluster::{ConfigOwner, NewTopic, Topic, topic_config::INTERNAL_KEYS};
 use klamm_model::BrokerId;
 use klamm_partition::TransactionEnd;
 use klamm_protocol::{
@@ -411,8 +411,9 @@ pub(crate) fn quotas_changed(incoming: &Incoming, entry: &RequestEntryData<'_>) 
 
 /// Formats the differences between two configurations, as in `retention.ms=1000, cleanup.policy=(default)`. Returns None if they are equal.
 fn config_diff(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> Option<String> {
-    let set = after.iter().filter(|(name, value)| before.get(*name) != Some(value));
-    let unset = before.keys().filter(|name| !after.contains_key(*name));
+    let is_shown = |name: &String| !INTERNAL_KEYS.contains(&name.as_str());
+    let set = after.iter().filter(|(name, value)| before.get(*name) != Some(value) && is_shown(name));
+    let unset = before.keys().filter(|name| !after.contains_key(*name) && is_shown(name));
     let set = set.map(|(name, value)| format!("{name}={value}"));
     let all: Vec<String> = set.chain(unset.map(|name| format!("{name}=(default)"))).collect();
     Some(all.join(", ")).filter(|all| !all.is_empty())

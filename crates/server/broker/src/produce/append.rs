@@ -6,13 +6,14 @@
 use std::{collections::BTreeMap, future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use futures_util::future::join_all;
-use klamm_model::{PartitionId, ShardId};
+use klamm_env::StateKind;
+use klamm_model::{PartitionId, ShardId, StorageClass};
 use klamm_partition::{Command, ProduceError, Reply};
 use klamm_protocol::{
     ErrorCode,
     produce::{PartitionProduceResponse, TopicProduceResponse},
 };
-use klamm_shard::{Ack, ShardError};
+use klamm_shard::{Ack, PRODUCER_BYTES, ShardError};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -242,11 +243,33 @@ pub(super) fn apply_reply(
                 // An earlier reservation failed or has not finished.
                 reserve_offsets_in_background(broker, partition);
             }
-            let (error_code, message) = errors::produce_error(error);
+            let (error_code, mut message) = errors::produce_error(error);
+            if let Some((kind, bytes)) = exhausted_memory(broker, partition, error) {
+                message =
+                    broker.refuse_state(&broker.local_shards.ledger().memory.refusal(kind, bytes).into()).1;
+            }
             response.error_code = error_code;
             response.error_message = Some(message.into());
         }
         _ => response.error_code = ErrorCode::KAFKA_STORAGE_ERROR,
+    }
+}
+
+/// Returns the kind and the size of the state that did not fit, if that is why a shard has refused a batch.
+fn exhausted_memory(
+    broker: &Broker,
+    partition: PartitionId,
+    error: ProduceError,
+) -> Option<(StateKind, usize)> {
+    let image = broker.local_shards.image.load();
+    match error {
+        ProduceError::TooManyProducers => Some((StateKind::Producers, PRODUCER_BYTES)),
+        ProduceError::Full
+            if image.class_of(image.partition(partition)?.shard) == Some(StorageClass::Memory) =>
+        {
+            Some((StateKind::MemoryRecords, 1))
+        }
+        _ => None,
     }
 }
 

@@ -78,6 +78,7 @@ impl Broker {
                 false => i64::MAX,
             },
             foreign_producer: false,
+            refuses_new_producer: false,
             transaction: None,
         });
         let reply =

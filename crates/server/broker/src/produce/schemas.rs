@@ -30,6 +30,8 @@ const CACHED_SCHEMAS_MAX: usize = 32;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The deadline is checked once per this many examined records, to avoid reading the clock for each.
 const RECORDS_PER_CLOCK_READ: usize = 32;
+/// A larger key or value can take seconds, so the deadline is checked before each.
+const CHEAP_RECORD_BYTES_MAX: usize = 1 << 10;
 
 /// This broker's view of the schema registry, with the request's context for validating against it.
 #[derive(Clone, Copy)]
@@ -149,7 +151,11 @@ impl<'a> BatchSchemaCheck<'a> {
         if self.may_lag || self.is_timed_out || self.record_errors.len() == BAD_RECORDS_MAX {
             return;
         }
-        if self.examined.is_multiple_of(RECORDS_PER_CLOCK_READ) {
+        let is_large = [record.key, record.value]
+            .into_iter()
+            .flatten()
+            .any(|payload| payload.len() > CHEAP_RECORD_BYTES_MAX);
+        if is_large || self.examined.is_multiple_of(RECORDS_PER_CLOCK_READ) {
             self.is_timed_out = self.view.is_timed_out();
         }
         self.examined += 1;

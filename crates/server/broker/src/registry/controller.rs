@@ -151,7 +151,12 @@ impl Broker {
         command: Command,
     ) -> Result<RegistryDecision, ControllerCallError> {
         let cluster = self.local_shards.cluster().map_err(|_| ControllerCallError::ControllerChanged)?;
+        let claim = match self.admit_registry_command(&command).await {
+            Ok(claim) => claim,
+            Err(error) => return Ok(RegistryDecision::Refused(self.refuse_state(&error).1)),
+        };
         let reply = cluster.submit_one(klamm_cluster::Command::Registry(command)).await;
+        drop(claim);
         Ok(match reply? {
             Reply::Registry { outcome, revision } => {
                 self.followers.await_propagation(cluster.durable()).await;

@@ -4,7 +4,10 @@
 use std::{
     fmt::Display,
     net::SocketAddr,
-    sync::{Arc, atomic::AtomicU64},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -47,6 +50,7 @@ use crate::{
         listener::{Endpoint, INTERNAL_ADDRESS},
         private_api::{Caller, PrivateApi},
         quotas::MutedUntil,
+        response_memory::{UNCOUNTED_RESPONSE_BYTES_MAX, frame_bytes},
         restoring,
     },
     share::sessions::ConnectionShareSessions,
@@ -225,6 +229,26 @@ async fn route_request(incoming: &Incoming) -> CompletedRequest {
     }
 }
 
+/// Routes a request. If a large response to a read does not fit into the memory for responses, it is built again once it does.
+async fn route_within_memory(incoming: &Incoming) -> CompletedRequest {
+    loop {
+        let completed = route_request(incoming).await;
+        let is_large = matches!(&completed.action, ResponseAction::Frame(frame) if frame_bytes(frame) > UNCOUNTED_RESPONSE_BYTES_MAX);
+        if !is_large || !is_repeatable(incoming.api) || incoming.response_allowance().is_some() {
+            return completed;
+        }
+        drop(completed);
+        incoming.await_response_allowance().await;
+    }
+}
+
+/// Returns whether handling a request twice has no further effect.
+fn is_repeatable(api: ApiKey) -> bool {
+    matches!(api, ApiKey::Metadata | ApiKey::OffsetFetch)
+        || api.name().starts_with("List")
+        || api.name().contains("Describe")
+}
+
 /// Routes a request about delegation tokens. Only the client's own broker knows how the client logged in.
 async fn route_token_request(incoming: &Incoming) -> CompletedRequest {
     let routed = async {
@@ -243,7 +267,7 @@ async fn handle_request(incoming: &Incoming) -> ResponseAction {
         tokio::time::sleep(wait).await;
     }
     let started = broker.env.clock.monotonic();
-    let completed = if let Some(reason) = restoring::refusal(incoming) {
+    let mut completed = if let Some(reason) = restoring::refusal(incoming) {
         CompletedRequest { action: ResponseAction::Close(reason), error: ErrorCode::BROKER_NOT_AVAILABLE }
     } else if matches!(incoming.api, ApiKey::Produce | ApiKey::Fetch) {
         // These need no routing, whose large future would be copied for each request.
@@ -251,8 +275,11 @@ async fn handle_request(incoming: &Incoming) -> ResponseAction {
     } else if delegation_tokens::APIS.contains(&incoming.api) {
         Box::pin(route_token_request(incoming)).await
     } else {
-        Box::pin(route_request(incoming)).await
+        Box::pin(route_within_memory(incoming)).await
     };
+    if let ResponseAction::Frame(frame) = &mut completed.action {
+        incoming.charge_response(frame);
+    }
     broker.request_log.log_completed(incoming, started, &completed);
     if completed.error != ErrorCode::NONE {
         Span::current().record("otel.status_code", "ERROR").record("error", completed.error.name());
@@ -276,6 +303,7 @@ pub struct Session {
     fetch_cache: Arc<ConnectionFetchCache>,
     share_sessions: Arc<ConnectionShareSessions>,
     outside_commits: Arc<NonMemberCommitTracker>,
+    is_prompt: Arc<AtomicBool>,
     /// True if the requests come from an in-process client, such as the REST API, or are forwarded by another broker.
     is_proxied: bool,
     registration: Option<Registration>,
@@ -297,6 +325,7 @@ impl Session {
             fetch_cache: Arc::default(),
             share_sessions: Arc::default(),
             outside_commits: Arc::default(),
+            is_prompt: Arc::default(),
             is_proxied: false,
             registration: None,
         }
@@ -478,6 +507,7 @@ impl Session {
             fetch_cache: Arc::clone(&self.fetch_cache),
             share_sessions: Arc::clone(&self.share_sessions),
             outside_commits: Arc::clone(&self.outside_commits),
+            is_prompt: Arc::clone(&self.is_prompt),
             waited_us: AtomicU64::new(0),
             muted: Arc::clone(&self.muted),
             is_proxied: self.is_proxied,

@@ -247,6 +247,8 @@ async fn append_dead_letters(
     if batch.record_count() > 0 {
         let batch = offload(|| validate(single(&batch.build()?)?, &Limits::broker())).await;
         let batch = batch.map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
+        let admitted = broker.admit_stored_bytes(topic.name.as_str(), batch.bytes().len() as u64);
+        admitted.map_err(|error| broker.refuse_state(&error).0)?;
         broker.append_internal_batch(PartitionId { topic: topic.id, index }, batch).await?;
     }
     Ok(archived)

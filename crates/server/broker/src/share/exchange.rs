@@ -27,8 +27,11 @@ use super::{
     source::RecordSource,
 };
 use crate::{
-    auth::authorizer::Operation, config::share_settings::ShareSettings, fetch::read::STORAGE_READ_BYTES_MAX,
-    offsets_topic, request::context::Incoming,
+    auth::authorizer::Operation,
+    config::share_settings::ShareSettings,
+    fetch::read::{STORAGE_READ_BYTES_MAX, UNPLANNED_READ_BYTES_MIN},
+    offsets_topic,
+    request::context::Incoming,
 };
 
 /// How long acknowledgements are retried while the group's coordinator does not respond.
@@ -262,7 +265,18 @@ impl ShareRequestState<'_> {
         let (incoming, session) = (self.incoming, self.session);
         let broker = &incoming.broker;
         let FetchLimits { bytes_max: bytes, records_max, splits_batches, .. } = self.bounds;
-        let records = if wants_records { records_max } else { 0 };
+        // Acknowledgements must not wait for memory, so a round without it only offers no records.
+        let allowance = incoming.response_allowance();
+        let (records, bytes) =
+            allowance.filter(|_| wants_records).map_or((0, 0), |allowed| (records_max, bytes.min(allowed)));
+        let mut lease = incoming.response_lease();
+        match allowance {
+            Some(_) if wants_records => {
+                lease.add(incoming, bytes.clamp(UNPLANNED_READ_BYTES_MIN, STORAGE_READ_BYTES_MAX))
+            }
+            Some(_) => {}
+            None => incoming.evict_slow_reader(),
+        }
         let mut budget = ResponseBudget {
             records,
             bytes,
@@ -299,6 +313,7 @@ impl ShareRequestState<'_> {
         // The quota is charged before the records are locked, so that concurrent fetches can't all pass on the same balance.
         let mut reserved_bytes: usize =
             offers.iter().filter_map(|(_, offer)| offer.as_ref()).map(|(offer, _)| offer.bytes()).sum();
+        lease.shrink_to(reserved_bytes);
         if reserved_bytes > 0 && !incoming.try_reserve_fetch_quota(reserved_bytes, &session.quota_pause) {
             for (delivery, (_, offer)) in deliveries.iter_mut().zip(&mut offers) {
                 delivery.offered.clear();

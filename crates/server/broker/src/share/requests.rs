@@ -78,11 +78,7 @@ impl Broker {
             return Err((ErrorCode::INVALID_GROUP_ID, Some("The group id is invalid.".to_owned())));
         }
         let id = GroupId::from(group);
-        match self
-            .send_group_event(group, move |token| Event::Share(token, id, operation))
-            .await
-            .map_err(|code| (code, None))?
-        {
+        match self.ask_coordinator(group, move |token| Event::Share(token, id, operation)).await? {
             GroupResponse::Share(result) => {
                 result.map_err(|refusal| (groups::wire_code(refusal.error), refusal.message))
             }

@@ -1,7 +1,7 @@
-//! `/api/v1/roles`: roles and their members. `/api/v1/acls` changes their rules, with the principal `Role:NAME`.
+//! `/api/v1/roles` and `/api/v1/teams`: roles with their members and caps. `/api/v1/acls` changes their rules, with the principal `Role:NAME`.
 
 use axum::{Json, http::StatusCode};
-use klamm_access_api::{AccessClient, Role};
+use klamm_access_api::{AccessClient, Caps, Role, Team};
 use klamm_security::{AclFilter, ROLE_PREFIX};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -11,7 +11,10 @@ use super::{
     access::{Rule, SearchWords, Selection},
     page::Page,
 };
-use crate::{caller::Caller, problem::Problem};
+use crate::{
+    caller::{AnyCaller, Caller},
+    problem::Problem,
+};
 
 /// A page of roles.
 #[derive(Serialize, ToSchema)]
@@ -63,7 +66,7 @@ pub(super) async fn show_role(
     Ok(Json(RoleDetails { name, members, acls: acls.iter().map(Rule::of).collect() }))
 }
 
-/// Delete a role: its members, rules and quotas
+/// Delete a role: its members, rules, quotas and caps
 #[utoipa::path(delete, path = "/api/v1/roles/{role}", tag = "access", params(("role" = String, Path)),
     responses((status = 204, description = "Deleted"), Problem))]
 pub(super) async fn delete_role(caller: Caller, Path(role): Path<String>) -> Result<StatusCode, Problem> {
@@ -92,5 +95,41 @@ pub(super) async fn remove_members(
     Body(members): Body<Vec<String>>,
 ) -> Result<StatusCode, Problem> {
     access(&caller).remove_members(&role, members).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// A page of teams.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Teams {
+    teams: Vec<Team>,
+    /// The value to pass as `after` for the next page; null on the last page.
+    next: Option<String>,
+}
+
+/// List the teams, with their caps and their use
+///
+/// A caller without Describe on the cluster gets the teams of which it is a member.
+#[utoipa::path(get, path = "/api/v1/teams", tag = "access", params(Selection), responses((status = 200, body = Teams), Problem))]
+pub(super) async fn list_teams(
+    AnyCaller(caller): AnyCaller,
+    Query(selection): Query<Selection>,
+) -> Result<Json<Teams>, Problem> {
+    let search = SearchWords::new(selection.search.as_deref())?;
+    let page = Page { after: selection.after, limit: selection.limit };
+    let mut teams = access(&caller).teams().await?;
+    teams.retain(|team| search.matches(team.prefixes.iter().chain([&team.name])));
+    let (teams, next) = page.of(teams, |team| &team.name)?;
+    Ok(Json(Teams { teams, next }))
+}
+
+/// Replace the caps of a team
+#[utoipa::path(put, path = "/api/v1/teams/{team}/caps", tag = "access", params(("team" = String, Path)),
+    request_body = Caps, responses((status = 204, description = "The caps apply"), Problem))]
+pub(super) async fn set_caps(
+    caller: Caller,
+    Path(team): Path<String>,
+    Body(caps): Body<Caps>,
+) -> Result<StatusCode, Problem> {
+    access(&caller).set_caps(&team, caps).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -151,6 +151,7 @@ impl StartContext<'_> {
             logins,
             storage_class: config.klamm_storage_class.unwrap_or(self.stores.plan.classes()[0]),
             request_bytes_max: config.socket_request_max_bytes,
+            response_memory_bytes: self.stores.memory.responses_bytes,
             fetch_sessions_max: config.max_incremental_fetch_session_cache_slots,
             slow_request: Duration::from_millis(config.klamm_log_slow_request_ms),
             log_dirs: self.stores.plan.log_dirs(),

@@ -179,6 +179,7 @@ impl Klamm {
             broker.set_external_registry(Arc::new(FilterSchemas(registry.clone())));
         }
         let broker = Arc::new(broker);
+        tasks.spawn(Arc::clone(&broker).track_limits());
         if logins.http_requires_login {
             tasks.spawn(Arc::clone(&broker).close_revoked_connections());
         }

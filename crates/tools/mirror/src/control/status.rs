@@ -226,7 +226,7 @@ impl MirrorController {
         let is_running = StoredMirror::find(&self.host.image(), &self.name)?.1.state == MirrorState::Running;
         let reports = if is_running { self.poll_brokers(None).await } else { ReportsByBroker::new() };
         let image = self.host.image();
-        let (mirror, StoredMirror { state, cluster_id, security_protocol, settings }) =
+        let (mirror, StoredMirror { state, cluster_id, security_protocol, settings, .. }) =
             StoredMirror::find(&image, &self.name)?;
         let topics = topics(&image, mirror, &reports);
         let is_promoting = topics.iter().any(|topic| topic.state == TopicState::Promoting);

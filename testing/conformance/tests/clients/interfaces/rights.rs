@@ -19,6 +19,9 @@ use super::{Fixture, eventually};
 const RULES: &str =
     r#"[{"principal":"User:x","permission":"allow","operation":"read","resource":"topic:x"}]"#;
 
+const TEAM_RULES: &str =
+    r#"[{"principal":"Role:auditors","permission":"allow","operation":"all","resource":"topic:audit-*"}]"#;
+
 const NO_TRANSACTION: &str = "has no open transaction";
 
 /// The route, the body, what a success shows, and the rights beyond [`needs_cluster`]. Deletions come last.
@@ -75,6 +78,9 @@ const HTTP: &[(&str, &str, &str, &str)] = &[
     ("POST /api/v1/roles/{role}/members", r#"["User:x","Group:y"]"#, "", "alter:cluster"),
     ("GET /api/v1/roles", "", "auditors", ""),
     ("GET /api/v1/roles/{role}", "", "Group:y", ""),
+    ("POST /api/v1/acls", TEAM_RULES, "", "alter:cluster"),
+    ("PUT /api/v1/teams/{team}/caps", r#"{"partitions":7}"#, "", "alter:cluster"),
+    ("GET /api/v1/teams", "", "audit-", ""),
     ("GET /api/v1/quotas", "", "", "describeconfigs:cluster"),
     ("PUT /api/v1/quotas", r#"{"user":"alice","produce":1000}"#, "", "alterconfigs:cluster"),
     // SOURCE stands for a second broker of the test's.
@@ -123,6 +129,7 @@ pub(super) fn with_names(route: &str) -> String {
         ("{group}", "billing"),
         ("{user}", "alice"),
         ("{role}", "auditors"),
+        ("{team}", "auditors"),
         ("{name}", "standby"),
     ];
     names.into_iter().fold(route.to_owned(), |route, (parameter, name)| route.replace(parameter, name))

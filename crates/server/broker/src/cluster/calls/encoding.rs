@@ -13,7 +13,7 @@ use klamm_transaction::{Participants, Producer};
 
 use super::{
     DurableSlot, EndTransactionRequest, ForkPoint, ForwardedRequest, JoinTransactionRequest, Kind,
-    MoveBatchesRequest, MoveCopyCursor, RegistryDecision, ReplicaPollRequest, StagedReference,
+    MoveBatchesRequest, MoveCopyCursor, NameSelector, RegistryDecision, ReplicaPollRequest, StagedReference,
     StartReadReplicaRequest,
 };
 use crate::{Principal, ResponseAction};
@@ -34,6 +34,28 @@ impl WireEncoding<Kind> for ForwardedRequest {
         let (local, peer) = (address()?, address()?);
         let principal = principal.by_token(input.u8()? != 0);
         Ok(Self { principal, listener, local, peer, frame: input.bytes()? })
+    }
+}
+
+impl WireEncoding<Kind> for NameSelector {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        record_format_level_use(FormatLevel::TEAM_CAPS);
+        let (tag, name) = match self {
+            Self::Topic(name) => (0, name),
+            Self::TopicPrefix(name) => (1, name),
+            Self::GroupPrefix(name) => (2, name),
+        };
+        out.u8(tag);
+        out.bytes(name.as_bytes());
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        match input.u8()? {
+            0 => input.text().map(Self::Topic),
+            1 => input.text().map(Self::TopicPrefix),
+            2 => input.text().map(Self::GroupPrefix),
+            _ => Err(Corrupt::Unknown("an unknown selector of names")),
+        }
     }
 }
 

@@ -35,8 +35,8 @@ const BACKUP: Table = &[
 ];
 
 const ACCESS: Table = &[
-    (Read, &["ListRoles", "Check"]),
-    (Change("role changed"), &["AddMembers", "RemoveMembers", "DeleteRole"]),
+    (Read, &["ListRoles", "Check", "ListTeams"]),
+    (Change("role changed"), &["AddMembers", "RemoveMembers", "DeleteRole", "SetCaps"]),
     (Change("user revoked"), &["Revoke"]),
 ];
 
@@ -139,6 +139,8 @@ fn each_change_of_a_role_has_an_event() {
     run(&mut trail, &["role", "add", "readers", "User:alice", "Group:finance"], &["AddMembers"]);
     run(&mut trail, &["role", "remove", "readers", "User:alice"], &["RemoveMembers"]);
     run(&mut trail, &["role", "delete", "readers"], &["DeleteRole"]);
+    broker.admin(r#"POST /api/v1/acls [{"principal":"Role:shop","permission":"allow","operation":"all","resource":"topic:s-*"}]"#);
+    run(&mut trail, &["team", "cap", "shop", "--groups", "3"], &["SetCaps"]);
     run(&mut trail, &["user", "revoke", "leaver"], &["Revoke"]);
     trail.finish();
 }

@@ -35,7 +35,7 @@ const ROUTES: Table = &[
     (Change("access control list changed"), &["POST /api/v1/acls", "DELETE /api/v1/acls"]),
     (Change("quotas changed"), &["PUT /api/v1/quotas"]),
     (Change("role changed"), &["POST /api/v1/roles/{role}/members", "DELETE /api/v1/roles/{role}/members"]),
-    (Change("role changed"), &["DELETE /api/v1/roles/{role}"]),
+    (Change("role changed"), &["DELETE /api/v1/roles/{role}", "PUT /api/v1/teams/{team}/caps"]),
     (Change("mirror changed"), &["PUT /api/v1/mirrors/{name}", "DELETE /api/v1/mirrors/{name}"]),
     (Change("mirror changed"), &["POST /api/v1/mirrors/{name}/promotion"]),
 ];
@@ -62,6 +62,11 @@ const CHANGES: &[(&str, &str)] = &[
     ("PUT /api/v1/quotas", r#"{"user":"alice","produce":1000}"#),
     ("POST /api/v1/roles/{role}/members", r#"["User:alice","Group:finance"]"#),
     ("DELETE /api/v1/roles/{role}/members", r#"["User:alice"]"#),
+    (
+        "POST /api/v1/acls",
+        r#"[{"principal":"Role:readers","permission":"allow","operation":"all","resource":"topic:r-*"}]"#,
+    ),
+    ("PUT /api/v1/teams/{team}/caps", r#"{"partitions":7}"#),
     ("DELETE /api/v1/roles/{role}", ""),
 ];
 
@@ -81,6 +86,7 @@ fn change(trail: &mut Trail<'_>, route: &str, body: &str) {
         ("{group}", "billing"),
         ("{user}", "alice"),
         ("{role}", "readers"),
+        ("{team}", "readers"),
         ("{name}", "standby"),
     ];
     let request = names.into_iter().fold(route.to_owned(), |route, (key, name)| route.replace(key, name));

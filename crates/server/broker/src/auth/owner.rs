@@ -1,0 +1,132 @@
+//! The user on whose behalf the broker continues work: an export, dead letters, a fork or a mirror (`docs/adr/0089`).
+//!
+//! The work stores its owner as text, and checks the owner's current rights before each step. Work has no owner, and needs no rights, if it
+//! was started without ACLs, or at a format level that can't store one.
+
+use std::{
+    fmt,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+};
+
+use klamm_model::FormatLevel;
+
+use crate::{Broker, Operation, Principal, Resource, request::context::Incoming};
+
+/// A user as it was when it started some work: its name, its groups and its address.
+#[derive(Debug, Clone)]
+pub struct Owner {
+    principal: Principal,
+    address: IpAddr,
+    /// The time of the user's last revocation before the work began. A later revocation stops the work.
+    revoked_ms: Option<i64>,
+}
+
+/// The reason why work is paused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum OwnerDenied {
+    /// The owner has lost a right.
+    #[error("its owner {owner} lacks the right {}", operation.name())]
+    Right {
+        /// The owner's principal.
+        owner: String,
+        /// The operation that the work needs.
+        operation: Operation,
+    },
+    /// The owner's access was revoked after the work began.
+    #[error("its owner {0} was revoked")]
+    Revoked(String),
+}
+
+impl Owner {
+    /// Parses the stored form, which is `ADDRESS[@REVOKED_MS] PRINCIPAL`. Malformed text gives an owner without rights of its own.
+    pub fn parse(text: &str) -> Self {
+        let (head, principal) = text.split_once(' ').unwrap_or_default();
+        let (address, revoked_ms) = head.split_once('@').unwrap_or((head, ""));
+        Self {
+            principal: Principal::from_text(principal),
+            address: address.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+            revoked_ms: revoked_ms.parse().ok(),
+        }
+    }
+
+    /// Returns the owner's principal, with its groups.
+    pub fn principal(&self) -> &Principal {
+        &self.principal
+    }
+
+    /// Returns the address for the owner's ACLs and audit events.
+    pub fn address(&self) -> SocketAddr {
+        SocketAddr::new(self.address, 0)
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let revoked = self.revoked_ms.map(|ms| format!("@{ms}")).unwrap_or_default();
+        write!(f, "{}{revoked} {}", self.address, self.principal.to_text())
+    }
+}
+
+impl Broker {
+    /// Returns the stored form of the owner of work that a caller starts now, or None if the work gets none.
+    pub fn new_owner(&self, principal: &Principal, address: IpAddr) -> Option<String> {
+        self.new_owner_since(FormatLevel::OWNERS, principal, address)
+    }
+
+    /// Like [`Self::new_owner`], for work that can store an owner from `level` on.
+    pub(crate) fn new_owner_since(
+        &self,
+        level: FormatLevel,
+        principal: &Principal,
+        address: IpAddr,
+    ) -> Option<String> {
+        let image = self.local_shards.image.load();
+        let revoked_ms = image.revocations().of(principal.as_str()).map(|revocation| revocation.at_ms);
+        let owner = || Owner { principal: principal.clone(), address, revoked_ms }.to_string();
+        (self.authorizer.has_acls() && image.format_level() >= level).then(owner)
+    }
+
+    /// Checks that an owner may perform an operation now, and audits a denial.
+    ///
+    /// # Errors
+    /// If the work must pause.
+    pub fn authorize_owner(
+        &self,
+        owner: &Owner,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), OwnerDenied> {
+        if self.is_revoked_owner(owner) {
+            return Err(OwnerDenied::Revoked(owner.principal.to_string()));
+        }
+        match self.authorize(&owner.principal, owner.address(), operation, resource) {
+            true => Ok(()),
+            false => Err(OwnerDenied::Right { owner: owner.principal.to_string(), operation }),
+        }
+    }
+
+    /// Like [`Self::authorize_owner`], without an audit event.
+    pub(crate) fn owner_may(&self, owner: &Owner, operation: Operation, resource: Resource<'_>) -> bool {
+        !self.is_revoked_owner(owner) && self.may(&owner.principal, owner.address, operation, resource)
+    }
+
+    fn is_revoked_owner(&self, owner: &Owner) -> bool {
+        let last = self.local_shards.image.load().revocations().of(owner.principal.as_str());
+        last.is_some_and(|last| Some(last.at_ms) != owner.revoked_ms)
+    }
+}
+
+impl Incoming {
+    /// Returns the owner of work that this request starts, as [`Broker::new_owner`] does.
+    pub(crate) fn owner(&self) -> Option<String> {
+        self.broker.new_owner(&self.principal, self.peer.ip())
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn the_stored_form_round_trips() {
+    for text in ["10.0.0.1 User:a b@c", "::1@1700000000000 Group:x y\0User:alice"] {
+        assert_eq!(Owner::parse(text).to_string(), text);
+    }
+}
