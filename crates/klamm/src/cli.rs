@@ -112,7 +112,7 @@ pub(crate) enum Command {
     /// Manage roles: sets of users and groups that share ACLs
     #[command(subcommand)]
     Role(role::RoleCommand),
-    /// Set up a team with a prefix of its own
+    /// Set up teams with prefixes and caps
     #[command(subcommand)]
     Team(team::TeamCommand),
     /// Manage client quotas

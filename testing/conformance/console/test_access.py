@@ -319,3 +319,13 @@ def test_a_literal_name_with_a_star_is_no_prefix(secured):
     secured.call("DELETE", "/api/v1/acls", [literal])
     assert rules_of(secured, "star") == [prefix]
     secured.call("DELETE", "/api/v1/acls", [prefix])
+
+
+def test_teams_show_their_use_and_their_caps(cluster, visit):
+    grant = {"principal": "Role:access-shop", "permission": "allow", "operation": "all", "resource": "topic:access-shop.*"}
+    cluster.call("POST", "/api/v1/acls", [grant])
+    cluster.call("PUT", "/api/v1/teams/access-shop/caps", {"partitions": 1500, "classes": ["memory"]})
+    console = visit(cluster, "access/teams?search=access-", "admin")
+    console.sees("0 of 1,500")
+    console.sees("memory")
+    cluster.call("PUT", "/api/v1/teams/access-shop/caps", {})

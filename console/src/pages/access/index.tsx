@@ -7,12 +7,14 @@ import { Acls } from "./acls";
 import { Check } from "./check";
 import { Quotas } from "./quotas";
 import { Roles } from "./roles";
+import { Teams } from "./teams";
 import { Users } from "./users";
 import "./access.css";
 
 const TABS: { name: string; title: string; View: (props: { segments: string[] }) => VNode }[] = [
   { name: "users", title: "Users", View: Users },
   { name: "roles", title: "Roles", View: Roles },
+  { name: "teams", title: "Teams", View: Teams },
   { name: "acls", title: "ACLs", View: Acls },
   { name: "quotas", title: "Quotas", View: Quotas },
   { name: "check", title: "Check", View: Check },

@@ -1,4 +1,4 @@
-// The API's lists of users, roles, rules and quotas.
+// The API's lists of users, roles, teams, rules and quotas.
 import { type Parameters, get } from "../../core/api";
 import { type Query, useQuery } from "../../core/query";
 import { useParameter } from "../../core/router";
@@ -36,7 +36,18 @@ export interface Entity {
 export type RateName = "produce" | "fetch" | "requests" | "mutations" | "connections";
 export type Quota = Entity & Record<RateName, number | bigint | null>;
 
+export type Amount = "partitions" | "stored_bytes" | "groups" | "schemas";
+
+export interface Team {
+  name: string;
+  /** Null means no limit. */
+  caps: Record<Amount | "retention_ms", number | bigint | null> & { classes: string[] };
+  /** Null means that a broker has not reported its part. */
+  usage: Record<Amount, number | bigint | null>;
+}
+
 interface Entries {
+  teams: Team;
   users: User;
   roles: ListedRole;
   acls: Rule;

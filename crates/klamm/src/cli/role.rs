@@ -23,7 +23,7 @@ Examples:
     Add(MembersArgs),
     /// Remove users and groups from a role
     Remove(MembersArgs),
-    /// Delete a role: its members, ACLs and quotas
+    /// Delete a role: its members, ACLs, quotas and caps
     Delete {
         /// The role
         role: String,

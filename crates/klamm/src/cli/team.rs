@@ -1,16 +1,22 @@
 //! `klamm team`: creates a role that owns a prefix, with its members and its quota. The cluster has no separate record of a team, so each
-//! step can be repeated.
+//! step can be repeated. `caps` limits what a team owns.
+
+mod caps;
 
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use klamm_access_api::AccessClient;
 use klamm_security::{
-    ANY, Acl, AclFilter, Membership, Named, Operation, Pattern, Permission, Quota, QuotaOwner, ROLE_PREFIX,
-    ResourceType, role_principal,
+    ANY, Acl, AclFilter, Membership, Named, Operation, Pattern, Permission, Quota, QuotaOwner, ResourceType,
+    role_principal,
 };
 
-use super::{CliError, ConnectionArgs, acl::principal, listing::print};
+use super::{
+    CliError, ConnectionArgs,
+    acl::principal,
+    listing::{OutputArgs, print},
+};
 
 /// The resource types that a team owns. Permissions on a topic also cover its schema subjects.
 const TEAM_RESOURCE_TYPES: [ResourceType; 3] =
@@ -27,6 +33,16 @@ Examples:
 
 Running it again adds members and changes quotas. `klamm role` lists, changes and deletes teams.")]
     Create(Team),
+    /// Limit what a team may own
+    #[command(after_help = "\
+Examples:
+  klamm team cap billing --partitions 500 --bytes 200GB --retention 30d
+  klamm team cap billing --classes disk,object --groups none     the other caps stay
+
+A cap refuses more; it deletes nothing that the team has.")]
+    Cap(caps::CapArgs),
+    /// List teams, with their caps and their use
+    List(OutputArgs),
 }
 
 /// The arguments of `klamm team create`.
@@ -52,10 +68,15 @@ pub(crate) struct Team {
 }
 
 /// Runs `klamm team`.
-pub(super) async fn run(
-    TeamCommand::Create(team): TeamCommand,
-    remote: &ConnectionArgs,
-) -> Result<(), CliError> {
+pub(super) async fn run(command: TeamCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
+    match command {
+        TeamCommand::Create(team) => create(team, remote).await,
+        TeamCommand::Cap(args) => caps::set(args, remote).await,
+        TeamCommand::List(args) => caps::list(&args, remote).await,
+    }
+}
+
+async fn create(team: Team, remote: &ConnectionArgs) -> Result<(), CliError> {
     let role = role_principal(&team.name).map_err(CliError::failed)?;
     let prefix = team.prefix.clone().unwrap_or_else(|| format!("{}.", team.name));
     if prefix.is_empty() || !prefix.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
@@ -80,7 +101,7 @@ pub(super) async fn run(
     // List the roles only for the error: unlike Kafka's APIs, this call names the remedy if the cluster has no authorizer or no roles API.
     access.roles().await?;
     let existing = client.acls(&AclFilter::default()).await?;
-    let owned = existing.iter().filter(|acl| acl.principal == role && is_team_acl(acl));
+    let owned = existing.iter().filter(|acl| acl.principal == role && acl.is_team_grant());
     let mut prefixes = BTreeSet::from_iter(owned.map(|acl| acl.name.as_str()));
     let adds_prefix = team.prefix.is_some() || prefixes.is_empty();
     if let Some(other) = existing.iter().find(|acl| adds_prefix && is_overlapping_team(acl, &role, &prefix)) {
@@ -116,16 +137,9 @@ pub(super) async fn run(
     ))
 }
 
-fn is_team_acl(acl: &Acl) -> bool {
-    acl.principal.starts_with(ROLE_PREFIX)
-        && TEAM_RESOURCE_TYPES.contains(&acl.resource)
-        && (acl.pattern, acl.operation, acl.permission)
-            == (Pattern::Prefixed, Operation::All, Permission::Allow)
-}
-
 /// Returns true if the ACL gives another role all permissions on a prefix that overlaps this one.
 fn is_overlapping_team(acl: &Acl, role: &str, prefix: &str) -> bool {
     // Topic names that differ only in '.' and '_' collide.
     let (own, other) = (prefix.replace('.', "_"), acl.name.replace('.', "_"));
-    is_team_acl(acl) && acl.principal != role && (other.starts_with(&own) || own.starts_with(&other))
+    acl.is_team_grant() && acl.principal != role && (other.starts_with(&own) || own.starts_with(&other))
 }

@@ -15,7 +15,7 @@ pub(super) fn number(kind: Kind, text: &str) -> Option<u64> {
 }
 
 /// Parses a size in bytes. kB, MB, GB and TB are powers of 1000; other units are as in the configuration.
-fn size(text: &str) -> Option<u64> {
+pub(super) fn size(text: &str) -> Option<u64> {
     let units = [
         ("kB", 1_000),
         ("KB", 1_000),

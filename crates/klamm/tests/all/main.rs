@@ -16,6 +16,7 @@ mod group_metrics;
 mod group_rest;
 mod healing;
 mod help;
+mod limits;
 mod log;
 mod members;
 mod production;

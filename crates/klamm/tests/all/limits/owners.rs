@@ -1,0 +1,64 @@
+//! Forks and mirrors have only the rights of the user who started them. `testing/conformance/iceberg` tests the exports.
+
+use super::{LOGINS, assert_refused, create_teams, run_as, try_as};
+use crate::upgrading::{Site, wait_for};
+
+#[test]
+fn a_readers_fork_gets_its_own_copy_and_does_not_stop_compaction() {
+    let site = Site::new(&format!("{LOGINS} -c log.cleaner.backoff.ms=100"));
+    let broker = site.start(1, "");
+    create_teams(&broker);
+    run_as(
+        &broker,
+        "bob",
+        "klamm topic create staff.people && printf 'p1:private\\np2:other\\n' | klamm produce staff.people -K :",
+    );
+    run_as(&broker, "admin", "klamm acl allow Role:shop read topic:staff.people");
+    run_as(
+        &broker,
+        "alice",
+        "klamm topic fork staff.people shop.copy && klamm topic fork shop.copy shop.second",
+    );
+    for line in [
+        "klamm topic alter shop.copy -c klamm.fork.owner=x",
+        "klamm topic create shop.x -c klamm.iceberg.owner=x",
+    ] {
+        assert_refused(&broker, "alice", line, "Unknown topic config");
+    }
+    assert!(!run_as(&broker, "alice", "klamm topic describe shop.copy").contains("klamm.fork"));
+
+    run_as(
+        &broker,
+        "bob",
+        "klamm topic alter staff.people -c cleanup.policy=compact -c max.compaction.lag.ms=100",
+    );
+    run_as(&broker, "bob", "echo p1: | klamm produce staff.people -K : -Z");
+    wait_for("false", || {
+        run_as(&broker, "bob", "klamm consume staff.people -e").contains("private").to_string()
+    });
+    assert_eq!(
+        run_as(&broker, "alice", "klamm consume shop.copy -e && klamm consume shop.second -e"),
+        "private\nother\n".repeat(2)
+    );
+}
+
+#[test]
+fn a_mirror_pauses_while_its_owner_lacks_the_right_to_start_it() {
+    let (sites, grant) = ([Site::new(""), Site::new(LOGINS)], "alice alter cluster");
+    let [source, broker] = sites.each_ref().map(|site| site.start(1, ""));
+    let start = format!("klamm mirror start standby --from {} --sync-interval 100ms", source.address);
+    let copied = || try_as(&broker, "admin", "klamm consume orders -e");
+    source.run("echo pen | klamm produce orders -q");
+    run_as(&broker, "admin", &format!("klamm acl allow {grant}"));
+    run_as(&broker, "alice", &start);
+    wait_for("pen", copied);
+
+    run_as(&broker, "admin", &format!("klamm acl deny {grant}"));
+    wait_for("its owner User:alice lacks the right Alter", || {
+        try_as(&broker, "admin", "klamm mirror status standby")
+    });
+    source.run("echo ink | klamm produce orders -q");
+    assert!(!copied().contains("ink"));
+    run_as(&broker, "admin", &start);
+    wait_for("ink", copied);
+}

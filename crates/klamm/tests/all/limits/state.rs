@@ -1,0 +1,190 @@
+//! Lasting state and responses stay within their parts of the memory.
+
+use std::{io::Write as _, net::TcpStream};
+
+use klamm::protocol::{
+    CreateTopicsRequest, ErrorCode, FetchRequest, InitProducerIdRequest, JoinGroupRequest,
+    OffsetCommitRequest, ProduceRequest,
+    create_topics::CreatableTopic,
+    encode_request_frame,
+    fetch::{FetchPartition, FetchTopic},
+    join_group::JoinGroupRequestProtocol,
+    offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+    produce::{PartitionProduceData, TopicProduceData},
+};
+use klamm_records::{BatchBuilder, Compression};
+
+use super::{assert_refused, try_as};
+use crate::{
+    common::stores::Broker,
+    upgrading::{Site, probes::get, stop, wait_for},
+    wire::{send_request, send_request_on},
+};
+
+const KEY: &str = "klamm.memory.state.bytes";
+
+fn used_bytes(broker: &Broker, component: &str) -> usize {
+    let series = format!("klamm_memory_used_bytes{{component=\"{component}\"}} ");
+    get(&broker.http, "/metrics").lines().find_map(|line| line.strip_prefix(&series)?.parse().ok()).unwrap()
+}
+
+fn commit(broker: &Broker, group: &str, metadata_bytes: usize) -> ErrorCode {
+    let partition = OffsetCommitRequestPartition {
+        committed_metadata: Some("m".repeat(metadata_bytes).into()),
+        ..Default::default()
+    };
+    let topics = vec![OffsetCommitRequestTopic {
+        name: "orders".into(),
+        partitions: vec![partition],
+        ..Default::default()
+    }];
+    let request = OffsetCommitRequest {
+        group_id: group.to_owned().into(),
+        generation_id_or_member_epoch: -1,
+        topics,
+        ..Default::default()
+    };
+    send_request(broker, 8, &request).unwrap().topics[0].partitions[0].error_code
+}
+
+#[test]
+fn partitions_beyond_the_limit_are_refused_and_stored_ones_load() {
+    let site = Site::new("");
+    let broker = site.start(1, &format!("-c {KEY}=4MiB"));
+    let topic = |index| CreatableTopic {
+        name: format!("t{index}").into(),
+        num_partitions: 1000,
+        replication_factor: -1,
+        ..Default::default()
+    };
+    let request =
+        CreateTopicsRequest { topics: (0..5).map(topic).collect(), timeout_ms: 60_000, ..Default::default() };
+    let results = send_request(&broker, 7, &request).unwrap().topics;
+    let codes = Vec::from_iter(results.iter().map(|result| result.error_code));
+    assert_eq!(codes, [&[ErrorCode::NONE; 3][..], &[ErrorCode::POLICY_VIOLATION; 2]].concat());
+    assert!(results[4].error_message.as_ref().unwrap().contains(KEY));
+    assert_refused(&broker, "", "klamm topic alter t0 -p 2000", KEY);
+    assert_refused(&broker, "", "klamm topic fork t0 copy", KEY);
+    assert_refused(&broker, "", "klamm topic create t0 -p 1000", "already exists");
+    broker.run("klamm topic delete t2 && klamm topic create t3 -p 1000");
+    stop(broker);
+
+    // Groups and producers have their own reserves.
+    let broker = site.start(1, &format!("-c {KEY}=1MiB"));
+    assert_eq!(
+        broker.run("echo pen | klamm produce t3 -q && klamm consume t3 -e -g readers --from earliest"),
+        "pen\n"
+    );
+    assert_refused(&broker, "", "klamm topic create more", KEY);
+}
+
+#[test]
+fn groups_members_and_transactional_ids_are_refused_while_existing_groups_commit() {
+    let site = Site::new(&format!("-c {KEY}=1MiB"));
+    let broker = site.start(1, "");
+    broker.run("klamm topic create orders");
+    let admitted = (0..1000).take_while(|index| commit(&broker, &format!("g{index}"), 4000).is_ok()).count();
+    assert!((30..100).contains(&admitted), "{admitted}");
+    assert_eq!(
+        [commit(&broker, "new", 4000), commit(&broker, "g0", 4090)],
+        [ErrorCode::POLICY_VIOLATION, ErrorCode::NONE]
+    );
+    let protocols =
+        vec![JoinGroupRequestProtocol { name: "range".into(), metadata: vec![0; 1 << 20].into() }];
+    let join = JoinGroupRequest {
+        group_id: "g0".into(),
+        session_timeout_ms: 30_000,
+        protocol_type: "consumer".into(),
+        protocols,
+        ..Default::default()
+    };
+    assert_eq!(send_request(&broker, 3, &join).unwrap().error_code, ErrorCode::POLICY_VIOLATION);
+    let init = InitProducerIdRequest {
+        transactional_id: Some("x".repeat(20_000).into()),
+        transaction_timeout_ms: 1000,
+        producer_id: -1,
+        producer_epoch: -1,
+        ..Default::default()
+    };
+    assert_eq!(send_request(&broker, 4, &init).unwrap().error_code, ErrorCode::POLICY_VIOLATION);
+    assert!(site.log(1).contains(KEY));
+    broker.run("klamm group delete g1 && klamm group delete g2");
+    wait_for("NONE", || commit(&broker, "new", 4000).name().to_owned());
+}
+
+#[test]
+fn new_producers_are_refused_while_known_ones_continue() {
+    let site = Site::new(&format!("-c {KEY}=1MiB"));
+    let broker = site.start(1, "");
+    broker.run("klamm topic create orders -p 500");
+    let mut stream = TcpStream::connect(&broker.address).unwrap();
+    let mut produce = |id: i64, sequence: i32| {
+        let mut batch = BatchBuilder::new(Compression::default()).producer(id, 0, sequence);
+        batch.push(-1, None, Some(b"pen"), &[]);
+        let batch = batch.build().unwrap();
+        let partition_data = (0..500)
+            .map(|index| PartitionProduceData { index, records: Some(batch.clone().into()) })
+            .collect();
+        let topic_data =
+            vec![TopicProduceData { name: "orders".into(), partition_data, ..Default::default() }];
+        let request = ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data, ..Default::default() };
+        send_request_on(&mut stream, 9, &request).unwrap().responses.remove(0).partition_responses.remove(0)
+    };
+    let refused = (1..10).map(|id| produce(id, 0)).find(|response| !response.error_code.is_ok()).unwrap();
+    assert_eq!(refused.error_code, ErrorCode::POLICY_VIOLATION);
+    assert!(refused.error_message.unwrap().contains(KEY));
+    assert_eq!(produce(1, 1).error_code, ErrorCode::NONE);
+    broker.run("klamm topic delete orders");
+    wait_for("0 bytes", || format!("{} bytes", used_bytes(&broker, "producers").min(1)));
+}
+
+#[test]
+fn schemas_beyond_the_limit_are_refused() {
+    let site = Site::new(&format!("-c {KEY}=1MiB"));
+    let broker = site.start(1, "");
+    let register = |name: &str| {
+        format!(
+            r#"printf '{{"type":"record","name":"{name}","doc":"%0300000d","fields":[]}}' 0 | klamm schema register {name} - --type avro"#
+        )
+    };
+    broker.run(&register("a"));
+    assert_refused(&broker, "", &register("b"), KEY);
+    broker.run(&register("a"));
+}
+
+#[test]
+fn the_class_memory_refuses_records_until_some_are_deleted() {
+    let site = Site::new(&format!("-c {KEY}=8MiB"));
+    let broker = site.start(1, "");
+    let fill =
+        |topic: &str| format!("head -c 3000000 /dev/urandom | base64 -w 10000 | klamm produce {topic} -q");
+    broker.run(&format!("klamm topic create orders && {}", fill("orders")));
+    broker.run("for n in 1 2 3 4 5 6; do klamm topic create copy$n -c klamm.fork=orders -c klamm.storage.class=memory; done");
+    wait_for("a partition can't move", || site.log(1));
+    assert!(used_bytes(&broker, "memory_class") < 20 << 20);
+    assert!(!get(&broker.http, "/api/v1/overview").contains("disk is full"));
+    broker.run(&format!("klamm topic create scratch -c klamm.storage.class=memory && {}", fill("orders")));
+    let produce = "echo pen | timeout 1 klamm produce scratch -q";
+    wait_for("records of the storage class memory", || try_as(&broker, "", produce) + &site.log(1));
+    broker.run("for n in 1 2 3 4 5 6; do klamm topic delete copy$n; done");
+    wait_for("accepted", || try_as(&broker, "", produce));
+}
+
+#[test]
+fn slow_readers_fill_only_a_part_of_the_memory_for_responses() {
+    let site = Site::new("-c klamm.memory.bytes=128MiB -c klamm.tail.bytes=1MiB");
+    let broker = site.start(1, "");
+    broker.run("klamm topic create orders && head -c 9000000 /dev/urandom | base64 -w 100000 | klamm produce orders -q");
+    let partitions = vec![FetchPartition { partition_max_bytes: 50 << 20, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: "orders".into(), partitions, ..Default::default() }];
+    let request = FetchRequest { max_bytes: 50 << 20, topics, ..Default::default() };
+    // The kernel's buffers take the first responses.
+    let requests = encode_request_frame(4, 1, Some("slow"), &request).unwrap().concat().repeat(20);
+    let readers = Vec::from_iter((0..60).map(|_| TcpStream::connect(&broker.address).unwrap()));
+    readers.iter().for_each(|mut reader| reader.write_all(&requests).unwrap());
+    wait_for("true", || (used_bytes(&broker, "responses") > 7 << 20).to_string());
+    assert_eq!(broker.run("klamm consume orders -e | wc -l").trim(), "120");
+    assert!(used_bytes(&broker, "responses") < 20 << 20);
+    drop(readers);
+    wait_for("0 bytes", || format!("{} bytes", used_bytes(&broker, "responses").min(1)));
+}

@@ -1,0 +1,84 @@
+//! The caps of a team hold on all brokers, and spare other teams.
+
+use serde_json::{Value, json};
+
+use super::{LOGINS, assert_refused, create_teams, run_as, try_as};
+use crate::upgrading::{Launched, Site, stop, wait_for};
+
+#[test]
+fn partitions_classes_retention_and_schemas_are_capped() {
+    let site = Site::new(LOGINS);
+    let broker = site.start(1, "");
+    create_teams(&broker);
+    run_as(&broker, "alice", "klamm topic create shop.old -p 2 -c retention.ms=-1");
+    assert_refused(&broker, "alice", "klamm team cap shop --partitions 99", "lacks the right");
+    assert_refused(&broker, "admin", "klamm team cap shops --partitions 5", "there is no team shops");
+    assert_refused(&broker, "admin", "klamm team cap shop --classes tape", "not a storage class");
+    run_as(
+        &broker,
+        "admin",
+        "klamm team cap shop --partitions 5 --classes disk && klamm team cap shop --retention 7d --schemas 1",
+    );
+    stop(broker);
+
+    let broker = site.start(1, "");
+    let register =
+        |subject: &str| format!(r#"echo '"string"' | klamm schema register {subject} - --type avro"#);
+    run_as(
+        &broker,
+        "alice",
+        &format!("klamm topic create shop.a -p 2 && {0} && {0}", register("shop.a-value")),
+    );
+    run_as(&broker, "alice", "klamm topic alter shop.old -c max.message.bytes=1000");
+    for (line, message) in [
+        ("klamm topic create shop.b -p 2", "cap of 5"),
+        ("klamm topic alter shop.a -p 4", "cap of 5"),
+        ("klamm topic fork shop.a shop.b", "cap of 5"),
+        ("klamm topic create shop.b -c klamm.storage.class=memory", "may not use the storage class memory"),
+        ("klamm topic alter shop.a -c klamm.storage.class=memory", "may not use the storage class memory"),
+        ("klamm topic create shop.b -c retention.ms=-1", "at most 604800000 ms"),
+        ("klamm topic alter shop.a -c retention.ms=8d", "at most 604800000 ms"),
+        (&register("shop.b-value"), "cap of 1"),
+        (&register(":.other:shop.b-value"), "cap of 1"),
+    ] {
+        assert_refused(&broker, "alice", line, message);
+    }
+    run_as(&broker, "bob", &format!("klamm topic create staff.a -p 9 && {}", register("staff.a-value")));
+    let own: Value = serde_json::from_str(&run_as(&broker, "alice", "klamm team list -o json")).unwrap();
+    let expected = json!({"team": "shop", "prefixes": ["shop."], "partitions": 4, "partitions_cap": 5, "bytes": 0, "bytes_cap": null,
+        "groups": 0, "groups_cap": null, "schemas": 1, "schemas_cap": 1, "retention_ms_cap": 604_800_000, "classes": ["disk"]});
+    assert_eq!(own, json!([expected]));
+
+    run_as(&broker, "alice", "for n in 1 2 3 4 5 6; do klamm topic create shop.race$n -p 1 & done; wait");
+    assert!(run_as(&broker, "admin", "klamm team list").contains("5 of 5"));
+    run_as(
+        &broker,
+        "admin",
+        "klamm role delete shop && klamm team create shop && klamm topic create shop.free -p 9",
+    );
+}
+
+#[test]
+fn bytes_and_groups_are_capped_across_brokers() {
+    let site = Site::replicated(3);
+    let brokers = [1, 2, 3].map(|id| site.launch(id, LOGINS)).map(Launched::ready);
+    let broker = &brokers[0];
+    create_teams(broker);
+    let fill = "head -c 450000 /dev/urandom | base64 -w 1000 | klamm produce shop.a -q";
+    let commit = |group: &str| format!("klamm group reset {group} --topic shop.a --to earliest --execute");
+    run_as(broker, "alice", &format!("klamm topic create shop.a -p 3 && {fill} && {}", commit("shop.one")));
+    run_as(broker, "admin", "klamm team cap shop --bytes 1MB --groups 2");
+    assert_refused(broker, "alice", "klamm topic fork shop.a shop.b", "stored bytes");
+    wait_for("cap of 1000000", || try_as(broker, "alice", fill));
+    run_as(broker, "alice", &commit("shop.two"));
+    wait_for("2 of 2", || run_as(broker, "admin", "klamm team list"));
+    wait_for("olicy", || {
+        try_as(broker, "alice", &format!("{} && klamm group delete shop.three", commit("shop.three")))
+    });
+    run_as(
+        broker,
+        "alice",
+        &format!("{} && klamm topic delete shop.a && klamm topic create shop.a", commit("shop.one")),
+    );
+    wait_for("accepted", || try_as(broker, "alice", fill));
+}
