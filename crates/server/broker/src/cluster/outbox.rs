@@ -48,7 +48,7 @@ fn is_deferrable_cleanup(image: &Cluster, effect: &Effect) -> bool {
 }
 
 /// The reason why [`Broker::change_topic`] has no reply.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(crate) enum TopicChangeError {
     /// A limit has refused the change, with this error for the client.
     Refused((ErrorCode, String)),

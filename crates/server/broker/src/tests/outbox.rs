@@ -24,6 +24,7 @@ use tokio::sync::Semaphore;
 
 use super::{Stores, TOPIC, append, broker, new_topic, send_request};
 use crate::NoAclAuthorizer;
+use crate::cluster::outbox::TopicChangeError;
 
 const PARTITION: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 
@@ -117,7 +118,7 @@ async fn change_with_unknown_outcome_still_has_its_effects() {
     let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     gate.unacknowledged.store(1, Ordering::Relaxed);
     let changed = broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await;
-    assert_eq!(changed, Err(ShardError::NotServing));
+    assert_eq!(changed, Err(TopicChangeError::Shard(ShardError::NotServing)));
     eventually(|| parts.shards().values().any(|shard| shard.view.get(PARTITION).is_some())).await;
     eventually(|| parts.image.load().outbox().next().is_none()).await;
 }
@@ -166,7 +167,7 @@ async fn stuck_shard_does_not_delay_other_shards() {
     let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     let closed = gate.permits.acquire().await.unwrap();
     let stuck = broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await;
-    assert_eq!(stuck, Err(ShardError::NotServing));
+    assert_eq!(stuck, Err(TopicChangeError::Shard(ShardError::NotServing)));
     let id = TopicId([8; 16]);
     let (name, configs) = (TopicName::parse("other").unwrap(), Default::default());
     let other = NewTopic { name, id, partitions: 1, class: StorageClass::Memory, configs };
