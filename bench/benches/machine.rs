@@ -25,7 +25,7 @@ fn produce(batch: ValidBatch, index: i32) -> Command {
         append_time: false,
         producer_expiration_ms: 86_400_000,
         foreign_producer: false,
-        refuses_new_producer: false,
+        admits: klamm_partition::Admits::All,
         transaction: None,
     })
 }

@@ -129,7 +129,7 @@ fn produce(index: i32, batch: &ValidBatch) -> Command {
         append_time: false,
         producer_expiration_ms: i64::MAX,
         foreign_producer: false,
-        refuses_new_producer: false,
+        admits: klamm_partition::Admits::All,
         transaction: None,
     })
 }

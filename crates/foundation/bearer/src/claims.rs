@@ -73,6 +73,10 @@ impl Claims {
                     // The userinfo confirms only its own address.
                     claims.entry("email_verified").or_insert(false.into());
                 }
+                if !claims.contains_key("email") && userinfo.contains_key("email_verified") {
+                    // The token's flag is not about the userinfo's address.
+                    claims.remove("email_verified");
+                }
                 for (name, value) in userinfo {
                     claims.entry(name).or_insert(value);
                 }

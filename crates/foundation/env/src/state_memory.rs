@@ -17,8 +17,10 @@ const GROWTH_DIVISOR: usize = 16;
 pub enum StateKind {
     /// Topics, their partitions, and configurations.
     Topics,
-    /// Groups with their members and offsets, and transactional ids.
+    /// Groups with their offsets, and transactional ids.
     Groups,
+    /// The members of groups. They have their own reserve, so that stored groups can always be joined.
+    Members,
     /// The schema registry.
     Schemas,
     /// The sequence numbers of idempotent producers.
@@ -29,14 +31,15 @@ pub enum StateKind {
 
 impl StateKind {
     /// All kinds.
-    pub const ALL: [Self; 5] =
-        [Self::Topics, Self::Groups, Self::Schemas, Self::Producers, Self::MemoryRecords];
+    pub const ALL: [Self; 6] =
+        [Self::Topics, Self::Groups, Self::Members, Self::Schemas, Self::Producers, Self::MemoryRecords];
 
     /// Returns the kind's label in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Topics => "topics",
             Self::Groups => "groups",
+            Self::Members => "members",
             Self::Schemas => "schemas",
             Self::Producers => "producers",
             Self::MemoryRecords => "memory_class",
@@ -46,7 +49,8 @@ impl StateKind {
     fn description(self) -> &'static str {
         match self {
             Self::Topics => "topics, partitions and configurations",
-            Self::Groups => "groups and transactional ids",
+            Self::Groups => "groups, offsets and transactional ids",
+            Self::Members => "members of groups",
             Self::Schemas => "schemas",
             Self::Producers => "producers",
             Self::MemoryRecords => "records of the storage class memory",
@@ -57,9 +61,9 @@ impl StateKind {
 /// The refusal of new state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the broker lacks the memory for more {}: they use {} MiB, may use {} MiB, and would need {} kB more; \
+    "the broker lacks the memory for more {}: they use {} kB, may use {} kB, and would need {} kB more; \
      delete some, or raise klamm.memory.state.bytes, which is {} MiB for all lasting state",
-    kind.description(), used >> 20, allowed >> 20, needed.div_ceil(1000), limit >> 20
+    kind.description(), used / 1000, allowed / 1000, needed.div_ceil(1000), limit >> 20
 )]
 pub struct StateLimit {
     kind: StateKind,
@@ -170,13 +174,13 @@ impl Drop for StateLease {
 fn one_kind_cannot_take_the_reserves_of_the_others() {
     let memory = StateMemory::new(3200);
     let topics = memory.lease(StateKind::Topics);
-    assert!(memory.require(StateKind::Topics, 2800).is_ok());
-    assert!(memory.require(StateKind::Topics, 2801).is_err());
+    assert!(memory.require(StateKind::Topics, 2700).is_ok());
+    assert!(memory.require(StateKind::Topics, 2701).is_err());
     // Stored state loads beyond the limit.
     topics.set(9000);
     assert_eq!(memory.allowed(StateKind::Groups), 100);
     assert!(memory.require(StateKind::Groups, 101).is_err());
     assert!(memory.require_growth(StateKind::Groups, 300).is_ok());
     drop(topics);
-    assert_eq!(memory.allowed(StateKind::Groups), 2800);
+    assert_eq!(memory.allowed(StateKind::Groups), 2700);
 }

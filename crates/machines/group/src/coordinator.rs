@@ -46,7 +46,7 @@ pub use event::{
     Sync,
 };
 pub use group::GroupState;
-pub use growth::Growth;
+pub use growth::{GroupBytes, Growth};
 pub use notice::{Notice, RemovalReason};
 pub use output::{
     GroupResponse, JoinErrorResponse, JoinResponse, JoinedMember, LeaveResult, Output, SyncResponse,

@@ -47,7 +47,7 @@ pub use consumer::{
 };
 pub use coordinator::{
     ClassicGroupDescription, CommandId, Commit, Coordinator, DeleteOffsets, DescribedMember, Event,
-    GroupConfig, GroupListing, GroupResponse, GroupState, GroupType, Growth, Heartbeat, Join,
+    GroupBytes, GroupConfig, GroupListing, GroupResponse, GroupState, GroupType, Growth, Heartbeat, Join,
     JoinErrorResponse, JoinResponse, JoinedMember, Leave, LeaveResult, LeavingMember, Notice, Output,
     Protocol, RemovalReason, RequestToken, Sync, SyncResponse,
 };

@@ -8,6 +8,17 @@ use crate::{
     TransactionEnd,
 };
 
+/// The batches that a partition accepts. The retry of a stored batch always succeeds, so that its producer does not take it for lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Admits {
+    /// Any batch.
+    All,
+    /// The first batch of a producer only if the partition has fewer producers than this.
+    ProducersUpTo(usize),
+    /// No new batch.
+    OnlyRetries,
+}
+
 /// A command to append one batch to a partition.
 #[derive(Debug)]
 pub struct Produce {
@@ -21,8 +32,8 @@ pub struct Produce {
     pub producer_expiration_ms: i64,
     /// Whether this cluster never issued the producer id, as when the client obtained it before the cluster's data was wiped.
     pub foreign_producer: bool,
-    /// Whether the batch must be refused if the partition has no state for its producer yet.
-    pub refuses_new_producer: bool,
+    /// What the broker's limits leave room for.
+    pub admits: Admits,
     /// The number of the transaction that the batch belongs to, as reported by the transaction coordinator.
     pub transaction: Option<u64>,
 }
@@ -147,6 +158,8 @@ pub enum ProduceError {
     Unreserved,
     /// The broker lacks the memory for the state of another producer.
     TooManyProducers,
+    /// The batch would exceed a cap on stored bytes.
+    OverCap,
     /// The disk is full.
     Full,
     /// The batch is too large for a journal entry.

@@ -25,7 +25,9 @@ mod tests;
 mod transactions;
 mod wire;
 
-pub use command::{Command, MoveLogStartError, Produce, ProduceError, Produced, ProducerSummary, Reply};
+pub use command::{
+    Admits, Command, MoveLogStartError, Produce, ProduceError, Produced, ProducerSummary, Reply,
+};
 pub use compaction::{Compaction, KeyOffsetMap};
 pub use ending::{EndTransactionError, TransactionEnd};
 pub use epochs::EpochStart;

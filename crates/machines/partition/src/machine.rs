@@ -10,8 +10,8 @@ use klamm_model::{Bug, Epoch, Offset, PartitionId, TopicId, planted};
 use klamm_records::PatchedHead;
 
 use crate::{
-    Command, MirrorStep, Move, MoveLogStartError, MovePhase, MoveStep, Partition, PartitionRecord, Produce,
-    ProduceError, Produced, Reply, StoredBatch, epochs,
+    Admits, Command, MirrorStep, Move, MoveLogStartError, MovePhase, MoveStep, Partition, PartitionRecord,
+    Produce, ProduceError, Produced, Reply, StoredBatch, epochs,
     producer::{BatchMetadata, Producer, SequenceOutcome},
     snapshot,
 };
@@ -113,14 +113,20 @@ impl Partitions {
                         first.append_time_ms,
                     ));
                 }
-                Ok(SequenceOutcome::Append) if producer.is_none() && produce.refuses_new_producer => {
-                    return refuse(ProduceError::TooManyProducers);
-                }
                 Ok(SequenceOutcome::Append) => {}
             }
             if let Err(error) = partition.check_transaction(header.producer_id, produce.transaction) {
                 return Decision::reply_after_ownership_proof(Reply::Produced(Err(error)));
             }
+        }
+        let is_new_producer =
+            || header.has_producer_id() && !partition.producers.contains_key(&header.producer_id);
+        match produce.admits {
+            Admits::OnlyRetries => return refuse(ProduceError::OverCap),
+            Admits::ProducersUpTo(count) if partition.producer_count() >= count && is_new_producer() => {
+                return refuse(ProduceError::TooManyProducers);
+            }
+            Admits::ProducersUpTo(_) | Admits::All => {}
         }
         let base_offset = partition.next_offset;
         let next_offset = base_offset + i64::from(header.last_offset_delta) + 1;

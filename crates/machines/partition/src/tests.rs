@@ -88,7 +88,7 @@ impl Harness {
             append_time: false,
             producer_expiration_ms,
             foreign_producer,
-            refuses_new_producer: false,
+            admits: crate::Admits::All,
             transaction,
         };
         match self.apply(Command::Produce(produce)) {
@@ -103,6 +103,32 @@ fn offsets_are_contiguous() {
     let mut harness = Harness::new();
     assert_eq!([3, 1, 2].map(|count| harness.produce(0, batch(None, count)).unwrap()), [0, 3, 4]);
     assert_eq!(harness.produce(9, batch(None, 1)), Err(ProduceError::UnknownPartition));
+}
+
+#[test]
+fn a_limit_refuses_no_retry_of_a_stored_batch() {
+    let mut harness = Harness::new();
+    harness.produce(0, batch(Some((1, 0, 0)), 1)).unwrap();
+    for (admits, producer, expected) in [
+        (crate::Admits::OnlyRetries, Some((1, 0, 0)), Ok(0)),
+        (crate::Admits::OnlyRetries, Some((1, 0, 1)), Err(ProduceError::OverCap)),
+        (crate::Admits::OnlyRetries, None, Err(ProduceError::OverCap)),
+        (crate::Admits::ProducersUpTo(1), Some((2, 0, 0)), Err(ProduceError::TooManyProducers)),
+        (crate::Admits::ProducersUpTo(1), Some((1, 0, 1)), Ok(1)),
+        (crate::Admits::ProducersUpTo(2), Some((2, 0, 0)), Ok(2)),
+    ] {
+        let produce = Produce {
+            partition: PartitionId { topic: TOPIC, index: 0 },
+            batch: batch(producer, 1),
+            append_time: false,
+            producer_expiration_ms: DAY_MS,
+            foreign_producer: false,
+            admits,
+            transaction: None,
+        };
+        let Reply::Produced(result) = harness.apply(Command::Produce(produce)) else { panic!() };
+        assert_eq!(result.map(|produced| produced.base_offset), expected);
+    }
 }
 
 #[test]

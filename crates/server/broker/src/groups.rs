@@ -40,6 +40,8 @@ enum CoordinatorRequest {
     Event(Box<dyn FnOnce(RequestToken) -> Event + Send>, oneshot::Sender<Result<GroupResponse, LimitError>>),
     Describe(Vec<String>, oneshot::Sender<Vec<Option<ClassicGroupDescription>>>),
     List(Option<Vec<GroupState>>, Option<Vec<GroupType>>, oneshot::Sender<Vec<GroupListing>>),
+    /// A new transactional id was admitted.
+    NewTransactionalId,
 }
 
 /// A handle to a shard of groups and transactional ids, and to its coordinators. Cheap to clone.
@@ -102,6 +104,8 @@ impl GroupShard {
         if self.image().transactions.get(id).is_none() {
             self.memory.memory().require(StateKind::Groups, transactional_id_bytes(id))?;
             self.memory.add(transactional_id_bytes(id));
+            // The requests in a full queue cause a measurement too.
+            let _ = self.requests.try_send(CoordinatorRequest::NewTransactionalId);
         }
         Ok(())
     }

@@ -73,6 +73,8 @@ pub use request::context::ResponseAction;
 pub use request::error_response::error_response;
 pub use request::in_process::IN_PROCESS_ADDRESS;
 pub use request::listener::{Listener, Listeners, LoginConfig, Sasl, TokenValidator};
+#[doc(hidden)]
+pub use request::response_memory::{Recipient, ResponseReader};
 pub use request::session::Session;
 pub use zones::map::ZoneMap;
 pub use zones::traffic::ZoneTraffic;

@@ -7,4 +7,5 @@ pub(crate) mod error;
 pub(crate) mod groups;
 pub(crate) mod ledger;
 mod metadata;
+mod records;
 mod usage;

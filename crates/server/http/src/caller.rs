@@ -119,7 +119,7 @@ pub(crate) fn check_host(app: &AppState, head: &Parts) -> Result<(), Problem> {
     Ok(())
 }
 
-fn peer(head: &Parts) -> &Peer {
+pub(crate) fn peer(head: &Parts) -> &Peer {
     head.extensions.get::<Arc<Peer>>().expect("every connection has this extension")
 }
 

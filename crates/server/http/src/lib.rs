@@ -31,6 +31,7 @@ mod peer;
 mod problem;
 mod proxies;
 mod registry;
+mod response_memory;
 mod share_metrics;
 
 use std::{
@@ -175,6 +176,7 @@ fn routes(app: AppState) -> Router {
         .route_layer(from_fn_with_state(app.clone(), caller::admit))
         .merge(iceberg::router(&app))
         .fallback_service(registry::fallback.with_state(Arc::new(app.clone())))
+        .layer(from_fn_with_state(app.clone(), response_memory::charge))
         .with_state(app);
     // A layer on the inner router would run after routing, which is too late to strip the prefix.
     Router::new().fallback_service(router).layer(console_layer)
@@ -196,6 +198,7 @@ async fn serve(listener: Box<dyn Listener>, started: Arc<OnceLock<LazyRouter>>) 
 /// Serves the requests on one connection.
 async fn serve_connection(connection: Box<dyn Connection>, address: SocketAddr, router: Router) {
     let peer = Arc::new(Peer::new(address));
+    let reader = Arc::clone(&peer.reader);
     let service = router.map_request(move |request: Request<hyper::body::Incoming>| {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(Arc::clone(&peer));
@@ -203,8 +206,13 @@ async fn serve_connection(connection: Box<dyn Connection>, address: SocketAddr, 
     });
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(HEADER_READ_TIMEOUT).max_buf_size(HEADER_BYTES_MAX);
+    // Otherwise hyper may copy a body into its own buffer, where it is not counted.
+    server.writev(true);
     let served = server.serve_connection(TokioIo::new(connection), TowerToHyperService::new(service));
-    if let Err(error) = served.await {
-        tracing::debug!(%error, peer = %address, "an HTTP connection failed");
+    tokio::select! { biased;
+        served = served => if let Err(error) = served {
+            tracing::debug!(%error, peer = %address, "an HTTP connection failed");
+        },
+        () = reader.evicted() => {}
     }
 }

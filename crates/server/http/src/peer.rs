@@ -3,9 +3,9 @@
 //! Verifying a password takes thousands of hashes, so a connection that repeats its credentials skips the verification for a while. The
 //! cached login becomes invalid at once if the password is changed or deleted, or if the token expires.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use klamm_broker::{Broker, Identity, LoginError};
+use klamm_broker::{Broker, Identity, LoginError, ResponseReader};
 use tokio::sync::Mutex;
 
 /// How long a login is cached. After that the credentials are verified in full, because a token's signing key may have been revoked.
@@ -14,6 +14,7 @@ const LOGIN_CACHE_TTL: Duration = Duration::from_secs(60);
 /// The client side of one HTTP connection.
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
+    pub(crate) reader: Arc<ResponseReader>,
     login: Mutex<Option<CachedLogin>>,
 }
 
@@ -27,7 +28,7 @@ struct CachedLogin {
 
 impl Peer {
     pub(crate) fn new(address: SocketAddr) -> Self {
-        Self { address, login: Mutex::default() }
+        Self { address, reader: Arc::default(), login: Mutex::default() }
     }
 
     /// Authenticates a request by its `Authorization` header. `address` is the client's, which can differ between requests on a proxy's

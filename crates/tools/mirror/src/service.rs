@@ -107,12 +107,7 @@ impl Service {
     fn reconcile(&self) -> bool {
         let image = self.host.image();
         let mirrors = image.mirrors();
-        let is_paused = |name: &&String| {
-            StoredMirror::find(&image, name).is_ok_and(|(_, stored)| {
-                stored.state == MirrorState::Running && stored.authorize_owner(self.host.broker()).is_err()
-            })
-        };
-        let paused = Vec::from_iter(mirrors.keys().filter(is_paused));
+        let paused = Vec::from_iter(mirrors.keys().filter(|name| self.is_paused(name)));
         let mut copiers = self.copiers.lock();
         copiers.retain(|name, (settings, _)| {
             !paused.contains(&name) && mirrors.get(name).is_some_and(|mirror| mirror.settings == *settings)
@@ -143,6 +138,12 @@ impl Service {
             }
         }
         !mirrors.is_empty()
+    }
+
+    fn is_paused(&self, name: &str) -> bool {
+        StoredMirror::find(&self.host.image(), name).is_ok_and(|(_, stored)| {
+            stored.state == MirrorState::Running && stored.authorize_owner(self.host.broker()).is_err()
+        })
     }
 
     fn start_copier_if_running(&self, name: &str) -> Result<Option<(Arc<Copier>, ScopedTask)>, Failure> {
@@ -296,8 +297,15 @@ impl mirror::Service for Service {
                     is_stalled,
                 });
             }
-            let topics = image.mirrors().get(mirror).into_iter().flat_map(|mirror| &mirror.topics);
-            for (topic, entry) in topics.filter(|(_, entry)| matches!(entry.phase, MirrorPhase::Failed(_))) {
+        }
+        for (mirror, stored) in image.mirrors() {
+            let is_paused = self.is_paused(mirror);
+            let is_copying = self.copiers.lock().get(mirror).is_some_and(|(_, copier)| copier.is_some());
+            let is_stalled = |phase: &MirrorPhase| match phase {
+                MirrorPhase::Failed(_) => is_copying || is_paused,
+                phase => is_paused && *phase != MirrorPhase::Promoted,
+            };
+            for (topic, entry) in stored.topics.iter().filter(|(_, entry)| is_stalled(&entry.phase)) {
                 let is_listed = all.iter().any(|known| known.mirror == *mirror && known.topic == *topic);
                 if !is_listed && self.host.offsets(PartitionId { topic: entry.id, index: 0 }).is_some() {
                     all.push(TopicMetrics {

@@ -74,7 +74,7 @@ fn produce(value: &str, transaction: Option<(ProducerId, i32, u64)>) -> Partitio
         append_time: false,
         producer_expiration_ms: i64::MAX,
         foreign_producer: false,
-        refuses_new_producer: false,
+        admits: klamm_partition::Admits::All,
         transaction: transaction.map(|(_, _, number)| number),
     })
 }

@@ -226,7 +226,7 @@ fn partitions() -> Vec<klamm_partition::Command> {
             append_time,
             producer_expiration_ms: 1000,
             foreign_producer: false,
-            refuses_new_producer: false,
+            admits: klamm_partition::Admits::All,
             transaction,
         })
     };

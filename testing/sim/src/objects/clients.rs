@@ -79,7 +79,7 @@ fn command(part: Part, bytes: &Bytes) -> Command {
         append_time: false,
         producer_expiration_ms: i64::MAX,
         foreign_producer: false,
-        refuses_new_producer: false,
+        admits: klamm_partition::Admits::All,
         transaction: None,
     })
 }

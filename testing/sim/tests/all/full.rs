@@ -28,7 +28,7 @@ async fn send(shard: &PartitionShard, bytes: usize) -> Result<i64, ProduceError>
         append_time: false,
         producer_expiration_ms: i64::MAX,
         foreign_producer: false,
-        refuses_new_producer: false,
+        admits: klamm_partition::Admits::All,
         transaction: None,
     };
     match shard.submit(vec![Command::Produce(produce)], Ack::Durable).await.unwrap().pop() {

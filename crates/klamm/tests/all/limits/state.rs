@@ -47,6 +47,17 @@ fn commit(broker: &Broker, group: &str, metadata_bytes: usize) -> ErrorCode {
     send_request(broker, 8, &request).unwrap().topics[0].partitions[0].error_code
 }
 
+fn init_transactional_id(broker: &Broker, number: usize) -> ErrorCode {
+    let request = InitProducerIdRequest {
+        transactional_id: Some(format!("{number:020000}").into()),
+        transaction_timeout_ms: 1000,
+        producer_id: -1,
+        producer_epoch: -1,
+        ..Default::default()
+    };
+    send_request(broker, 4, &request).unwrap().error_code
+}
+
 #[test]
 fn partitions_beyond_the_limit_are_refused_and_stored_ones_load() {
     let site = Site::new("");
@@ -99,17 +110,33 @@ fn groups_members_and_transactional_ids_are_refused_while_existing_groups_commit
         ..Default::default()
     };
     assert_eq!(send_request(&broker, 3, &join).unwrap().error_code, ErrorCode::POLICY_VIOLATION);
-    let init = InitProducerIdRequest {
-        transactional_id: Some("x".repeat(20_000).into()),
-        transaction_timeout_ms: 1000,
-        producer_id: -1,
-        producer_epoch: -1,
-        ..Default::default()
-    };
-    assert_eq!(send_request(&broker, 4, &init).unwrap().error_code, ErrorCode::POLICY_VIOLATION);
+    let protocols = vec![JoinGroupRequestProtocol { name: "range".into(), metadata: vec![0; 10].into() }];
+    let instance = Some("i".repeat(32_000).into());
+    let join = JoinGroupRequest { group_instance_id: instance, protocols, ..join };
+    assert_eq!(send_request(&broker, 5, &join).unwrap().error_code, ErrorCode::POLICY_VIOLATION);
+    assert_eq!(init_transactional_id(&broker, 0), ErrorCode::POLICY_VIOLATION);
     assert!(site.log(1).contains(KEY));
     broker.run("klamm group delete g1 && klamm group delete g2");
     wait_for("NONE", || commit(&broker, "new", 4000).name().to_owned());
+}
+
+#[test]
+fn stored_groups_beyond_the_limit_can_be_joined() {
+    let site = Site::new("");
+    let broker = site.start(1, "");
+    broker.run("echo pen | klamm produce orders -q");
+    (0..100).for_each(|index| assert!(commit(&broker, &format!("g{index}"), 4000).is_ok()));
+    stop(broker);
+    let broker = site.start(1, &format!("-c {KEY}=1MiB"));
+    assert_eq!(broker.run("klamm consume orders -g g0 -c 1"), "pen\n");
+}
+
+#[test]
+fn expired_transactional_ids_return_their_memory() {
+    let site = Site::new(&format!("-c {KEY}=1MiB -c transactional.id.expiration.ms=3000"));
+    let broker = site.start(1, "");
+    assert!((0..1000).any(|number| init_transactional_id(&broker, number) == ErrorCode::POLICY_VIOLATION));
+    wait_for("NONE", || init_transactional_id(&broker, 1000).name().to_owned());
 }
 
 #[test]
@@ -179,12 +206,24 @@ fn slow_readers_fill_only_a_part_of_the_memory_for_responses() {
     let topics = vec![FetchTopic { topic: "orders".into(), partitions, ..Default::default() }];
     let request = FetchRequest { max_bytes: 50 << 20, topics, ..Default::default() };
     // The kernel's buffers take the first responses.
-    let requests = encode_request_frame(4, 1, Some("slow"), &request).unwrap().concat().repeat(20);
-    let readers = Vec::from_iter((0..60).map(|_| TcpStream::connect(&broker.address).unwrap()));
-    readers.iter().for_each(|mut reader| reader.write_all(&requests).unwrap());
-    wait_for("true", || (used_bytes(&broker, "responses") > 7 << 20).to_string());
+    let fetch =
+        |number| encode_request_frame(4, 1, Some(&format!("slow{number}")), &request).unwrap().concat();
+    let get =
+        |_| b"GET /api/v1/topics/orders/partitions/0/records HTTP/1.1\r\nhost: localhost\r\n\r\n".to_vec();
+    let protocols: [(&str, i32, &dyn Fn(i32) -> Vec<u8>); 2] =
+        [(&broker.address, 60, &fetch), (&broker.http, 6, &get)];
+    broker.run("echo pen | klamm produce quiet -q");
+    for (address, count, request) in protocols {
+        let readers = Vec::from_iter((0..count).map(|number| {
+            let mut reader = TcpStream::connect(address).unwrap();
+            reader.write_all(&request(number).repeat(20)).unwrap();
+            reader
+        }));
+        wait_for("true", || (used_bytes(&broker, "responses") > 7 << 20).to_string());
+        assert_eq!(broker.run("klamm consume quiet -e"), "pen\n");
+        assert!(used_bytes(&broker, "responses") < 24 << 20);
+        drop(readers);
+        wait_for("0 bytes", || format!("{} bytes", used_bytes(&broker, "responses").min(1)));
+    }
     assert_eq!(broker.run("klamm consume orders -e | wc -l").trim(), "120");
-    assert!(used_bytes(&broker, "responses") < 20 << 20);
-    drop(readers);
-    wait_for("0 bytes", || format!("{} bytes", used_bytes(&broker, "responses").min(1)));
 }

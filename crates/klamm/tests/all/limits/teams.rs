@@ -43,6 +43,11 @@ fn partitions_classes_retention_and_schemas_are_capped() {
     ] {
         assert_refused(&broker, "alice", line, message);
     }
+    run_as(
+        &broker,
+        "alice",
+        "klamm topic create shop.x-repartition -p 1 -c retention.ms=-1 && klamm topic delete shop.x-repartition",
+    );
     run_as(&broker, "bob", &format!("klamm topic create staff.a -p 9 && {}", register("staff.a-value")));
     let own: Value = serde_json::from_str(&run_as(&broker, "alice", "klamm team list -o json")).unwrap();
     let expected = json!({"team": "shop", "prefixes": ["shop."], "partitions": 4, "partitions_cap": 5, "bytes": 0, "bytes_cap": null,

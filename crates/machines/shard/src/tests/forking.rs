@@ -100,7 +100,7 @@ impl Scenario {
             append_time: false,
             producer_expiration_ms: i64::MAX,
             foreign_producer: false,
-            refuses_new_producer: false,
+            admits: klamm_partition::Admits::All,
             transaction: None,
         });
         let reply = self.shards[log.shard].shard.submit_one(command).await.unwrap();

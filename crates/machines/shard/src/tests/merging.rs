@@ -75,7 +75,7 @@ async fn write(running: &RunningShard, model: &mut Model, partitions: &[Partitio
             append_time: false,
             producer_expiration_ms: i64::MAX,
             foreign_producer: false,
-            refuses_new_producer: false,
+            admits: klamm_partition::Admits::All,
             transaction: None,
         }));
         *next += 1;

@@ -50,6 +50,8 @@ struct LoginState {
     has_sasl: bool,
     /// The client's principal. None until the client has authenticated.
     principal: Option<Principal>,
+    /// The user who created the delegation token that the client logged in with. That user knows its secret.
+    token_requester: Option<String>,
     /// The monotonic time at which the client must re-authenticate. None for never.
     expires_at: Option<Duration>,
     exchange: SaslExchange,
@@ -82,11 +84,12 @@ struct AuthenticatedUser {
     principal: Principal,
     /// When the credential expires, in wall-clock milliseconds. None if the mechanism sets no expiry.
     expires_ms: Option<i64>,
+    token_requester: Option<String>,
 }
 
 impl AuthenticatedUser {
     fn without_expiry(user: &str) -> Self {
-        Self { principal: Principal::user(user), expires_ms: None }
+        Self { principal: Principal::user(user), expires_ms: None, token_requester: None }
     }
 }
 
@@ -133,6 +136,7 @@ impl Login {
         let exchange = SaslExchange::None;
         Self(Mutex::new(LoginState {
             known_revocation,
+            token_requester: None,
             source: LoginSource::Other,
             has_sasl,
             principal,
@@ -184,10 +188,8 @@ impl Login {
 
     pub(crate) fn is_revoked(&self, image: &Cluster) -> bool {
         let state = self.0.lock();
-        state
-            .principal
-            .as_ref()
-            .is_some_and(|user| image.revocations().is_revoked_since(user.as_str(), state.known_revocation))
+        let mut users = state.principal.iter().map(Principal::as_str).chain(state.token_requester.as_deref());
+        users.any(|user| image.revocations().is_revoked_since(user, state.known_revocation))
     }
 
     pub(crate) fn source(&self) -> LoginSource {
@@ -274,7 +276,14 @@ impl Login {
         match broker.verify_bearer_token(listener.tokens.as_deref(), token).await {
             Ok((principal, expires_ms)) => {
                 self.0.lock().exchange = SaslExchange::None;
-                Ok((Vec::new(), Some(AuthenticatedUser { principal, expires_ms: Some(expires_ms) })))
+                Ok((
+                    Vec::new(),
+                    Some(AuthenticatedUser {
+                        principal,
+                        expires_ms: Some(expires_ms),
+                        token_requester: None,
+                    }),
+                ))
             }
             Err(BearerTokenError::Invalid(BadToken::KeysNotLoaded)) => Err(SaslError::KeysUnavailable),
             Err(error) => {
@@ -315,6 +324,7 @@ impl Login {
                     _ => LoginSource::Other,
                 };
                 (state.principal, state.is_raw) = (Some(principal), false);
+                state.token_requester = authenticated.token_requester;
                 let lifetime_ms = valid_for.map_or(0, |valid_for| valid_for.as_millis() as i64);
                 let token = (state.attempt.0 != Sasl::Kerberos.name()).then_some(token);
                 Ok(SaslStep { token, lifetime_ms })
@@ -375,7 +385,11 @@ impl LoginState {
                             let principal = Principal::named(&token.owner).by_token(true);
                             let credential = busy(|| token.credential(mechanism, &secret));
                             (
-                                Some(AuthenticatedUser { principal, expires_ms: Some(token.expires_ms) }),
+                                Some(AuthenticatedUser {
+                                    principal,
+                                    expires_ms: Some(token.expires_ms),
+                                    token_requester: Some(token.requester.clone()),
+                                }),
                                 credential,
                             )
                         }

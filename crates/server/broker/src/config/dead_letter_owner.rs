@@ -1,4 +1,4 @@
-//! The [`Owner`](crate::Owner) of a group's dead letters: the last user who set the dead-letter topic or enabled record copying.
+//! The [`Owner`] of a group's dead letters: the last user who set the dead-letter topic or enabled record copying.
 //!
 //! The owner is an entry in the group's stored configuration that clients can neither see nor change.
 
@@ -10,7 +10,7 @@ use super::{
     entries::Refusal,
     group_keys::{DEAD_LETTER_COPY_RECORD, DEAD_LETTER_OWNER_KEY, DEAD_LETTER_TOPIC},
 };
-use crate::{Operation, Resource, request::context::Incoming};
+use crate::{Operation, Owner, Resource, request::context::Incoming};
 
 /// Authorizes a change to a group's dead-letter settings, and returns the change with the owner entry added.
 pub(super) fn authorize_and_record_owner(
@@ -20,7 +20,11 @@ pub(super) fn authorize_and_record_owner(
     before: &Configs,
     after: &Configs,
 ) -> Result<ConfigsChange, Refusal> {
-    let owner = owner_after_change(incoming, group, before, after)?;
+    let names_topic = match &change {
+        ConfigsChange::Replace(_) => true,
+        ConfigsChange::Incremental(changes) => changes.iter().any(|(name, _)| name == DEAD_LETTER_TOPIC.name),
+    };
+    let owner = owner_after_change(incoming, group, before, after, names_topic)?;
     let keys = [DEAD_LETTER_TOPIC.name, DEAD_LETTER_COPY_RECORD.name, DEAD_LETTER_OWNER_KEY];
     Ok(match change {
         ConfigsChange::Replace(mut configs) => {
@@ -45,19 +49,29 @@ pub(super) fn authorize_and_record_owner(
     })
 }
 
-/// Returns the value of [`DEAD_LETTER_OWNER_KEY`] after a change. A user who only repeats the existing settings does not become the owner.
+/// Returns the value of [`DEAD_LETTER_OWNER_KEY`] after a change. A user who only repeats the existing settings becomes the owner
+/// only if the letters wait for a right that this user has.
 fn owner_after_change(
     incoming: &Incoming,
     group: &str,
     before: &Configs,
     after: &Configs,
+    names_topic: bool,
 ) -> Result<Option<String>, Refusal> {
     let Some(topic) = after.get(DEAD_LETTER_TOPIC.name).filter(|topic| !topic.is_empty()) else {
         return Ok(None);
     };
     let copies_records =
         |configs: &Configs| configs.get(DEAD_LETTER_COPY_RECORD.name).is_some_and(|value| value == "true");
-    if before.get(DEAD_LETTER_TOPIC.name) == Some(topic) && (copies_records(before) || !copies_records(after))
+    let is_stuck = |text: &String| {
+        !incoming.broker.owner_may(&Owner::parse(text), Operation::Write, Resource::Topic(topic))
+    };
+    let takes_over = names_topic
+        && before.get(DEAD_LETTER_OWNER_KEY).is_some_and(is_stuck)
+        && incoming.may(Operation::Write, Resource::Topic(topic));
+    if !takes_over
+        && before.get(DEAD_LETTER_TOPIC.name) == Some(topic)
+        && (copies_records(before) || !copies_records(after))
     {
         return Ok(before.get(DEAD_LETTER_OWNER_KEY).cloned());
     }

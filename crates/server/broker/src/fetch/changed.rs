@@ -40,9 +40,11 @@ pub(crate) async fn fetch(
         let rack = ConsumerRack::of(incoming, rack);
         wait_for_data(incoming, rack, partitions, params).await;
         let positions = partitions.take_pending();
-        let allowance = if positions.is_empty() { 0 } else { incoming.await_response_allowance().await };
-        let shrunk = FetchParams { bytes_max: params.bytes_max.min(allowance), ..*params };
-        if let Some(output) = read_in_memory(incoming, rack, partitions, &positions, &shrunk) {
+        let recipient = incoming.recipient();
+        let shrunk = FetchParams { bytes_max: params.bytes_max.min(recipient.allowance()), ..*params };
+        if let Some(output) = read_in_memory(incoming, rack, partitions, &positions, &shrunk)
+            && recipient.has_room(output.volumes.iter().map(|volume| volume.bytes).sum())
+        {
             return (apply_quota(incoming, output), PreferredReplicas::new());
         }
         // An error has ended the wait. With a rack, another broker may have to serve the partition, and the wait continues there.

@@ -166,13 +166,17 @@ impl<'a> FetchReader<'a> {
     pub(super) async fn read(&self) -> ReadOutput {
         let count = self.found.len();
         let mut output = ReadOutput::with_capacity(count);
-        let bytes_max = self.params.bytes_max.min(self.incoming.await_response_allowance().await);
+        let recipient = self.incoming.recipient();
+        if self.selection.is_some() {
+            recipient.await_room(UNPLANNED_READ_BYTES_MIN).await;
+        }
+        let bytes_max = self.params.bytes_max.min(recipient.allowance());
         let mut remaining =
             ReadLimits { stored_bytes: STORAGE_READ_BYTES_MAX, ..ReadLimits::from(bytes_max) };
         // The caller charges the finished response.
-        let mut lease = self.incoming.response_lease();
+        let mut lease = recipient.lease();
         if self.selection.is_some() {
-            lease.add(self.incoming, bytes_max.clamp(UNPLANNED_READ_BYTES_MIN, STORAGE_READ_BYTES_MAX));
+            lease.add(recipient, bytes_max.clamp(UNPLANNED_READ_BYTES_MIN, STORAGE_READ_BYTES_MAX));
         }
         for first in (0..count).step_by(CHUNK_PARTITIONS_MAX) {
             let chunk = first..count.min(first + CHUNK_PARTITIONS_MAX);
@@ -184,13 +188,15 @@ impl<'a> FetchReader<'a> {
                 None => {
                     let at_least_one = output.volumes.is_empty();
                     let fetched = loop {
-                        match self.read_watched(&reads, remaining, at_least_one, &mut lease).await {
-                            Some(fetched) => break fetched,
-                            None => {
-                                remaining.bytes =
-                                    remaining.bytes.min(self.incoming.await_response_allowance().await)
-                            }
+                        // Records from memory need no reservation for the read, but the response keeps them alive.
+                        if let Some(fetched) =
+                            self.read_watched(&reads, remaining, at_least_one, &mut lease).await
+                            && lease.admits(recipient, fetched.iter().flatten().map(|one| one.bytes).sum())
+                        {
+                            break fetched;
                         }
+                        recipient.await_room(lease.refused_bytes).await;
+                        remaining.bytes = remaining.bytes.min(recipient.allowance());
                     };
                     fetched.into_iter().map(|fetched| Ok(without_empty_batches(fetched?))).collect()
                 }
@@ -210,7 +216,7 @@ impl<'a> FetchReader<'a> {
         at_least_one: bool,
         lease: &mut ResponseLease,
     ) -> Option<Vec<Result<Fetched, ReadError>>> {
-        let mut reserve = |bytes| lease.try_add(self.incoming, bytes);
+        let mut reserve = |bytes| lease.try_add(self.incoming.recipient(), bytes);
         let mut read = pin!(reserve_and_read_partitions(
             reads,
             limits.bytes,

@@ -139,6 +139,10 @@ pub(super) async fn run(
                         let _ = reply.send(groups.iter().map(|group| coordinator.describe(group)).collect());
                         continue;
                     }
+                    Some(CoordinatorRequest::NewTransactionalId) => {
+                        admission.expect_transactional_id();
+                        continue;
+                    }
                     Some(CoordinatorRequest::List(states, types, reply)) => {
                         let _ = reply.send(coordinator.list(states.as_deref(), types.as_deref()));
                         continue;

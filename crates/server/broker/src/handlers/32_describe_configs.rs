@@ -1,6 +1,9 @@
 //! DescribeConfigs v1-4, for topics, groups, client metrics subscriptions, this broker, its loggers, and the cluster-wide broker defaults.
 
-use klamm_cluster::ConfigOwner;
+use klamm_cluster::{
+    ConfigOwner,
+    topic_config::{EXPORT_OWNER, ICEBERG_MODE},
+};
 use klamm_protocol::{
     DescribeConfigsRequest, DescribeConfigsResponse, ErrorCode, Str, Uuid,
     describe_configs::{
@@ -104,6 +107,26 @@ fn resource_configs(
             let topic = broker.topic(name, Uuid::ZERO).map_err(|code| (code, String::new()))?;
             let mut rows: Vec<_> =
                 topic_configs::rows(&topic.configs, topic.class, &broker.tunables()).collect();
+            // A mirror asks for the owner of an export by its key, which no listing shows.
+            if resource
+                .configuration_keys
+                .as_ref()
+                .is_some_and(|keys| keys.iter().any(|key| key == EXPORT_OWNER))
+                && incoming.may(Operation::Describe, Resource::Cluster)
+                && let Some(owner) = topic.configs.get(EXPORT_OWNER)
+                && let Some(mode) = rows.iter().find(|row| row.name == ICEBERG_MODE)
+            {
+                let (value, doc) = (Some(owner.clone()), "The user whose rights the export has.");
+                let row = ConfigRow {
+                    name: EXPORT_OWNER,
+                    value,
+                    doc,
+                    read_only: true,
+                    synonyms: Vec::new(),
+                    ..*mode
+                };
+                rows.push(row);
+            }
             rows.sort_by_key(|row| java_hash_map_bucket(row.name, TOPIC_HASH_MAP_BUCKETS));
             Ok(rows)
         }

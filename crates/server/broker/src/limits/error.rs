@@ -15,6 +15,10 @@ pub(crate) enum LimitError {
         "team {team} has {used} {what}, and {added} more would exceed its cap of {cap}; delete some, or have the cap raised with `klamm team cap`"
     )]
     Cap { team: String, what: &'static str, used: u64, added: u64, cap: u64 },
+    #[error(
+        "team {team} has {used} stored bytes, and these records would exceed its cap of {cap}; delete some, or have the cap raised with `klamm team cap`"
+    )]
+    Records { team: String, used: u64, cap: u64 },
     #[error("team {team} may not use the storage class {}; set klamm.storage.class to {allowed}", class.name())]
     Class { team: String, class: StorageClass, allowed: String },
     #[error(

@@ -8,7 +8,7 @@ use std::{
 };
 
 use klamm_cluster::Team;
-use klamm_env::{Clock, StateKind, StateLease};
+use klamm_env::{Clock, StateKind, StateLease, StateMemory};
 use klamm_group::{Coordinator, Event, Growth};
 use klamm_shard::Image;
 
@@ -40,6 +40,7 @@ pub(crate) struct GroupAdmission {
     image: Arc<Image<Coordinators>>,
     clock: Arc<dyn Clock>,
     lease: Arc<StateLease>,
+    members: StateLease,
     number: u64,
     measured_at: Duration,
     measurement_cost: Duration,
@@ -56,7 +57,8 @@ impl GroupAdmission {
     ) -> Self {
         let (number, measured_at, measurement_cost) =
             (shards.ledger().next_coordinator(), Duration::ZERO, Duration::ZERO);
-        Self { shards, image, clock, lease, number, measured_at, measurement_cost, is_stale: true }
+        let members = shards.ledger().memory.lease(StateKind::Members);
+        Self { shards, image, clock, lease, members, number, measured_at, measurement_cost, is_stale: true }
     }
 
     /// Decides whether the coordinator may handle an event.
@@ -77,12 +79,11 @@ impl GroupAdmission {
         }
     }
 
-    fn try_admit(&self, &Growth { group, is_new, bytes }: &Growth<'_>) -> Result<(), LimitError> {
+    fn try_admit(&self, &Growth { group, is_new, is_routine, bytes }: &Growth<'_>) -> Result<(), LimitError> {
         let ledger = self.shards.ledger();
-        match is_new {
-            true => ledger.memory.require(StateKind::Groups, bytes)?,
-            false => ledger.memory.require_growth(StateKind::Groups, bytes)?,
-        }
+        let require = if is_routine { StateMemory::require_growth } else { StateMemory::require };
+        require(&ledger.memory, StateKind::Groups, bytes.stored)?;
+        require(&ledger.memory, StateKind::Members, bytes.members)?;
         let teams = is_new.then(|| ledger.capped_teams(&self.shards.image.load())).flatten();
         let owns = |team: &&Team| team.caps.groups.is_some() && team.owns_group(group.as_str());
         let mut owners = teams.as_deref().unwrap_or_default().iter().filter(owns).peekable();
@@ -102,8 +103,16 @@ impl GroupAdmission {
             }
             pending.insert(group.clone(), self.number);
         }
-        self.lease.add(bytes);
+        self.lease.add(bytes.stored);
+        self.members.add(bytes.members);
         Ok(())
+    }
+
+    /// Schedules a measurement for after the new transactional id is stored.
+    pub(crate) fn expect_transactional_id(&mut self) {
+        if !std::mem::replace(&mut self.is_stale, true) {
+            self.measured_at = self.clock.monotonic();
+        }
     }
 
     /// Returns the time until the next measurement, if one is needed.
@@ -117,11 +126,14 @@ impl GroupAdmission {
         let (started, image) = (self.clock.monotonic(), self.image.load());
         let transactions: usize =
             image.transactions.iter().map(|(id, _)| transactional_id_bytes(id.as_str())).sum();
-        self.lease.set(coordinator.memory_bytes(&image.groups) + transactions);
+        let bytes = coordinator.memory_bytes(&image.groups);
+        self.lease.set(bytes.stored + transactions);
+        self.members.set(bytes.members);
         self.shards.ledger().pending_groups.lock().retain(|id, number| {
             *number != self.number || coordinator.has_group(id) && !image.groups.contains(id.as_str())
         });
-        (self.measured_at, self.is_stale) = (self.clock.monotonic(), false);
+        // Transactional ids expire in another task.
+        (self.measured_at, self.is_stale) = (self.clock.monotonic(), transactions > 0);
         self.measurement_cost = self.measured_at - started;
     }
 }

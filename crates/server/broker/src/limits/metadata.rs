@@ -17,6 +17,10 @@ use super::{
 };
 use crate::{Broker, LogConfig};
 
+/// Kafka Streams creates such topics without a retention, and deletes their records itself.
+const REPARTITION_SUFFIXES: [&str; 3] =
+    ["-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
+
 /// Partitions that are admitted. They count until this is dropped, so hold it until they are in the image.
 pub(crate) struct TopicClaim {
     ledger: Arc<Ledger>,
@@ -33,10 +37,11 @@ impl Drop for TopicClaim {
 }
 
 /// Returns the age of the oldest records that a topic keeps. A topic that is only compacted holds state, which has no age.
-fn retained_ms(log: &LogConfig) -> u64 {
+fn retained_ms(name: &TopicName, log: &LogConfig) -> u64 {
     match log.retention_ms.filter(|_| log.cleanup_delete) {
         Some(ms) => ms.unsigned_abs(),
         None if log.cleanup_compact && !log.cleanup_delete => 0,
+        None if REPARTITION_SUFFIXES.iter().any(|suffix| name.as_str().ends_with(suffix)) => 0,
         None => u64::MAX,
     }
 }
@@ -82,7 +87,7 @@ impl Broker {
             teams.as_deref().unwrap_or_default().iter().filter(|team| team.owns_topic(new.name.as_str()))
         {
             require_class(team, new.class)?;
-            require_retention(team, retained_ms(&self.tunables().log.with(&new.configs)))?;
+            require_retention(team, retained_ms(&new.name, &self.tunables().log.with(&new.configs)))?;
         }
         self.claim_partitions(
             &new.name,
@@ -132,7 +137,7 @@ impl Broker {
     ) -> Result<(), LimitError> {
         let (image, tunables) = (self.local_shards.image.load(), self.tunables());
         let [before_ms, after_ms] =
-            [&topic.configs, after].map(|configs| retained_ms(&tunables.log.with(configs)));
+            [&topic.configs, after].map(|configs| retained_ms(&topic.name, &tunables.log.with(configs)));
         let teams = self.local_shards.ledger().capped_teams(&image);
         for team in
             teams.as_deref().unwrap_or_default().iter().filter(|team| team.owns_topic(topic.name.as_str()))

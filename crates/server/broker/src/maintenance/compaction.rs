@@ -111,10 +111,11 @@ impl Broker {
 
     /// Runs compaction rounds forever, with a pause before each.
     async fn compaction_loop(self: Arc<Self>, schedules: Arc<Mutex<SchedulesByShard>>) {
+        let mut moving_forks = BTreeMap::new();
         loop {
             self.await_compaction_backoff().await;
             // The next round repeats a step that failed.
-            let _ = self.separate_forks().await;
+            let _ = self.separate_forks(&mut moving_forks).await;
             let mut schedules = schedules.lock().await;
             *schedules = self.refresh_schedules(std::mem::take(&mut schedules));
             for (id, partitions) in schedules.iter_mut() {

@@ -1,15 +1,18 @@
 //! Operations that run on the controller: changes to mirrors, and to the read-only topics that they copy into.
 
 use klamm_cluster::{
-    Command, ConfigChange, ConfigError, ConfigsChange, MirrorChange, MirrorPhase, MirroredTopic,
+    Command, ConfigChange, ConfigError, ConfigsChange, MirrorChange, MirrorPhase, MirroredTopic, NewTopic,
     OFFSETS_PER_RESERVATION, Reply,
-    topic_config::{Configs, InvalidConfigs},
+    topic_config::{Configs, EXPORT_OWNER, InvalidConfigs},
 };
 use klamm_model::{LevelTooLow, Offset, PartitionId, TopicId};
 use klamm_shard::{Ack, ShardError};
 
 use super::Host;
-use crate::{cluster::outbox::TopicChangeError, config::topic_configs};
+use crate::{
+    cluster::{outbox::TopicChangeError, topics::TopicError},
+    config::topic_configs,
+};
 
 /// The maximum number of commands in one submission to shard 0.
 const COMMANDS_PER_SUBMIT_MAX: usize = 500;
@@ -70,6 +73,14 @@ impl Host {
             .await
     }
 
+    /// Plans a topic like a client's, except that its configuration may name the owner of its export.
+    fn plan_topic(&self, name: &str, partitions: i32, mut configs: Configs) -> Result<NewTopic, TopicError> {
+        let owner = configs.remove_entry(EXPORT_OWNER);
+        let mut new = self.0.plan_topic(name, partitions, configs, self.0.config.storage_class)?;
+        new.configs.extend(owner);
+        Ok(new)
+    }
+
     /// Checks that a topic could be created.
     pub fn check_topic_creatable(
         &self,
@@ -77,7 +88,7 @@ impl Host {
         partitions: i32,
         configs: Configs,
     ) -> Result<(), ChangeError> {
-        let new = self.0.plan_topic(name, partitions, configs, self.0.config.storage_class);
+        let new = self.plan_topic(name, partitions, configs);
         let free = new.and_then(|new| {
             self.0.check_name_not_reserved(&new.name).and(self.0.check_name_available(&new.name))
         });
@@ -93,7 +104,7 @@ impl Host {
         partitions: i32,
         configs: Configs,
     ) -> Result<(), ChangeError> {
-        let new = self.0.plan_topic(name, partitions, configs, self.0.config.storage_class);
+        let new = self.plan_topic(name, partitions, configs);
         let new = new.map_err(|(_, message)| ChangeError::TopicRefused(message))?;
         let topic = MirroredTopic { id: new.id, source_id, phase: MirrorPhase::Mirroring };
         self.change(mirror, vec![MirrorChange::Topic(name.to_owned(), topic)]).await?;

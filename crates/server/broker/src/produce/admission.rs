@@ -168,10 +168,6 @@ impl<'r> BatchAdmission<'r> {
         let validated = self.validate_records(topic, partition.index, &log, &records);
         count_traffic(broker, topic, records.len(), &validated);
         let validated = validated?;
-        broker.admit_stored_bytes(topic.name.as_str(), validated.bytes().len() as u64).map_err(|error| {
-            let (code, message) = broker.refuse_state(&error);
-            BatchRejection::new(code, message)
-        })?;
         let batch = PartitionBatch {
             partition: PartitionId { topic: topic.id, index: partition.index },
             append_time: log.timestamp_type == TimestampType::LogAppendTime,

@@ -6,14 +6,13 @@
 use std::{collections::BTreeMap, future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use futures_util::future::join_all;
-use klamm_env::StateKind;
-use klamm_model::{PartitionId, ShardId, StorageClass};
+use klamm_model::{PartitionId, ShardId};
 use klamm_partition::{Command, ProduceError, Reply};
 use klamm_protocol::{
     ErrorCode,
     produce::{PartitionProduceResponse, TopicProduceResponse},
 };
-use klamm_shard::{Ack, PRODUCER_BYTES, ShardError};
+use klamm_shard::{Ack, ShardError};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -244,32 +243,13 @@ pub(super) fn apply_reply(
                 reserve_offsets_in_background(broker, partition);
             }
             let (error_code, mut message) = errors::produce_error(error);
-            if let Some((kind, bytes)) = exhausted_memory(broker, partition, error) {
-                message =
-                    broker.refuse_state(&broker.local_shards.ledger().memory.refusal(kind, bytes).into()).1;
+            if let Some(limit) = broker.limit_behind(partition, error) {
+                message = broker.refuse_state(&limit).1;
             }
             response.error_code = error_code;
             response.error_message = Some(message.into());
         }
         _ => response.error_code = ErrorCode::KAFKA_STORAGE_ERROR,
-    }
-}
-
-/// Returns the kind and the size of the state that did not fit, if that is why a shard has refused a batch.
-fn exhausted_memory(
-    broker: &Broker,
-    partition: PartitionId,
-    error: ProduceError,
-) -> Option<(StateKind, usize)> {
-    let image = broker.local_shards.image.load();
-    match error {
-        ProduceError::TooManyProducers => Some((StateKind::Producers, PRODUCER_BYTES)),
-        ProduceError::Full
-            if image.class_of(image.partition(partition)?.shard) == Some(StorageClass::Memory) =>
-        {
-            Some((StateKind::MemoryRecords, 1))
-        }
-        _ => None,
     }
 }
 

@@ -78,7 +78,7 @@ impl Broker {
                 false => i64::MAX,
             },
             foreign_producer: false,
-            refuses_new_producer: false,
+            admits: klamm_partition::Admits::All,
             transaction: None,
         });
         let reply =

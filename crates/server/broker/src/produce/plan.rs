@@ -2,11 +2,9 @@
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
-use klamm_env::StateKind;
 use klamm_model::{BrokerId, PartitionId, ShardId};
 use klamm_partition::{Command, Produce};
 use klamm_protocol::produce::TopicProduceResponse;
-use klamm_shard::PRODUCER_BYTES;
 
 use crate::{
     Broker, PartitionShard,
@@ -61,16 +59,14 @@ pub(super) fn produce_command(broker: &Broker, batch: PartitionBatch) -> Command
     // If a producer expired too early, its retries would be appended a second time.
     let producer_expiration_ms =
         if broker.env.clock.may_expire() { broker.tunables().producer_expiration_ms } else { i64::MAX };
-    let memory = &broker.local_shards.ledger().memory;
-    let refuses_new_producer =
-        header.has_producer_id() && memory.require(StateKind::Producers, PRODUCER_BYTES).is_err();
+    let admits = broker.admit_batch(partition, &batch);
     Command::Produce(Produce {
         partition,
         batch,
         append_time,
         producer_expiration_ms,
         foreign_producer,
-        refuses_new_producer,
+        admits,
         transaction: None,
     })
 }

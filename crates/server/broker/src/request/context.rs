@@ -4,7 +4,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -81,8 +81,7 @@ pub(crate) struct Incoming {
     pub(crate) fetch_cache: Arc<ConnectionFetchCache>,
     pub(crate) share_sessions: Arc<ConnectionShareSessions>,
     pub(crate) outside_commits: Arc<NonMemberCommitTracker>,
-    /// Whether the connection took its last large response at once.
-    pub(crate) is_prompt: Arc<AtomicBool>,
+    pub(crate) reader: Arc<super::response_memory::ResponseReader>,
     pub(crate) waited_us: AtomicU64,
     /// The time until which the connection is throttled for exceeding a quota.
     pub(crate) muted: Arc<MutedUntil>,

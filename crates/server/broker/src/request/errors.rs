@@ -80,6 +80,9 @@ pub(crate) fn produce_error(error: ProduceError) -> (ErrorCode, String) {
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
             format!("the producer's sequence {got} is out of order; expected {expected}"),
         ),
+        ProduceError::OverCap => {
+            (ErrorCode::POLICY_VIOLATION, "the records exceed a cap of their team".to_owned())
+        }
         ProduceError::TooManyProducers => {
             (ErrorCode::POLICY_VIOLATION, "the broker has too many producers".to_owned())
         }

@@ -1,7 +1,7 @@
 //! The memory of responses that their clients have not read yet (`docs/adr/0088`). Responses shrink as it fills, and then wait.
 //!
-//! Slow readers starve nobody, because they can fill only a part of it. The rest is for connections that read their last response at once,
-//! and for clients that hold none of it.
+//! Slow readers starve nobody, because they can fill only a part of it. The rest is for small responses, for connections that read their
+//! last response at once, and for clients that hold none of it.
 
 use std::{
     collections::BTreeMap,
@@ -16,11 +16,12 @@ use std::{
 use bytes::Bytes;
 use klamm_env::{Backoff, Clock};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
-use crate::{Principal, auth::sasl::Login, request::context::Incoming};
+use crate::{Broker, Principal, auth::sasl::Login, request::context::Incoming};
 
 /// A response up to this size fits into a socket's buffer, and is not counted.
-pub(crate) const UNCOUNTED_RESPONSE_BYTES_MAX: usize = 16 << 10;
+const UNCOUNTED_RESPONSE_BYTES_MAX: usize = 16 << 10;
 /// A connection counts as prompt if it took its last response within this time.
 const PROMPT_READ_TIME_MAX: Duration = Duration::from_secs(1);
 /// While others wait, a connection that holds memory for this long is closed. Java's clients have given up by then.
@@ -42,13 +43,37 @@ struct Holder {
     since: Duration,
     source: (Principal, IpAddr),
     client: Arc<str>,
+    /// Empty once the connection is evicted.
+    reader: Weak<ResponseReader>,
     login: Weak<Login>,
+}
+
+/// How one connection reads its responses.
+#[derive(Default)]
+pub struct ResponseReader {
+    /// Whether it took its last large response at once.
+    is_prompt: AtomicBool,
+    evicted: Notify,
+}
+
+/// The client that a response is for.
+#[derive(Clone, Copy)]
+pub struct Recipient<'a> {
+    broker: &'a Broker,
+    principal: &'a Principal,
+    address: IpAddr,
+    client: &'a str,
+    reader: &'a Arc<ResponseReader>,
+    /// Identifies a Kafka connection.
+    login: Option<&'a Arc<Login>>,
 }
 
 /// The bytes of one response, or of a read for one. Dropping it returns them.
 pub(crate) struct ResponseLease {
     memory: Arc<ResponseMemory>,
     bytes: usize,
+    /// The size that [`Self::admits`] has last refused.
+    pub(crate) refused_bytes: usize,
     holder: Option<u64>,
 }
 
@@ -57,12 +82,7 @@ struct LastSegment {
     bytes: Bytes,
     lease: ResponseLease,
     queued_at: Duration,
-    is_prompt: Arc<AtomicBool>,
-}
-
-/// Returns the eighths of the memory up to which a connection gets responses.
-fn eighths_for(is_prompt: bool, source_holds: bool, client_holds: bool) -> usize {
-    4 + 2 * usize::from(is_prompt) + usize::from(!source_holds) + usize::from(!client_holds)
+    reader: Arc<ResponseReader>,
 }
 
 impl ResponseMemory {
@@ -79,15 +99,16 @@ impl ResponseMemory {
 
 impl ResponseLease {
     /// Adds bytes without asking whether they fit.
-    pub(crate) fn add(&mut self, incoming: &Incoming, bytes: usize) {
+    pub(crate) fn add(&mut self, recipient: Recipient<'_>, bytes: usize) {
         let memory = &self.memory;
         self.bytes += bytes;
         if memory.used.fetch_add(bytes, Relaxed) + bytes > memory.limit / 4 && self.holder.is_none() {
             let holder = Holder {
                 since: memory.clock.monotonic(),
-                source: (incoming.principal.clone(), incoming.peer.ip()),
-                client: Arc::clone(&incoming.client.name),
-                login: Arc::downgrade(&incoming.login),
+                source: (recipient.principal.clone(), recipient.address),
+                client: recipient.client.into(),
+                reader: Arc::downgrade(recipient.reader),
+                login: recipient.login.map(Arc::downgrade).unwrap_or_default(),
             };
             let mut holders = memory.holders.lock();
             let id = holders.last_key_value().map_or(0, |(id, _)| id + 1);
@@ -97,11 +118,18 @@ impl ResponseLease {
         }
     }
 
-    /// Adds bytes, unless the connection must wait. A lease that has bytes always gets more, so that nobody waits while holding some.
-    pub(crate) fn try_add(&mut self, incoming: &Incoming, bytes: usize) -> bool {
-        let fits = self.bytes > 0 || incoming.response_allowance().is_some();
+    /// Returns whether the response may have these bytes. One that holds some always gets more, so that nobody waits while holding some.
+    pub(crate) fn admits(&mut self, recipient: Recipient<'_>, bytes: usize) -> bool {
+        let fits = self.bytes > 0 || recipient.has_room(bytes);
+        self.refused_bytes = if fits { 0 } else { bytes };
+        fits
+    }
+
+    /// Adds bytes, unless the connection must wait.
+    pub(crate) fn try_add(&mut self, recipient: Recipient<'_>, bytes: usize) -> bool {
+        let fits = self.admits(recipient, bytes);
         if fits {
-            self.add(incoming, bytes);
+            self.add(recipient, bytes);
         }
         fits
     }
@@ -133,42 +161,87 @@ impl AsRef<[u8]> for LastSegment {
 
 impl Drop for LastSegment {
     fn drop(&mut self) {
-        self.is_prompt
+        self.reader
+            .is_prompt
             .store(self.lease.memory.clock.monotonic() < self.queued_at + PROMPT_READ_TIME_MAX, Relaxed);
     }
 }
 
+impl ResponseReader {
+    /// Waits until an HTTP connection must be closed, because others wait for the memory of its response.
+    pub async fn evicted(&self) {
+        self.evicted.notified().await;
+    }
+}
+
 impl Incoming {
+    pub(crate) fn recipient(&self) -> Recipient<'_> {
+        let recipient =
+            Recipient::new(&self.broker, &self.principal, self.peer.ip(), &self.client.name, &self.reader);
+        Recipient { login: Some(&self.login), ..recipient }
+    }
+}
+
+impl<'a> Recipient<'a> {
+    /// Describes the client on a connection that awaits [`ResponseReader::evicted`].
+    pub fn new(
+        broker: &'a Broker,
+        principal: &'a Principal,
+        address: IpAddr,
+        client: &'a str,
+        reader: &'a Arc<ResponseReader>,
+    ) -> Self {
+        Self { broker, principal, address, client, reader, login: None }
+    }
+
     /// Creates a lease that holds no bytes yet.
-    pub(crate) fn response_lease(&self) -> ResponseLease {
-        ResponseLease { memory: Arc::clone(&self.broker.response_memory), bytes: 0, holder: None }
-    }
-
-    /// Returns the size that a response may have now, or None if it must wait. Its first batch may exceed that size.
-    pub(crate) fn response_allowance(&self) -> Option<usize> {
-        let memory = &self.broker.response_memory;
-        let (mut source_holds, mut client_holds) = (false, false);
-        if memory.has_holders.load(Relaxed) {
-            let holders = memory.holders.lock();
-            let mut own = holders
-                .values()
-                .filter(|holder| holder.source.1 == self.peer.ip() && holder.source.0 == self.principal)
-                .peekable();
-            source_holds = own.peek().is_some();
-            client_holds = own.any(|holder| holder.client == self.client.name);
+    pub(crate) fn lease(self) -> ResponseLease {
+        ResponseLease {
+            memory: Arc::clone(&self.broker.response_memory),
+            bytes: 0,
+            refused_bytes: 0,
+            holder: None,
         }
-        let threshold =
-            memory.limit / 8 * eighths_for(self.is_prompt.load(Relaxed), source_holds, client_holds);
-        threshold.checked_sub(memory.used.load(Relaxed)).map(|free| free / 2)
     }
 
-    /// Waits until [`Self::response_allowance`] has a size.
-    pub(crate) async fn await_response_allowance(&self) -> usize {
+    /// Returns the free bytes in the part of the memory where this client gets responses of any size, or None if that part is full.
+    fn free_bytes(self) -> Option<usize> {
+        let memory = &self.broker.response_memory;
+        let eighths = if self.reader.is_prompt.load(Relaxed) {
+            8
+        } else if memory.has_holders.load(Relaxed) {
+            let holders = memory.holders.lock();
+            let is_own =
+                |holder: &&Holder| holder.source.1 == self.address && holder.source.0 == *self.principal;
+            let mut own = holders.values().filter(is_own).peekable();
+            4 + usize::from(own.peek().is_none())
+                + usize::from(!own.any(|holder| *holder.client == *self.client))
+        } else {
+            6
+        };
+        (memory.limit / 8 * eighths).checked_sub(memory.used.load(Relaxed))
+    }
+
+    /// Returns the size of a response that fits even if the client's part is full. Slow readers thus hold up only responses as large as theirs.
+    fn small_bytes_max(self) -> usize {
+        let (used, limit) = self.broker.response_memory.usage();
+        UNCOUNTED_RESPONSE_BYTES_MAX.max((limit / 8 * 7).saturating_sub(used) / 8)
+    }
+
+    /// Returns the size at which a response should stop now. Its first batch may be larger, if [`Self::has_room`] allows it.
+    pub fn allowance(self) -> usize {
+        self.small_bytes_max().max(self.free_bytes().unwrap_or_default() / 2)
+    }
+
+    /// Returns whether the client may get a response of this size now.
+    pub fn has_room(self, bytes: usize) -> bool {
+        bytes <= self.small_bytes_max() || self.free_bytes().is_some()
+    }
+
+    /// Waits until [`Self::has_room`] holds.
+    pub async fn await_room(self, bytes: usize) {
         let mut failures = 0;
-        loop {
-            if let Some(bytes) = self.response_allowance() {
-                return bytes;
-            }
+        while !self.has_room(bytes) {
             self.evict_slow_reader();
             failures += 1;
             Box::pin(tokio::time::sleep(WAIT_BACKOFF.delay(failures))).await;
@@ -176,31 +249,39 @@ impl Incoming {
     }
 
     /// Closes one connection that has held memory for too long, if there is one.
-    pub(crate) fn evict_slow_reader(&self) {
-        let (memory, broker) = (&self.broker.response_memory, &self.broker);
+    pub(crate) fn evict_slow_reader(self) {
+        let (memory, broker) = (&self.broker.response_memory, self.broker);
         let now = memory.clock.monotonic();
         let mut holders = memory.holders.lock();
-        let overdue = holders.values_mut().take_while(|holder| now >= holder.since + HOLD_TIME_MAX);
-        let evicted = overdue
-            .filter_map(|holder| Some((std::mem::take(&mut holder.login).upgrade()?, holder.source.1)))
-            .next();
+        let mut overdue = holders.values_mut().take_while(|holder| now >= holder.since + HOLD_TIME_MAX);
+        let evicted = overdue.find_map(|holder| {
+            Some((std::mem::take(&mut holder.reader).upgrade()?, holder.login.upgrade(), holder.source.1))
+        });
         drop(holders);
-        let Some((login, address)) = evicted else { return };
-        broker.local_shards.connections().close_if(EVICTION_MESSAGE, |other| std::ptr::eq(other, &*login));
+        let Some((reader, login, address)) = evicted else { return };
+        match login {
+            Some(login) => {
+                broker
+                    .local_shards
+                    .connections()
+                    .close_if(EVICTION_MESSAGE, |other| std::ptr::eq(other, &raw const *login));
+            }
+            None => reader.evicted.notify_one(),
+        }
         if broker.limit_log_limit.allows(now) {
             tracing::warn!(why = EVICTION_MESSAGE, %address, "connection closed");
         }
     }
 
-    /// Counts a frame until its connection has written it.
-    pub(crate) fn charge_response(&self, frame: &mut [Bytes]) {
+    /// Counts the segments of a response until its connection has written them.
+    pub fn charge(self, frame: &mut [Bytes]) {
         let bytes = frame_bytes(frame);
         let last = frame.iter_mut().rfind(|segment| !segment.is_empty());
         let Some(last) = last.filter(|_| bytes > UNCOUNTED_RESPONSE_BYTES_MAX) else { return };
-        let mut lease = self.response_lease();
+        let mut lease = self.lease();
         lease.add(self, bytes);
-        let (queued_at, is_prompt) = (lease.memory.clock.monotonic(), Arc::clone(&self.is_prompt));
-        *last = Bytes::from_owner(LastSegment { bytes: std::mem::take(last), lease, queued_at, is_prompt });
+        let (queued_at, reader) = (lease.memory.clock.monotonic(), Arc::clone(self.reader));
+        *last = Bytes::from_owner(LastSegment { bytes: std::mem::take(last), lease, queued_at, reader });
     }
 }
 

@@ -4,10 +4,7 @@
 use std::{
     fmt::Display,
     net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64},
-    },
+    sync::{Arc, atomic::AtomicU64},
     task::{Context, Poll},
     time::Duration,
 };
@@ -50,7 +47,7 @@ use crate::{
         listener::{Endpoint, INTERNAL_ADDRESS},
         private_api::{Caller, PrivateApi},
         quotas::MutedUntil,
-        response_memory::{UNCOUNTED_RESPONSE_BYTES_MAX, frame_bytes},
+        response_memory::{ResponseReader, frame_bytes},
         restoring,
     },
     share::sessions::ConnectionShareSessions,
@@ -233,12 +230,13 @@ async fn route_request(incoming: &Incoming) -> CompletedRequest {
 async fn route_within_memory(incoming: &Incoming) -> CompletedRequest {
     loop {
         let completed = route_request(incoming).await;
-        let is_large = matches!(&completed.action, ResponseAction::Frame(frame) if frame_bytes(frame) > UNCOUNTED_RESPONSE_BYTES_MAX);
-        if !is_large || !is_repeatable(incoming.api) || incoming.response_allowance().is_some() {
+        let ResponseAction::Frame(frame) = &completed.action else { return completed };
+        let bytes = frame_bytes(frame);
+        if incoming.recipient().has_room(bytes) || !is_repeatable(incoming.api) {
             return completed;
         }
         drop(completed);
-        incoming.await_response_allowance().await;
+        incoming.recipient().await_room(bytes).await;
     }
 }
 
@@ -278,7 +276,7 @@ async fn handle_request(incoming: &Incoming) -> ResponseAction {
         Box::pin(route_within_memory(incoming)).await
     };
     if let ResponseAction::Frame(frame) = &mut completed.action {
-        incoming.charge_response(frame);
+        incoming.recipient().charge(frame);
     }
     broker.request_log.log_completed(incoming, started, &completed);
     if completed.error != ErrorCode::NONE {
@@ -303,7 +301,7 @@ pub struct Session {
     fetch_cache: Arc<ConnectionFetchCache>,
     share_sessions: Arc<ConnectionShareSessions>,
     outside_commits: Arc<NonMemberCommitTracker>,
-    is_prompt: Arc<AtomicBool>,
+    reader: Arc<ResponseReader>,
     /// True if the requests come from an in-process client, such as the REST API, or are forwarded by another broker.
     is_proxied: bool,
     registration: Option<Registration>,
@@ -325,7 +323,7 @@ impl Session {
             fetch_cache: Arc::default(),
             share_sessions: Arc::default(),
             outside_commits: Arc::default(),
-            is_prompt: Arc::default(),
+            reader: Arc::default(),
             is_proxied: false,
             registration: None,
         }
@@ -507,7 +505,7 @@ impl Session {
             fetch_cache: Arc::clone(&self.fetch_cache),
             share_sessions: Arc::clone(&self.share_sessions),
             outside_commits: Arc::clone(&self.outside_commits),
-            is_prompt: Arc::clone(&self.is_prompt),
+            reader: Arc::clone(&self.reader),
             waited_us: AtomicU64::new(0),
             muted: Arc::clone(&self.muted),
             is_proxied: self.is_proxied,

@@ -156,6 +156,13 @@ async fn copy_or_drop(
             Ok(topic) => {
                 return append_dead_letters(broker, (group, leading), pending, (&topic, config)).await;
             }
+            // Another user can take the letters over.
+            Err(error @ DestinationError::Unauthorized) => {
+                if broker.share_sessions.log_limit.allows(broker.env.clock.monotonic()) {
+                    tracing::error!(%group, topic = config.name, "dead letters wait until their topic is set again: the topic {error}");
+                }
+                return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+            }
             Err(error) if broker.share_sessions.log_limit.allows(broker.env.clock.monotonic()) => {
                 let (topic, partition) = (&config.name, leading.view.id.index);
                 let offset = pending.first().map(|first| first.offsets.start);

@@ -266,16 +266,17 @@ impl ShareRequestState<'_> {
         let broker = &incoming.broker;
         let FetchLimits { bytes_max: bytes, records_max, splits_batches, .. } = self.bounds;
         // Acknowledgements must not wait for memory, so a round without it only offers no records.
-        let allowance = incoming.response_allowance();
+        let recipient = incoming.recipient();
+        let allowance = recipient.has_room(UNPLANNED_READ_BYTES_MIN).then(|| recipient.allowance());
         let (records, bytes) =
             allowance.filter(|_| wants_records).map_or((0, 0), |allowed| (records_max, bytes.min(allowed)));
-        let mut lease = incoming.response_lease();
+        let mut lease = recipient.lease();
         match allowance {
             Some(_) if wants_records => {
-                lease.add(incoming, bytes.clamp(UNPLANNED_READ_BYTES_MIN, STORAGE_READ_BYTES_MAX))
+                lease.add(recipient, bytes.clamp(UNPLANNED_READ_BYTES_MIN, STORAGE_READ_BYTES_MAX))
             }
             Some(_) => {}
-            None => incoming.evict_slow_reader(),
+            None => recipient.evict_slow_reader(),
         }
         let mut budget = ResponseBudget {
             records,

@@ -43,6 +43,11 @@ impl Config {
 
     pub(crate) fn bad_value_error(&self, key: &'static str, value: &str, expected: &str) -> ConfigError {
         let source = self.sources.of(key).clone();
-        ConfigError::BadValue { key, value: value.to_owned(), expected: expected.to_owned(), source }
+        ConfigError::BadValue {
+            key,
+            value: super::secrets::shown_url(value),
+            expected: expected.to_owned(),
+            source,
+        }
     }
 }

@@ -45,8 +45,10 @@ fn has_secret_hint(text: &str) -> bool {
 /// Whether a value contains a URL with a password, or with a secret in its query.
 fn has_url_credentials(value: &str) -> bool {
     let authorities = value.split("://").skip(1).filter_map(|rest| rest.split_once('@'));
-    let query =
-        value.split_once("://").and_then(|(_, rest)| rest.split_once('?')).map_or("", |(_, query)| query);
+    let query = value
+        .split_once("://")
+        .and_then(|(_, rest)| rest.split_once(['?', ';']))
+        .map_or("", |(_, query)| query);
     let mut options = query.split(['&', '?', ';']).filter_map(|option| option.split_once('='));
     let is_secret_option = |name: &str| {
         has_secret_hint(name) || ["code", "key", "sig", "signature"].iter().any(|end| name.ends_with(end))
@@ -68,9 +70,12 @@ pub(crate) fn is_secret(key: &str, value: &str) -> bool {
 /// Returns a URL for a message. If it has a secret, only its host and path remain.
 pub(crate) fn shown_url(text: &str) -> String {
     match url::Url::parse(text) {
+        // Without a scheme, the user looks like one.
+        _ if text.contains('@') && !text.contains("://") => HIDDEN.to_owned(),
         _ if !has_url_credentials(text) => text.to_owned(),
         Ok(url) => {
-            format!("{}://{}", url.scheme(), &url[url::Position::BeforeHost..url::Position::AfterPath])
+            let location = &url[url::Position::BeforeHost..url::Position::AfterPath];
+            format!("{}://{}", url.scheme(), location.split(';').next().unwrap_or_default())
         }
         Err(_) => HIDDEN.to_owned(),
     }
@@ -101,5 +106,13 @@ impl Config {
         }
         let of_listener = self.overrides.iter().find(|(_, value, _)| *value == PLACEHOLDER);
         of_listener.map_or(Ok(()), |(key, _, source)| refuse(key, source))
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_mistyped_url_is_shown_without_its_secret() {
+    for url in ["htps://u:hunter2@host", "u:hunter2@host/keys", "http://host/keys;token=hunter2"] {
+        assert!(!shown_url(url).contains("hunter2"), "{url}");
     }
 }

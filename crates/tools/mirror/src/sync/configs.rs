@@ -33,6 +33,7 @@ pub(super) struct ConfigEntry {
 /// Returns true if a key concerns the brokers or the storage of one cluster, and so must not be copied.
 fn is_cluster_specific(name: &str) -> bool {
     [STORAGE_CLASS, REPLICATION_FACTOR].contains(&name)
+        || topic_config::INTERNAL_KEYS.contains(&name)
         || name.ends_with(".replication.throttled.replicas")
         || name.starts_with("remote.")
         || name.starts_with("local.retention.")

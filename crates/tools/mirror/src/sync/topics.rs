@@ -5,8 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use klamm_broker::mirror::ChangeError;
 use klamm_client::{At, ErrorCode, Metadata, Topic, TopicPartition};
-use klamm_cluster::{Cluster, MirrorChange, MirrorPhase, MirroredTopic, topic_config::Configs};
-use klamm_mirror_api::PlannedTopic;
+use klamm_cluster::{
+    Cluster, MirrorChange, MirrorPhase, MirroredTopic,
+    topic_config::{Configs, EXPORT_OWNER, ICEBERG_MODE},
+};
+use klamm_mirror_api::{Part, PlannedTopic};
 use klamm_model::PartitionId;
 use klamm_protocol::{DescribeConfigsRequest, describe_configs::DescribeConfigsResource};
 
@@ -64,7 +67,7 @@ impl SyncRound<'_> {
         let selected = self.topics_to_mirror(&image, metadata, outcome);
         let (mut skipped_configs, mut copied) = (BTreeMap::<String, Vec<&str>>::new(), Vec::new());
         for chunk in selected.chunks(TOPICS_PER_DESCRIBE) {
-            let described = match self.describe_source_configs(chunk).await {
+            let described = match self.describe_source_configs(chunk, None).await {
                 Ok(described) => described,
                 Err(error) => {
                     outcome.errors.push(error.to_string());
@@ -87,6 +90,10 @@ impl SyncRound<'_> {
                         .push(format!("the source does not describe topic {}: {reason}", topic.name)),
                     None => outcome.errors.push(format!("the source does not describe topic {}", topic.name)),
                 }
+            }
+            if let Err(error) = self.add_export_owners(&mut ready).await {
+                outcome.errors.push(error.to_string());
+                continue;
             }
             for chunk in ready.chunks(SYNC_CONCURRENCY) {
                 let results =
@@ -114,6 +121,26 @@ impl SyncRound<'_> {
             outcome.errors.push(error.to_string());
         }
         copied.iter().flat_map(|topic| partitions_of(topic)).collect()
+    }
+
+    /// Gives each Iceberg export the owner that it has at the source, if that user's rights are copied. Otherwise the mirror's owner is its owner.
+    async fn add_export_owners(&self, topics: &mut [(&Topic, Configs)]) -> Result<(), SyncError> {
+        let Some(own) = &self.stored.owner else { return Ok(()) };
+        let exported =
+            Vec::from_iter(topics.iter_mut().filter(|(_, configs)| configs.contains_key(ICEBERG_MODE)));
+        let asked = Vec::from_iter(
+            exported.iter().map(|(topic, _)| *topic).filter(|_| self.stored.copies(Part::Acls)),
+        );
+        let described = match asked.is_empty() {
+            true => BTreeMap::new(),
+            false => self.describe_source_configs(&asked, Some(EXPORT_OWNER)).await?,
+        };
+        for (topic, configs) in exported {
+            let mut entries = described.get(&topic.name).into_iter().flatten().flatten();
+            let owner = entries.find(|entry| entry.name == EXPORT_OWNER).map_or(own, |entry| &entry.value);
+            configs.insert(EXPORT_OWNER.to_owned(), owner.clone());
+        }
+        Ok(())
     }
 
     fn config_findings(
@@ -179,11 +206,12 @@ impl SyncRound<'_> {
     async fn describe_source_configs(
         &self,
         topics: &[&Topic],
+        only_key: Option<&'static str>,
     ) -> Result<BTreeMap<String, Result<Vec<ConfigEntry>, DescribeConfigsError>>, SyncError> {
         let resource = |topic: &&Topic| DescribeConfigsResource {
             resource_type: RESOURCE_TYPE_TOPIC,
             resource_name: topic.name.clone().into(),
-            configuration_keys: None,
+            configuration_keys: only_key.map(|key| vec![key.into()]),
         };
         let request =
             DescribeConfigsRequest { resources: topics.iter().map(resource).collect(), ..Default::default() };

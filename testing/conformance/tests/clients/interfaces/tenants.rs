@@ -96,10 +96,11 @@ fn dead_letters_follow_the_current_rights_of_their_owner() {
 
     broker.acls("alice", "deny", "write:topic");
     reject(&broker, "unwritable");
-    eventually("the record is given up", || {
-        broker.server.whole_log().contains("may not be written by the user")
-    });
+    eventually("the letter waits", || broker.server.whole_log().contains("may not be written by the user"));
     assert_eq!(count(), 3);
+    broker.admin(&configure);
+    reject(&broker, "taken over");
+    eventually("both letters are written", || count() == 5);
 }
 
 #[test]

@@ -1,16 +1,20 @@
 //! Topics that share records can't be compacted. Only a user who may configure a topic may hold its compaction back, so the controller gives
 //! other users' forks their own copy, by moving them to another shard (`docs/adr/0089`).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use klamm_cluster::{
     Cluster, Command, ConfigChange, ConfigsChange, Reply, Topic,
-    topic_config::{FORK_OWNER, FORK_ROOT},
+    topic_config::{FORK_OWNER, FORK_ROOT, STORAGE_CLASS},
 };
-use klamm_model::ShardId;
+use klamm_env::StateKind;
+use klamm_model::{ShardId, StorageClass, TopicId};
 use klamm_shard::ShardError;
 
 use crate::{Broker, Operation, Owner, Resource};
+
+/// The controller does not know the other brokers' memory, so it takes a longer move for one that lacks room.
+const MOVE_INTO_MEMORY_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// Returns the value of [`FORK_ROOT`] for the forks of a topic. All topics that may share records with it have the same.
 pub(super) fn root_of(topic: &Topic) -> String {
@@ -35,9 +39,33 @@ fn placements(image: &Cluster, fork: &Topic) -> Option<Vec<(i32, ShardId)>> {
 
 impl Broker {
     /// Starts to copy the forks that hold back a compaction without the right to. It does nothing unless this broker is the controller.
-    pub(crate) async fn separate_forks(&self) -> Result<(), ShardError> {
+    /// `moving_since` has the time since which each such fork has been moving to another pool, and so getting its copy that way.
+    pub(crate) async fn separate_forks(
+        &self,
+        moving_since: &mut BTreeMap<TopicId, Duration>,
+    ) -> Result<(), ShardError> {
         let (cluster, image) = (self.local_shards.cluster()?, self.local_shards.image.load());
+        let (earlier, now) = (std::mem::take(moving_since), self.env.clock.monotonic());
         for fork in self.forks_to_separate(&image) {
+            if let Some(unmoved) =
+                fork.partitions.iter().find(|one| image.pool_of(one.shard) != Some(fork.pool()))
+            {
+                let since = earlier.get(&fork.id).copied().unwrap_or(now);
+                moving_since.insert(fork.id, since);
+                let is_full = self.local_shards.ledger().memory.require(StateKind::MemoryRecords, 1).is_err();
+                if fork.class == StorageClass::Memory
+                    && (is_full || now >= since + MOVE_INTO_MEMORY_TIME_MAX)
+                    && let Some(class) = image.class_of(unmoved.shard).filter(|class| *class != fork.class)
+                {
+                    let topic = &fork.name;
+                    tracing::warn!(%topic, "a fork does not fit into the class memory, and returns to the class of its source");
+                    let value = ConfigChange::Set(class.name().to_owned());
+                    let change = ConfigsChange::Incremental(vec![(STORAGE_CLASS.to_owned(), value)]);
+                    cluster.submit_one(Command::AlterConfigs { topic: fork.id, change }).await?;
+                    self.wake_controller_tasks();
+                }
+                continue;
+            }
             let Some(placements) = placements(&image, fork) else {
                 if fork.pool() == fork.class.into() {
                     cluster.submit_one(Command::EnsureShards(fork.class, 2)).await?;
@@ -55,12 +83,7 @@ impl Broker {
     }
 
     fn forks_to_separate<'a>(&self, image: &'a Cluster) -> Vec<&'a Arc<Topic>> {
-        // A fork that is moving to another pool gets its copy that way.
-        let is_settled =
-            |fork: &Topic| fork.partitions.iter().all(|one| image.pool_of(one.shard) == Some(fork.pool()));
-        let mut forks = Vec::from_iter(
-            image.topics().filter(|topic| topic.configs.contains_key(FORK_OWNER) && is_settled(topic)),
-        );
+        let mut forks = Vec::from_iter(image.topics().filter(|topic| topic.configs.contains_key(FORK_OWNER)));
         if forks.is_empty() {
             return forks;
         }
