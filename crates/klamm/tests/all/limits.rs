@@ -8,9 +8,10 @@ use crate::{common::stores::Broker, upgrading::wait_for};
 
 const LOGINS: &str = "-c listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT -c sasl.first.user=admin:pw -c sasl.initial.users=alice:pw,bob:pw";
 
-/// Runs a shell line with the login of a user.
+/// Runs a shell line with the login of a user, or without one if `user` is empty.
 fn run_as(broker: &Broker, user: &str, line: &str) -> String {
-    broker.run(&format!("export KLAMM_USER={user}:pw; {line}"))
+    let login = if user.is_empty() { String::new() } else { format!("export KLAMM_USER={user}:pw; ") };
+    broker.run(&(login + line))
 }
 
 /// Runs a shell line as a user, and returns its output with its errors. The output ends with `accepted` if it succeeded.

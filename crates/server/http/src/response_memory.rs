@@ -13,7 +13,7 @@ use klamm_broker::{Principal, Recipient};
 
 use crate::{
     AppState,
-    caller::{CLIENT_ID, client_address, peer},
+    caller::{CLIENT_ID, Caller, client_address, peer},
     problem::Problem,
 };
 
@@ -22,9 +22,17 @@ fn body_bytes(body: &Body) -> Option<usize> {
     usize::try_from(body.size_hint().exact()?).ok()
 }
 
+/// Returns the size at which a page of records should stop now.
+pub(crate) fn allowance(caller: &Caller) -> usize {
+    let address = caller.identity.address.ip();
+    Recipient::new(&caller.app.broker, &Principal::anonymous(), address, CLIENT_ID, &Arc::default())
+        .allowance()
+}
+
 /// Middleware that counts a body until it is written. If the response to a GET does not fit, it is built again once it does.
 pub(crate) async fn charge(State(app): State<AppState>, request: Request, next: Next) -> Response {
     let (head, body) = request.into_parts();
+    // The login is checked further inside, so HTTP's clients differ only by their addresses.
     let (principal, reader) = (Principal::anonymous(), Arc::clone(&peer(&head).reader));
     let recipient =
         Recipient::new(&app.broker, &principal, client_address(&app, &head).ip(), CLIENT_ID, &reader);

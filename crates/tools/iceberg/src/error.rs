@@ -67,7 +67,7 @@ pub(crate) enum Error {
     #[error(
         "the export is paused, because {0}; a reader of the topic takes it over by setting klamm.iceberg.mode again"
     )]
-    Denied(crate::host::Denial),
+    Denied(Denial),
     #[error(transparent)]
     Publish(#[from] PublishError),
 }
@@ -103,6 +103,9 @@ impl Error {
         }
     }
 }
+
+/// The reason why an export's owner may not read its topic.
+pub type Denial = Box<dyn std::error::Error + Send + Sync>;
 
 /// The reason why a broker has no store for tables.
 #[derive(Debug, thiserror::Error)]

@@ -6,7 +6,7 @@ use klamm_client::Client;
 use klamm_iceberg_format::{Mode, OnIncompatible, Partitioning};
 use klamm_registry_client::RegistryClient;
 
-use crate::{error::NoWarehouse, outside::OutsideCatalog, warehouse::Warehouse};
+use crate::{error::Denial, error::NoWarehouse, outside::OutsideCatalog, warehouse::Warehouse};
 
 /// The resources of a broker's exports.
 pub struct Host {
@@ -31,9 +31,6 @@ pub struct Host {
     /// Another catalog, which gets each commit too.
     pub outside_catalog: Option<OutsideCatalog>,
 }
-
-/// The reason why an export's owner may not read its topic.
-pub type Denial = Box<dyn std::error::Error + Send + Sync>;
 
 /// The rights of the users who started the exports. An export has no others.
 pub trait Owners: Send + Sync {

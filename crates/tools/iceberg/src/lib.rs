@@ -30,9 +30,10 @@ mod warehouse;
 #[cfg(test)]
 mod tests;
 
+pub use error::Denial;
 pub use error::NoWarehouse;
 pub use exports::Exports;
-pub use host::{Denial, ExportedTopic, Host, Owners};
+pub use host::{ExportedTopic, Host, Owners};
 pub use klamm_iceberg_format::{Mode, OnIncompatible, Partitioning};
 pub use outside::{InvalidCatalog, OutsideCatalog, OutsideCatalogSettings};
 pub use warehouse::Warehouse;

@@ -46,7 +46,7 @@ fn a_readers_fork_gets_its_own_copy_and_does_not_stop_compaction() {
 fn a_mirror_pauses_while_its_owner_lacks_the_right_to_start_it() {
     let (sites, grant) = ([Site::new(""), Site::new(LOGINS)], "alice alter cluster");
     let [source, broker] = sites.each_ref().map(|site| site.start(1, ""));
-    let start = format!("klamm mirror start standby --from {} --sync-interval 100ms", source.address);
+    let start = format!("klamm mirror start --from {} --sync-interval 100ms", source.address);
     let copied = || try_as(&broker, "admin", "klamm consume orders -e");
     source.run("echo pen | klamm produce orders -q");
     run_as(&broker, "admin", &format!("klamm acl allow {grant}"));
@@ -55,7 +55,7 @@ fn a_mirror_pauses_while_its_owner_lacks_the_right_to_start_it() {
 
     run_as(&broker, "admin", &format!("klamm acl deny {grant}"));
     wait_for("its owner User:alice lacks the right Alter", || {
-        try_as(&broker, "admin", "klamm mirror status standby")
+        try_as(&broker, "admin", "klamm mirror status")
     });
     let metrics = format!("curl -su admin:pw {}/metrics | grep ^klamm_mirror_stalled", broker.http);
     wait_for("topic=\"orders\"} 1", || try_as(&broker, "admin", &metrics));
@@ -103,10 +103,7 @@ fn a_mirrored_export_keeps_its_owner() {
     run_as(
         &standby,
         "admin",
-        &format!(
-            "KLAMM_MIRROR_PASSWORD=pw klamm mirror start standby --from {} --from-user admin",
-            source.address
-        ),
+        &format!("KLAMM_MIRROR_PASSWORD=pw klamm mirror start --from {} --from-user admin", source.address),
     );
     wait_for("pen", || try_as(&standby, "alice", "klamm consume shop.orders -e"));
     run_as(&standby, "admin", "klamm user revoke alice");

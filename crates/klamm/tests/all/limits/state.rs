@@ -211,7 +211,7 @@ fn slow_readers_fill_only_a_part_of_the_memory_for_responses() {
     let get =
         |_| b"GET /api/v1/topics/orders/partitions/0/records HTTP/1.1\r\nhost: localhost\r\n\r\n".to_vec();
     let protocols: [(&str, i32, &dyn Fn(i32) -> Vec<u8>); 2] =
-        [(&broker.address, 60, &fetch), (&broker.http, 6, &get)];
+        [(&broker.address, 60, &fetch), (&broker.http, 20, &get)];
     broker.run("echo pen | klamm produce quiet -q");
     for (address, count, request) in protocols {
         let readers = Vec::from_iter((0..count).map(|number| {

@@ -72,7 +72,11 @@ fn bytes_and_groups_are_capped_across_brokers() {
     let fill = "head -c 450000 /dev/urandom | base64 -w 1000 | klamm produce shop.a -q";
     let commit = |group: &str| format!("klamm group reset {group} --topic shop.a --to earliest --execute");
     run_as(broker, "alice", &format!("klamm topic create shop.a -p 3 && {fill} && {}", commit("shop.one")));
-    run_as(broker, "admin", "klamm team cap shop --bytes 1MB --groups 2");
+    run_as(broker, "admin", "klamm team cap shop --bytes 1500kB --partitions 3");
+    // The refused fork counts against the bytes until the next measurement, which must fail no producer.
+    assert_refused(broker, "alice", "klamm topic fork shop.a shop.b", "cap of 3");
+    run_as(broker, "alice", fill);
+    run_as(broker, "admin", "klamm team cap shop --bytes 1MB --groups 2 --partitions none");
     assert_refused(broker, "alice", "klamm topic fork shop.a shop.b", "stored bytes");
     wait_for("cap of 1000000", || try_as(broker, "alice", fill));
     run_as(broker, "alice", &commit("shop.two"));

@@ -18,7 +18,13 @@ pub(crate) enum LimitError {
     #[error(
         "team {team} has {used} stored bytes, and these records would exceed its cap of {cap}; delete some, or have the cap raised with `klamm team cap`"
     )]
-    Records { team: String, used: u64, cap: u64 },
+    Records {
+        team: String,
+        used: u64,
+        cap: u64,
+        /// False while the figure may count batches that were refused later. The producer must retry then.
+        is_final: bool,
+    },
     #[error("team {team} may not use the storage class {}; set klamm.storage.class to {allowed}", class.name())]
     Class { team: String, class: StorageClass, allowed: String },
     #[error(

@@ -6,6 +6,7 @@ use std::{
         Arc, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use arc_swap::ArcSwap;
@@ -26,6 +27,8 @@ pub(super) const TOPIC_BYTES: usize = 1500;
 pub(super) struct TeamMeter {
     /// The last measurement of the whole cluster, plus what this broker has admitted since.
     pub(super) stored_bytes: AtomicU64,
+    /// The monotonic time until which `stored_bytes` may include admitted bytes that were not stored after all.
+    pub(super) uncertain_until: Mutex<Duration>,
     pub(super) groups_elsewhere: AtomicU64,
 }
 

@@ -52,7 +52,8 @@ impl Broker {
                         Some((team, ledger.meter(team).stored_bytes.load(Relaxed), team.caps.stored_bytes?))
                     })
                     .min_by_key(|(_, used, cap)| cap.saturating_sub(*used))?;
-                Some(LimitError::Records { team: team.name.clone(), used, cap })
+                let is_final = self.env.clock.monotonic() >= *ledger.meter(team).uncertain_until.lock();
+                Some(LimitError::Records { team: team.name.clone(), used, cap, is_final })
             }
             _ => None,
         }

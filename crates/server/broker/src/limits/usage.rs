@@ -165,12 +165,14 @@ impl Broker {
     pub(crate) fn admit_stored_bytes(&self, topic: &str, bytes: u64) -> Result<(), LimitError> {
         let ledger = self.local_shards.ledger();
         let Some(teams) = ledger.capped_teams(&self.local_shards.image.load()) else { return Ok(()) };
-        for team in teams.iter().filter(|team| team.caps.stored_bytes.is_some() && team.owns_topic(topic)) {
-            let stored = &ledger.meter(team).stored_bytes;
-            require_under_cap(&team.name, "stored bytes", team.caps.stored_bytes, bytes, || {
-                stored.load(Relaxed)
-            })?;
-            stored.fetch_add(bytes, Relaxed);
+        let owners = teams.iter().filter(|team| team.caps.stored_bytes.is_some() && team.owns_topic(topic));
+        for team in owners.clone() {
+            let used = || ledger.meter(team).stored_bytes.load(Relaxed);
+            require_under_cap(&team.name, "stored bytes", team.caps.stored_bytes, bytes, used)?;
+        }
+        for meter in owners.map(|team| ledger.meter(team)) {
+            meter.stored_bytes.fetch_add(bytes, Relaxed);
+            *meter.uncertain_until.lock() = self.env.clock.monotonic() + MEASUREMENT_INTERVAL + CALL_TIMEOUT;
         }
         Ok(())
     }

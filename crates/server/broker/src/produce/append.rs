@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     Broker, PartitionShard,
+    limits::error::LimitError,
     produce::{
         failed_batches::{BatchSequence, PREDECESSOR_FAILED_MESSAGE},
         order::EnqueueGuard,
@@ -242,9 +243,12 @@ pub(super) fn apply_reply(
                 // An earlier reservation failed or has not finished.
                 reserve_offsets_in_background(broker, partition);
             }
-            let (error_code, mut message) = errors::produce_error(error);
+            let (mut error_code, mut message) = errors::produce_error(error);
             if let Some(limit) = broker.limit_behind(partition, error) {
                 message = broker.refuse_state(&limit).1;
+                if matches!(limit, LimitError::Records { is_final: false, .. }) {
+                    error_code = errors::produce_error(ProduceError::Full).0;
+                }
             }
             response.error_code = error_code;
             response.error_message = Some(message.into());

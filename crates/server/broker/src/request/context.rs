@@ -16,6 +16,7 @@ use klamm_protocol::{
     metadata::MetadataRequestTopic,
 };
 
+use super::response_memory::{Recipient, ResponseReader};
 use crate::{
     Broker, Principal,
     auth::{
@@ -81,7 +82,7 @@ pub(crate) struct Incoming {
     pub(crate) fetch_cache: Arc<ConnectionFetchCache>,
     pub(crate) share_sessions: Arc<ConnectionShareSessions>,
     pub(crate) outside_commits: Arc<NonMemberCommitTracker>,
-    pub(crate) reader: Arc<super::response_memory::ResponseReader>,
+    pub(crate) reader: Arc<ResponseReader>,
     pub(crate) waited_us: AtomicU64,
     /// The time until which the connection is throttled for exceeding a quota.
     pub(crate) muted: Arc<MutedUntil>,
@@ -90,6 +91,11 @@ pub(crate) struct Incoming {
 }
 
 impl Incoming {
+    pub(crate) fn recipient(&self) -> Recipient<'_> {
+        Recipient::new(&self.broker, &self.principal, self.peer.ip(), &self.client.name, &self.reader)
+            .with_login(&self.login)
+    }
+
     /// Awaits an event that the client asked to wait for, such as new records or other group members. This time is excluded from the
     /// request's latency, so it does not make the request count as slow.
     pub(crate) async fn wait_for<T>(&self, event: impl Future<Output = T>) -> T {

@@ -18,7 +18,7 @@ use klamm_env::{Backoff, Clock};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::{Broker, Principal, auth::sasl::Login, request::context::Incoming};
+use crate::{Broker, Principal, auth::sasl::Login};
 
 /// A response up to this size fits into a socket's buffer, and is not counted.
 const UNCOUNTED_RESPONSE_BYTES_MAX: usize = 16 << 10;
@@ -174,14 +174,6 @@ impl ResponseReader {
     }
 }
 
-impl Incoming {
-    pub(crate) fn recipient(&self) -> Recipient<'_> {
-        let recipient =
-            Recipient::new(&self.broker, &self.principal, self.peer.ip(), &self.client.name, &self.reader);
-        Recipient { login: Some(&self.login), ..recipient }
-    }
-}
-
 impl<'a> Recipient<'a> {
     /// Describes the client on a connection that awaits [`ResponseReader::evicted`].
     pub fn new(
@@ -192,6 +184,11 @@ impl<'a> Recipient<'a> {
         reader: &'a Arc<ResponseReader>,
     ) -> Self {
         Self { broker, principal, address, client, reader, login: None }
+    }
+
+    /// Names the Kafka connection, which an eviction closes.
+    pub(crate) fn with_login(self, login: &'a Arc<Login>) -> Self {
+        Self { login: Some(login), ..self }
     }
 
     /// Creates a lease that holds no bytes yet.
@@ -207,18 +204,17 @@ impl<'a> Recipient<'a> {
     /// Returns the free bytes in the part of the memory where this client gets responses of any size, or None if that part is full.
     fn free_bytes(self) -> Option<usize> {
         let memory = &self.broker.response_memory;
-        let eighths = if self.reader.is_prompt.load(Relaxed) {
-            8
-        } else if memory.has_holders.load(Relaxed) {
-            let holders = memory.holders.lock();
-            let is_own =
-                |holder: &&Holder| holder.source.1 == self.address && holder.source.0 == *self.principal;
-            let mut own = holders.values().filter(is_own).peekable();
-            4 + usize::from(own.peek().is_none())
-                + usize::from(!own.any(|holder| *holder.client == *self.client))
-        } else {
-            6
-        };
+        // The user, its address and its client id each get an eighth while they hold nothing.
+        let mut holding = 0;
+        if memory.has_holders.load(Relaxed) {
+            let closeness = |holder: &Holder| match holder.source.0 == *self.principal {
+                false => 0,
+                true if holder.source.1 != self.address => 1,
+                true => 2 + usize::from(*holder.client == *self.client),
+            };
+            holding = memory.holders.lock().values().map(closeness).max().unwrap_or_default();
+        }
+        let eighths = 7 - holding + usize::from(self.reader.is_prompt.load(Relaxed));
         (memory.limit / 8 * eighths).checked_sub(memory.used.load(Relaxed))
     }
 

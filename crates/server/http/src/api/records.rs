@@ -23,6 +23,7 @@ use super::{
 use crate::{
     caller::{AnyCaller, Caller},
     problem::Problem,
+    response_memory,
 };
 
 /// A response takes no more records once they total this many bytes.
@@ -237,8 +238,9 @@ pub(super) async fn page(
     let end = offset(At::Latest).await?;
     let (mut records, mut bytes, mut idle) = (Vec::new(), 0, 0);
     let mut fetcher = Fetcher::new(client, isolation, BTreeMap::from([(of.clone(), next)])).only(filter);
-    fetcher.limit(RESPONSE_BYTES_MAX);
-    while next < end && records.len() < limit && bytes < RESPONSE_BYTES_MAX {
+    let bytes_max = RESPONSE_BYTES_MAX.min(response_memory::allowance(caller));
+    fetcher.limit(bytes_max);
+    while next < end && records.len() < limit && bytes < bytes_max {
         let polled = fetcher.poll().await?;
         idle = if polled.is_empty() { idle + 1 } else { 0 };
         if idle > EMPTY_FETCHES_MAX {
@@ -254,7 +256,7 @@ pub(super) async fn page(
         for fetched in polled {
             next = fetched.next;
             for record in &fetched.records {
-                if records.len() == limit || bytes >= RESPONSE_BYTES_MAX {
+                if records.len() == limit || bytes >= bytes_max {
                     next = record.offset;
                     break;
                 }
