@@ -53,7 +53,6 @@ fn init_transactional_id(broker: &Broker, number: usize) -> ErrorCode {
         transaction_timeout_ms: 1000,
         producer_id: -1,
         producer_epoch: -1,
-        ..Default::default()
     };
     send_request(broker, 4, &request).unwrap().error_code
 }
@@ -210,8 +209,7 @@ fn slow_readers_fill_only_a_part_of_the_memory_for_responses() {
         |number| encode_request_frame(4, 1, Some(&format!("slow{number}")), &request).unwrap().concat();
     let get =
         |_| b"GET /api/v1/topics/orders/partitions/0/records HTTP/1.1\r\nhost: localhost\r\n\r\n".to_vec();
-    let protocols: [(&str, i32, &dyn Fn(i32) -> Vec<u8>); 2] =
-        [(&broker.address, 60, &fetch), (&broker.http, 20, &get)];
+    let protocols = [(&broker.address, 60, &fetch as &dyn Fn(i32) -> Vec<u8>), (&broker.http, 20, &get)];
     broker.run("echo pen | klamm produce quiet -q");
     for (address, count, request) in protocols {
         let readers = Vec::from_iter((0..count).map(|number| {
