@@ -81,10 +81,7 @@ fn partitions_beyond_the_limit_are_refused_and_stored_ones_load() {
 
     // Groups and producers have their own reserves.
     let broker = site.start(1, &format!("-c {KEY}=1MiB"));
-    assert_eq!(
-        broker.run("echo pen | klamm produce t3 -q && klamm consume t3 -e -g readers --from earliest"),
-        "pen\n"
-    );
+    assert_eq!(broker.run("echo pen | klamm produce t3 -q && klamm consume t3 -c 1 -g readers"), "pen\n");
     assert_refused(&broker, "", "klamm topic create more", KEY);
 }
 

@@ -589,7 +589,7 @@ keys! {
     klamm_shards_min: Option<i64>, "klamm.shards.min" = "", Kind::Optional(&Kind::Int { min: 1, max: 1000 });
     /// The memory budget for buffers. Empty: the cgroup's limit, or 1/32 of the machine's memory, at least 1 GiB.
     klamm_memory_bytes: Option<i64>, "klamm.memory.bytes" = "", Kind::Optional(&Kind::Bytes { min: 128 * MIB, max: 1 << 50 });
-    /// The memory for topics, groups, schemas, producers and the storage class memory; beyond it, new ones are refused. Empty: half of klamm.memory.bytes if that is set, else of the cgroup's limit or the machine.
+    /// The memory for topics, groups, schemas and producers. Empty: half of a set budget, or of the machine.
     klamm_memory_state_bytes: Option<i64>, "klamm.memory.state.bytes" = "", Kind::Optional(&Kind::Bytes { min: MIB, max: 1 << 50 });
     /// Below this free disk space, records are refused. Empty: 8 journal files, at most 1/4 of the disk.
     klamm_disk_min_free_bytes: Option<i64>, "klamm.disk.min.free.bytes" = "", Kind::Optional(&Kind::Bytes { min: 0, max: 1 << 50 });
