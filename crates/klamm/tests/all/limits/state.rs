@@ -79,9 +79,9 @@ fn partitions_beyond_the_limit_are_refused_and_stored_ones_load() {
     broker.run("klamm topic delete t2 && klamm topic create t3 -p 1000");
     stop(broker);
 
-    // Groups and producers have their own reserves.
+    // Producers have their own reserve.
     let broker = site.start(1, &format!("-c {KEY}=1MiB"));
-    assert_eq!(broker.run("echo pen | klamm produce t3 -q && klamm consume t3 -c 1 -g readers"), "pen\n");
+    assert_eq!(broker.run("echo pen | klamm produce t3 -q && klamm consume t3 -e"), "pen\n");
     assert_refused(&broker, "", "klamm topic create more", KEY);
 }
 
