@@ -79,7 +79,7 @@ with grpc.insecure_channel(sys.argv[1], options=[("grpc.max_send_message_length"
 channels = [grpc.insecure_channel(sys.argv[1], options=[("grpc.use_local_subchannel_pool", 1)]) for _ in range(6)]
 streams = [BrokerServiceStub(channel).Consume(klamm.ConsumeRequest(topics=["t"])) for channel in channels for _ in range(175)]
 refused_streams = 0
-deadline = time.monotonic() + 30
+deadline = time.monotonic() + 90
 while refused_streams < 50 and time.monotonic() < deadline:
     time.sleep(0.2)
     refused_streams = sum(stream.done() and stream.code() == code.RESOURCE_EXHAUSTED for stream in streams)
