@@ -32,7 +32,7 @@ pub struct Produce {
     pub producer_expiration_ms: i64,
     /// Whether this cluster never issued the producer id, as when the client obtained it before the cluster's data was wiped.
     pub foreign_producer: bool,
-    /// What the broker's limits leave room for.
+    /// The batches that the broker's limits leave room for.
     pub admits: Admits,
     /// The number of the transaction that the batch belongs to, as reported by the transaction coordinator.
     pub transaction: Option<u64>,
