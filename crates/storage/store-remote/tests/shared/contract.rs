@@ -35,6 +35,11 @@ impl Harness for JournalHarness {
 
     async fn fresh() -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
+        // A client that has learnt the store's latency hedges slow puts. The losing put could recreate an entry after `forget` or during
+        // `damage`. The scenarios that call these write too little for a new client to hedge.
+        let mut server = SERVER.lock().await;
+        let (server, store) = server.as_mut().expect("the test has one");
+        *store = open(&server.url()).unwrap();
         Self(ShardId(NEXT.fetch_add(1, Ordering::Relaxed)))
     }
 
