@@ -20,13 +20,14 @@ steps=(
   "red     600 normal compile - an extra step"
   "blue    600 normal -       - another extra step"
   "main    600 normal -       - a step that CI always runs"
+  "sim     600 normal -       - a step that CI runs beside main if both fit"
   "types   600 normal -       - a step that CI runs if it fits"
 )
 default_steps="compile lint" quick_steps=compile
 suites=("red red steps/red" "blue blue steps/blue")
 declare -A suite_seconds=([red]=1000)
 aliases=()
-for name in compile lint red blue main types; do eval "step_$name() { source steps/$name; }"; done
+for name in compile lint red blue main sim types; do eval "step_$name() { source steps/$name; }"; done
 before_steps() { limit_build_cache; }
 after_steps() { :; }
 main "$@"
@@ -44,7 +45,7 @@ impl Project {
         fs::create_dir(project.0.join("testing")).unwrap();
         symlink(xtask::root().join("testing/runner"), project.0.join("testing/runner")).unwrap();
         symlink(xtask::root().join("rust-toolchain.toml"), project.0.join("rust-toolchain.toml")).unwrap();
-        for step in ["compile", "lint", "red", "blue", "main", "types"] {
+        for step in ["compile", "lint", "red", "blue", "main", "sim", "types"] {
             project.write(&format!("steps/{step}"), "true");
         }
         assert!(project.run("git init -q").0);
@@ -115,18 +116,18 @@ fn step_that_cannot_run_is_named_and_fails_only_in_ci() {
 #[test]
 fn ci_repeats_a_known_suite_until_it_passes_with_its_inputs() {
     let project = Project::new("ci_repeats");
-    project.check("bash .ci/run", true, "extra suites that ran: types\n4 passed, 0 failed");
+    project.check("bash .ci/run", true, "extra suites that ran: sim types\n5 passed, 0 failed");
     project.check("./test red", true, "2 passed, 0 failed");
     project.write("steps/blue", "false");
-    project.check("bash .ci/run", true, "extra suites that ran: types\n4 passed, 0 failed");
+    project.check("bash .ci/run", true, "extra suites that ran: sim types\n5 passed, 0 failed");
 
     project.write("steps/red", "false");
     for _ in 0..2 {
-        project.check("bash .ci/run", false, "extra suites that ran: types red\n5 passed, 1 failed");
+        project.check("bash .ci/run", false, "extra suites that ran: sim types red\n6 passed, 1 failed");
     }
     project.write("steps/red", "echo '5 passed in 1.0s'");
-    project.check("bash .ci/run", true, "extra suites that ran: types red\n10 passed, 0 failed");
-    project.check("bash .ci/run", true, "extra suites that ran: types\n4 passed, 0 failed");
+    project.check("bash .ci/run", true, "extra suites that ran: sim types red\n11 passed, 0 failed");
+    project.check("bash .ci/run", true, "extra suites that ran: sim types\n5 passed, 0 failed");
 }
 
 #[test]
@@ -134,9 +135,9 @@ fn ci_fails_when_the_default_steps_fail() {
     let project = Project::new("ci_fails");
     project.check("KLAMM_CI_SECONDS=70m bash .ci/run", false, "must be a number of seconds, not 70m");
     project.write("steps/lint", "false");
-    project.check("bash .ci/run", false, "3 passed, 1 failed");
+    project.check("bash .ci/run", false, "4 passed, 1 failed");
     project.write("steps/main", "false");
-    project.check("KLAMM_CI_SECONDS=0 bash .ci/run", false, "1 passed, 2 failed");
+    project.check("KLAMM_CI_SECONDS=0 bash .ci/run", false, "2 passed, 2 failed");
     project.write("test", "#!/bin/sh\necho 0; [ -n \"$1\" ]\n");
     project.check("bash .ci/run", false, "0 passed, 1 failed");
 }
@@ -162,8 +163,17 @@ fn ci_starts_no_suite_that_does_not_fit() {
     project.check(
         "KLAMM_CI_SECONDS=900 bash .ci/run",
         true,
-        "the time ran out: red (run them: ./test red)\n4 passed, 0 failed",
+        "the time ran out: red (run them: ./test red)\n5 passed, 0 failed",
     );
+}
+
+#[test]
+fn ci_needs_the_simulator_unless_only_main_fits() {
+    let project = Project::new("ci_simulator");
+    project.write("steps/sim", "false");
+    project.check("bash .ci/run", false, "4 passed, 1 failed");
+    project.write("test", &SCRIPT.replace("[red]=1000", "[main]=5000 [sim]=1000"));
+    project.check("bash .ci/run", true, "the time ran out: sim (run them: ./test sim)\n4 passed, 0 failed");
 }
 
 #[test]
