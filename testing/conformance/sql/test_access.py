@@ -176,6 +176,22 @@ def test_a_view_has_the_rights_of_its_owner(broker):
     assert len(broker.records("own")) == 1
 
 
+def test_a_view_stops_when_its_owner_is_revoked_until_a_reader_resumes_it(broker):
+    broker.sql("CREATE MATERIALIZED VIEW own AS SELECT * FROM open", login="alice:wonderland")
+    broker.settle("own")
+    broker.klamm("user", "revoke", "alice")
+    broker.produce("open", [{"n": 2}])
+    eventually(lambda: "its owner User:alice was revoked" in (broker.view("own")["error"] or ""))
+    for user in ["alice", "bob"]:
+        broker.klamm("user", "set", user, input="again\n")
+        broker.klamm("acl", "allow", user, "alter", "topic:own")
+    with pytest.raises(Refused, match="User:bob lacks the right Read"):
+        broker.sql("RESUME own", login="bob:again")
+    assert len(broker.records("own")) == 1
+    broker.sql("RESUME own", login="alice:again")
+    eventually(lambda: len(broker.records("own")) == 2)
+
+
 def test_tls(folder, start):
     subprocess.run([KLAMM, "cert", "dev", "--out", folder], env=CLEAN, check=True)
     broker = start(*SECURED, "http.ssl=true", f"ssl.certificate.location={folder}/broker.pem", f"ssl.key.location={folder}/broker.key")

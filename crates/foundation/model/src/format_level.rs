@@ -80,7 +80,7 @@ impl FormatLevel {
     pub const REDUCED_SESSIONS: Self = Self(4);
     /// The caps of teams, and the call that measures their use (`docs/adr/0088`).
     pub const TEAM_CAPS: Self = Self(4);
-    /// The owners of exports, forks and mirrors (`docs/adr/0089`).
+    /// The owners of exports, forks and mirrors, and the last revocation of a view's owner (`docs/adr/0089`).
     pub const OWNERS: Self = Self(4);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.

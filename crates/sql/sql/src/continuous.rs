@@ -40,7 +40,7 @@ use klamm_sql_core::zones;
 use self::{pipeline::Pipeline, tombstones::is_compacted};
 pub(crate) use self::{status::status_columns, supervisor::supervise_views};
 use crate::{
-    Access, Statement,
+    Access, ErrorKind, Statement,
     entry::{EmitMode, MaterializedView, VIEW_RESOURCE_PREFIX, ViewSource},
     error::broker_error,
     gc::{CatalogEntryData, StagedDataGuard},
@@ -145,6 +145,7 @@ impl MaterializedView {
             has_double_floats: true,
             has_standard_rules: true,
             owner: scope.caller.clone(),
+            stored_owner: scope.shared.host.new_owner(&scope.caller),
             source: pipeline.inputs[0].source.clone(),
             joined: pipeline.inputs.get(1).map(|input| input.source.clone()),
             upsert: Some(pipeline.upsert.is_some()),
@@ -246,8 +247,32 @@ impl MaterializedView {
     /// Checks that the owner may read the sources and write the outputs. The broker cannot enforce this: the view's producer also writes
     /// the state topic, so it has the process's own permissions.
     fn check_permissions(&self, owner: &Scope) -> Result<()> {
+        self.check_not_revoked(&owner.shared)?;
         self.sources().try_for_each(|source| owner.check_access(Access::Read, &source.topic))?;
         self.output_topics().try_for_each(|topic| owner.check_access(Access::Write, topic))
+    }
+
+    fn is_revoked(&self, shared: &Shared) -> bool {
+        shared.host.is_revoked(&self.owner, self.stored_owner.as_deref())
+    }
+
+    fn check_not_revoked(&self, shared: &Shared) -> Result<()> {
+        match self.is_revoked(shared) {
+            true => Err(ErrorKind::Denied.with_message(format!(
+                "its owner {} was revoked; a user who may read its sources and write its topics takes it over with RESUME",
+                self.owner.name()
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Makes the caller the owner, if the present one was revoked.
+    pub(crate) fn take_over_if_revoked(&mut self, scope: &Scope) -> Result<()> {
+        if !self.is_revoked(&scope.shared) {
+            return Ok(());
+        }
+        (self.owner, self.stored_owner) = (scope.caller.clone(), scope.shared.host.new_owner(&scope.caller));
+        self.check_permissions(scope)
     }
 
     /// Returns a table with the view's results so far.

@@ -261,6 +261,15 @@ async fn set_paused(
     let store = shared.store()?;
     let mut view = expect_materialized_view(&name, store.entry(&name).await?)?;
     view.is_paused = is_paused;
+    if !is_paused {
+        view.take_over_if_revoked(&*Scope::new(
+            &shared,
+            &caller,
+            &shared.view_runtime,
+            None,
+            Arc::default(),
+        )?)?;
+    }
     store.replace(&name, &CatalogEntry::Materialized(view.clone())).await?;
     shared.host.audit(&caller, if is_paused { "paused" } else { "resumed" }, "materialized view", &name);
     shared.views_changed.notify_one();

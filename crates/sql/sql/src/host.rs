@@ -61,6 +61,16 @@ pub trait Host: Send + Sync + 'static {
     /// Returns true if the caller has this permission on the table or topic.
     fn allows(&self, caller: &Caller, access: Access, name: &str) -> bool;
 
+    /// Returns what a materialized view stores about a caller who becomes its owner now, if the host can revoke users.
+    fn new_owner(&self, _caller: &Caller) -> Option<String> {
+        None
+    }
+
+    /// Returns true if a view's owner was revoked after it became the owner. `stored` is the result of [`Self::new_owner`] at that time.
+    fn is_revoked(&self, _owner: &Caller, _stored: Option<&str>) -> bool {
+        false
+    }
+
     /// Records a change of the catalog in the audit log. Example arguments: `dropped`, `table`, `orders`.
     fn audit(&self, _caller: &Caller, _change: &str, _kind: &str, _name: &str) {}
 

@@ -1,4 +1,4 @@
-//! The user on whose behalf the broker continues work: an export, dead letters, a fork or a mirror (`docs/adr/0089`).
+//! The user on whose behalf the broker continues work: an export, dead letters, a view, a fork or a mirror (`docs/adr/0089`).
 //!
 //! The work stores its owner as text, and checks the owner's current rights before each step. Work has no owner, and needs no rights, if it
 //! was started without ACLs, or at a format level that can't store one.
@@ -38,6 +38,11 @@ pub enum OwnerDenied {
 }
 
 impl Owner {
+    /// Creates the owner of work that began before the cluster could revoke users.
+    pub fn never_revoked(principal: Principal, address: IpAddr) -> Self {
+        Self { principal, address, revoked_ms: None }
+    }
+
     /// Parses the stored form, which is `ADDRESS[@REVOKED_MS] PRINCIPAL`. Malformed text gives an owner without rights of its own.
     pub fn parse(text: &str) -> Self {
         let (head, principal) = text.split_once(' ').unwrap_or_default();
@@ -80,10 +85,14 @@ impl Broker {
         principal: &Principal,
         address: IpAddr,
     ) -> Option<String> {
-        let image = self.local_shards.image.load();
-        let revoked_ms = image.revocations().of(principal.as_str()).map(|revocation| revocation.at_ms);
-        let owner = || Owner { principal: principal.clone(), address, revoked_ms }.to_string();
-        (self.authorizer.has_acls() && image.format_level() >= level).then(owner)
+        let is_stored = self.authorizer.has_acls() && self.local_shards.image.load().format_level() >= level;
+        is_stored.then(|| self.owner_from_now(principal.clone(), address).to_string())
+    }
+
+    /// Returns a user as the owner of work that begins now.
+    pub fn owner_from_now(&self, principal: Principal, address: IpAddr) -> Owner {
+        let last = self.local_shards.image.load().revocations().of(principal.as_str());
+        Owner { principal, address, revoked_ms: last.map(|revocation| revocation.at_ms) }
     }
 
     /// Checks that an owner may perform an operation now, and audits a denial.
@@ -110,7 +119,8 @@ impl Broker {
         !self.is_revoked_owner(owner) && self.may(&owner.principal, owner.address, operation, resource)
     }
 
-    fn is_revoked_owner(&self, owner: &Owner) -> bool {
+    /// Returns whether the owner was revoked after the work began.
+    pub fn is_revoked_owner(&self, owner: &Owner) -> bool {
         let last = self.local_shards.image.load().revocations().of(owner.principal.as_str());
         last.is_some_and(|last| Some(last.at_ms) != owner.revoked_ms)
     }

@@ -6,8 +6,8 @@ use std::{io, ops::Range, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_broker::{
-    Broker, IN_PROCESS_ADDRESS, LocalShards, Operation, Principal, Resource, TableStore, TableStoreError,
-    audit,
+    Broker, IN_PROCESS_ADDRESS, LocalShards, Operation, Owner, Principal, Resource, TableStore,
+    TableStoreError, audit,
 };
 use klamm_client::{Client, Options};
 use klamm_env::{Connection, Env, Listener, Net};
@@ -166,6 +166,16 @@ impl Host for BrokerHost {
         };
         let may = |resource| self.broker.may(&principal(caller), caller.from, operation, resource);
         may(Resource::Topic(name)) || access == Access::Create && may(Resource::Cluster)
+    }
+
+    fn new_owner(&self, caller: &Caller) -> Option<String> {
+        let is_stored = self.shards.image.load().format_level() >= FormatLevel::OWNERS;
+        is_stored.then(|| self.broker.owner_from_now(principal(caller), caller.from).to_string())
+    }
+
+    fn is_revoked(&self, owner: &Caller, stored: Option<&str>) -> bool {
+        let unrecorded = || Owner::never_revoked(principal(owner), owner.from);
+        self.broker.is_revoked_owner(&stored.map_or_else(unrecorded, Owner::parse))
     }
 
     fn audit(&self, caller: &Caller, change: &str, kind: &str, name: &str) {

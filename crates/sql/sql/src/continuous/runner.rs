@@ -130,6 +130,7 @@ impl ViewRunner {
             while runner.now() < runner.next_refresh {
                 runner.pause_partitions_ahead(&mut fetcher).await?;
                 let records = runner.fetch(&mut fetcher).await?;
+                runner.view.check_not_revoked(&runner.scope.shared)?;
                 runner.check_sources_not_recreated()?;
                 Box::pin(runner.step(records)).await?;
             }

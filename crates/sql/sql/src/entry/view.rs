@@ -20,6 +20,9 @@ pub(crate) struct MaterializedView {
     #[serde(default)]
     pub(crate) has_standard_rules: bool,
     pub(crate) owner: Caller,
+    /// The result of [`Host::new_owner`](crate::Host::new_owner) for `owner`. Since format level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stored_owner: Option<String>,
     pub(crate) source: ViewSource,
     /// The right-hand topic, if the view joins two topics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
