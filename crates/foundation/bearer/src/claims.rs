@@ -146,6 +146,18 @@ mod tests {
     }
 
     #[test]
+    fn an_address_is_verified_only_by_its_own_source() {
+        for (token, userinfo) in [
+            (json!({"email_verified": true}), json!({"email": "a", "email_verified": false})),
+            (json!({"email": "a"}), json!({"email": "b", "email_verified": true})),
+        ] {
+            let mut claims = Claims { values: token, expires_ms: 0 };
+            claims.add_userinfo(userinfo).unwrap();
+            assert_eq!(claims.is_email_verified(), Some(false));
+        }
+    }
+
+    #[test]
     fn userinfo_only_adds_claims_of_the_same_user() {
         let mut claims = Claims { values: json!({"sub": "1", "name": "a"}), expires_ms: 0 };
         assert!(claims.add_userinfo(json!({"sub": "2", "groups": ["g"]})).is_err());

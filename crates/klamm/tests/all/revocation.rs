@@ -120,7 +120,9 @@ fn a_revoked_user_loses_all_logins_on_all_brokers() {
 
     assert_eq!(bob[2].create_token(), ErrorCode::NONE);
     admin("user delete bob");
-    assert_eq!(bob.map(|mut connection| connection.create_token()), [NOT_ALLOWED; 3]);
+    assert_eq!(bob.each_mut().map(Connection::create_token), [NOT_ALLOWED; 3]);
+    brokers[0].run("echo other | klamm --as admin:pw user set bob");
+    assert_eq!(bob.each_mut().map(Connection::create_token), [NOT_ALLOWED; 3]);
 }
 
 #[test]

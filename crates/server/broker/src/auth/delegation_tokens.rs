@@ -33,7 +33,10 @@ pub(crate) fn check_login(incoming: &Incoming) -> Result<(), ErrorCode> {
     let is_allowed = match incoming.login.source() {
         _ if policy == DelegationTokens::Disabled => return Err(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED),
         _ if incoming.login.is_revoked(&image) => false,
-        LoginSource::StoredPassword => image.has_user(incoming.principal.name()),
+        // The name alone may belong to a new user by now.
+        LoginSource::StoredPassword(mechanism, credential) => {
+            image.credential(incoming.principal.name(), mechanism) == Some(&credential)
+        }
         LoginSource::Bearer => policy == DelegationTokens::Enabled,
         LoginSource::Other => true,
     };

@@ -35,9 +35,9 @@ pub(crate) enum BearerTokenError {
 pub(crate) struct Login(Mutex<LoginState>);
 
 /// The kind of credential that a client has proved.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) enum LoginSource {
-    StoredPassword,
+    StoredPassword(Mechanism, Arc<Credential>),
     Bearer,
     Other,
 }
@@ -85,11 +85,12 @@ struct AuthenticatedUser {
     /// When the credential expires, in wall-clock milliseconds. None if the mechanism sets no expiry.
     expires_ms: Option<i64>,
     token_requester: Option<String>,
+    source: LoginSource,
 }
 
 impl AuthenticatedUser {
-    fn without_expiry(user: &str) -> Self {
-        Self { principal: Principal::user(user), expires_ms: None, token_requester: None }
+    fn without_expiry(user: &str, source: LoginSource) -> Self {
+        Self { principal: Principal::user(user), expires_ms: None, token_requester: None, source }
     }
 }
 
@@ -193,7 +194,7 @@ impl Login {
     }
 
     pub(crate) fn source(&self) -> LoginSource {
-        self.0.lock().source
+        self.0.lock().source.clone()
     }
 
     /// Whether the client has never authenticated. False for a client whose login has only expired.
@@ -282,6 +283,7 @@ impl Login {
                         principal,
                         expires_ms: Some(expires_ms),
                         token_requester: None,
+                        source: LoginSource::Bearer,
                     }),
                 ))
             }
@@ -315,14 +317,7 @@ impl Login {
                 let valid_for =
                     lifetime(listener.login_valid_for, authenticated.expires_ms, broker.env.clock.wall_ms());
                 state.expires_at = valid_for.map(|valid_for| broker.env.clock.monotonic() + valid_for);
-                state.source = match Sasl::named(state.attempt.0) {
-                    Some(Sasl::Scram(_)) if !principal.is_token_authenticated() => {
-                        LoginSource::StoredPassword
-                    }
-                    Some(Sasl::Plain) if listener.plain_users.is_none() => LoginSource::StoredPassword,
-                    Some(Sasl::Token) => LoginSource::Bearer,
-                    _ => LoginSource::Other,
-                };
+                state.source = authenticated.source;
                 (state.principal, state.is_raw) = (Some(principal), false);
                 state.token_requester = authenticated.token_requester;
                 let lifetime_ms = valid_for.map_or(0, |valid_for| valid_for.as_millis() as i64);
@@ -360,13 +355,17 @@ impl LoginState {
             SaslExchange::Chosen(Sasl::Plain) => {
                 let login = plain::read(token).map_err(|error| SaslError::Failed(error.to_string()))?;
                 self.attempt.1 = Some(login.user.to_owned());
-                let is_valid = match &listener.plain_users {
-                    Some(users) => users.accepts(login.user, login.password),
-                    None => broker.verify_password(login.user, login.password, &Mechanism::ALL).is_some(),
+                let source = match &listener.plain_users {
+                    Some(users) => users.accepts(login.user, login.password).then_some(LoginSource::Other),
+                    None => broker
+                        .verify_password(login.user, login.password, &Mechanism::ALL)
+                        .map(|(mechanism, credential)| LoginSource::StoredPassword(mechanism, credential)),
                 };
-                match is_valid {
-                    true => Ok((Vec::new(), Some(AuthenticatedUser::without_expiry(login.user)))),
-                    false => Err(SaslError::Failed(
+                match source {
+                    Some(source) => {
+                        Ok((Vec::new(), Some(AuthenticatedUser::without_expiry(login.user, source))))
+                    }
+                    None => Err(SaslError::Failed(
                         "Authentication failed: Invalid username or password".to_owned(),
                     )),
                 }
@@ -389,12 +388,14 @@ impl LoginState {
                                     principal,
                                     expires_ms: Some(token.expires_ms),
                                     token_requester: Some(token.requester.clone()),
+                                    source: LoginSource::Other,
                                 }),
                                 credential,
                             )
                         }
                         (false, _, Some(stored)) => {
-                            (Some(AuthenticatedUser::without_expiry(&user)), stored.as_ref().clone())
+                            let source = LoginSource::StoredPassword(mechanism, Arc::clone(stored));
+                            (Some(AuthenticatedUser::without_expiry(&user, source)), stored.as_ref().clone())
                         }
                         // A decoy credential hides from the client that the user does not exist.
                         _ => (None, Credential::decoy(mechanism, &secret, &user)),
@@ -411,7 +412,7 @@ impl LoginState {
                 }
                 // As in Kafka, the ticket's lifetime does not limit the login's.
                 ServerStep::Authenticated(user) => {
-                    Ok((Vec::new(), Some(AuthenticatedUser::without_expiry(&user))))
+                    Ok((Vec::new(), Some(AuthenticatedUser::without_expiry(&user, LoginSource::Other))))
                 }
             },
             SaslExchange::BadToken(error) => {
