@@ -36,7 +36,7 @@ export interface Entity {
 export type RateName = "produce" | "fetch" | "requests" | "mutations" | "connections";
 export type Quota = Entity & Record<RateName, number | bigint | null>;
 
-export type Amount = "partitions" | "stored_bytes" | "groups" | "schemas";
+export type Amount = "partitions" | "stored_bytes" | "groups" | "schemas" | "producers";
 
 export interface Team {
   name: string;

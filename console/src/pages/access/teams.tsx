@@ -25,6 +25,7 @@ export const TEAM_COLUMNS: Column<Team>[] = [
   amountColumn("Stored", "stored_bytes", bytes),
   amountColumn("Groups", "groups", count),
   amountColumn("Schemas", "schemas", count),
+  amountColumn("Producers", "producers", count),
   { title: "Retention", cell: ({ caps }) => (caps.retention_ms === null ? ANY : `up to ${duration(caps.retention_ms)}`) },
   { title: "Classes", cell: ({ caps }) => caps.classes.join(", ") || ANY },
 ];

@@ -104,6 +104,8 @@ pub struct Caps {
     pub groups: Option<u64>,
     /// The versions of all its subjects, including soft-deleted ones.
     pub schemas: Option<u64>,
+    /// The idempotent producers that its partitions remember. A producer counts once for each partition.
+    pub producers: Option<u64>,
     /// The longest `retention.ms` of a topic that is not only compacted.
     pub retention_ms: Option<u64>,
     /// The storage classes that its topics may have. Empty allows all.
@@ -122,6 +124,8 @@ pub struct Usage {
     pub groups: Option<u64>,
     /// The versions of all its subjects.
     pub schemas: u64,
+    /// The producers that its partitions remember; null if a broker does not report its part.
+    pub producers: Option<u64>,
 }
 
 /// An access check: a principal, an operation and a resource.

@@ -20,6 +20,8 @@ pub struct Caps {
     pub groups: Option<u64>,
     /// The versions of all its subjects, including soft-deleted ones.
     pub schemas: Option<u64>,
+    /// The idempotent producers that its partitions remember. A producer counts once for each partition.
+    pub producers: Option<u64>,
     /// The longest `retention.ms` of a topic that is not only compacted.
     pub retention_ms: Option<u64>,
     /// The storage classes that its topics may have. Empty allows all.
@@ -29,7 +31,9 @@ pub struct Caps {
 impl Caps {
     pub(crate) fn encode(&self, out: &mut PayloadWriter) {
         record_format_level_use(FormatLevel::TEAM_CAPS);
-        for cap in [self.partitions, self.stored_bytes, self.groups, self.schemas, self.retention_ms] {
+        for cap in
+            [self.partitions, self.stored_bytes, self.groups, self.schemas, self.producers, self.retention_ms]
+        {
             out.u8(cap.is_some().into());
             out.u64(cap.unwrap_or_default());
         }
@@ -39,13 +43,13 @@ impl Caps {
 
     pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let mut cap = || Ok::<_, Corrupt>((input.u8()? != 0).then_some(input.u64()?));
-        let [partitions, stored_bytes, groups, schemas, retention_ms] =
-            [cap()?, cap()?, cap()?, cap()?, cap()?];
+        let [partitions, stored_bytes, groups, schemas, producers, retention_ms] =
+            [cap()?, cap()?, cap()?, cap()?, cap()?, cap()?];
         let class = |input: &mut PayloadReader| {
             StorageClass::parse(&input.text()?).ok_or(Corrupt::Unknown("an unknown storage class"))
         };
         let classes = (0..input.count(4)?).map(|_| class(input)).collect::<Result<_, _>>()?;
-        Ok(Self { partitions, stored_bytes, groups, schemas, retention_ms, classes })
+        Ok(Self { partitions, stored_bytes, groups, schemas, producers, retention_ms, classes })
     }
 }
 

@@ -139,6 +139,8 @@ pub struct Produced {
     pub append_time_ms: i64,
     /// The end of the reserved offsets. The caller should extend the reservation before the log gets close to it.
     pub reserved_end: Offset,
+    /// Whether the partition had no state for the batch's producer.
+    pub is_new_producer: bool,
 }
 
 /// The reason that a batch was not appended.
@@ -156,7 +158,7 @@ pub enum ProduceError {
     InTransaction,
     /// The reserved offsets are used up. The caller must reserve more and retry.
     Unreserved,
-    /// The broker lacks the memory for the state of another producer.
+    /// The broker's memory or a team's cap has no room for the state of another producer.
     TooManyProducers,
     /// The batch would exceed a cap on stored bytes.
     OverCap,

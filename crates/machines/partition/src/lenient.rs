@@ -90,7 +90,7 @@ impl Partitions {
         let is_stale = producer.is_some_and(|producer| producer.epoch > header.producer_epoch);
         if is_stale && batch.marker().zip(batch.transaction).is_none() {
             partition.producers.remove(&header.producer_id);
-            self.producer_count -= 1;
+            self.producer_counts.update(batch.partition.topic, 1, 0);
         }
     }
 }

@@ -11,7 +11,7 @@ use klamm_records::PatchedHead;
 
 use crate::{
     Admits, Command, MirrorStep, Move, MoveLogStartError, MovePhase, MoveStep, Partition, PartitionRecord,
-    Produce, ProduceError, Produced, Reply, StoredBatch, epochs,
+    Produce, ProduceError, Produced, ProducerCounts, Reply, StoredBatch, epochs,
     producer::{BatchMetadata, Producer, SequenceOutcome},
     snapshot,
 };
@@ -23,8 +23,7 @@ const PARTITIONS_PER_PRODUCER_EXPIRY_MAX: usize = 10_000;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Partitions {
     partitions: BTreeMap<PartitionId, Arc<Partition>>,
-    /// The sum of the partitions' [`Partition::producer_count`].
-    pub(crate) producer_count: usize,
+    pub(crate) producer_counts: ProducerCounts,
 }
 
 fn topic_range(topic: TopicId) -> RangeInclusive<PartitionId> {
@@ -42,19 +41,19 @@ impl Partitions {
         self.partitions.iter().map(|(id, partition)| (*id, partition.as_ref()))
     }
 
-    /// Returns the number of producers that the partitions have state for. A producer counts once for each partition.
-    pub fn producer_count(&self) -> usize {
-        self.producer_count
+    /// Returns the numbers of producers that the partitions have state for.
+    pub fn producer_counts(&self) -> &ProducerCounts {
+        &self.producer_counts
     }
 
     /// Replaces or removes a partition, and returns the previous one.
     fn replace(&mut self, id: PartitionId, new: Option<Arc<Partition>>) -> Option<Arc<Partition>> {
-        self.producer_count += new.as_ref().map_or(0, |new| new.producer_count());
+        let after = new.as_ref().map_or(0, |new| new.producer_count());
         let old = match new {
             Some(new) => self.partitions.insert(id, new),
             None => self.partitions.remove(&id),
         };
-        self.producer_count -= old.as_ref().map_or(0, |old| old.producer_count());
+        self.producer_counts.update(id.topic, old.as_ref().map_or(0, |old| old.producer_count()), after);
         old
     }
 
@@ -81,6 +80,8 @@ impl Partitions {
             return refuse(ProduceError::Moving);
         }
         let header = produce.batch.header();
+        let is_new_producer =
+            header.has_producer_id() && !partition.producers.contains_key(&header.producer_id);
         let success = |base_offset: Offset, next_offset: Offset, append_time_ms: i64| {
             Reply::Produced(Ok(Produced {
                 base_offset,
@@ -88,6 +89,7 @@ impl Partitions {
                 log_start_offset: partition.log_start_offset,
                 append_time_ms,
                 reserved_end: partition.reserved_end,
+                is_new_producer,
             }))
         };
         if header.has_producer_id() && !planted(Bug::ForgetProducerWindow) {
@@ -119,11 +121,9 @@ impl Partitions {
                 return Decision::reply_after_ownership_proof(Reply::Produced(Err(error)));
             }
         }
-        let is_new_producer =
-            || header.has_producer_id() && !partition.producers.contains_key(&header.producer_id);
         match produce.admits {
             Admits::OnlyRetries => return refuse(ProduceError::OverCap),
-            Admits::ProducersUpTo(count) if partition.producer_count() >= count && is_new_producer() => {
+            Admits::ProducersUpTo(count) if partition.producer_count() >= count && is_new_producer => {
                 return refuse(ProduceError::TooManyProducers);
             }
             Admits::ProducersUpTo(_) | Admits::All => {}
@@ -199,9 +199,9 @@ impl Partitions {
             return;
         }
         partition.transactions.append(batch);
-        self.producer_count -= partition.producers.len();
+        let (topic, before) = (batch.partition.topic, partition.producer_count());
         partition.expire_producers_if_due(at.time_ms, batch.producer_expiration_ms);
-        self.producer_count += partition.producers.len();
+        self.producer_counts.update(topic, before, partition.producer_count());
         let append_time = header.attributes.timestamp_type() == klamm_records::TimestampType::LogAppendTime;
         let metadata = BatchMetadata {
             base_sequence: header.base_sequence,
@@ -212,7 +212,7 @@ impl Partitions {
         };
         let producer = partition.producers.entry(header.producer_id);
         let producer = producer.or_insert_with(|| {
-            self.producer_count += 1;
+            self.producer_counts.update(topic, 0, 1);
             Producer::new(header.producer_id, header.producer_epoch)
         });
         if let Some((marker, number)) = batch.marker().zip(batch.transaction) {
@@ -386,9 +386,9 @@ impl Machine for Partitions {
             PartitionRecord::ProducersExpired { partitions, expiration_ms } => {
                 for id in partitions {
                     if let Some(partition) = self.partitions.get_mut(id) {
-                        self.producer_count -= partition.producer_count();
+                        let before = partition.producer_count();
                         Arc::make_mut(partition).expire_producers(at.time_ms, *expiration_ms);
-                        self.producer_count += partition.producer_count();
+                        self.producer_counts.update(id.topic, before, partition.producer_count());
                     }
                 }
             }

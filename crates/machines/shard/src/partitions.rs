@@ -21,7 +21,8 @@ mod waiters;
 use std::sync::Arc;
 
 use foldhash::HashMap;
-use klamm_model::PartitionId;
+use klamm_model::{PartitionId, TopicId};
+use klamm_partition::ProducerCounts;
 use klamm_store::{KeepOf, Segments, Tiering};
 use parking_lot::{Mutex, RwLock};
 
@@ -47,20 +48,28 @@ pub struct Partitions {
     /// The compaction pass in progress, if any.
     compaction_pass: Mutex<Option<compacting::CompactionPass>>,
     erasure: Mutex<erasure::ErasureState>,
+    /// They include the producers whose first batch is not durable yet.
+    producer_counts: Mutex<ProducerCounts>,
 }
 
 impl Partitions {
     /// Creates an empty set of partitions, and the view through which a shard updates it. Up to `tail_bytes` of the newest batches stay in
     /// memory.
     pub fn new(segments: Arc<dyn Segments>, tail_bytes: usize) -> (Arc<Self>, PartitionsView) {
-        let (views, segment_metrics, compaction_pass, erasure) = Default::default();
-        let partitions = Arc::new(Self { views, segments, segment_metrics, compaction_pass, erasure });
+        let (views, segment_metrics, compaction_pass, erasure, producer_counts) = Default::default();
+        let partitions =
+            Arc::new(Self { views, segments, segment_metrics, compaction_pass, erasure, producer_counts });
         (Arc::clone(&partitions), PartitionsView::new(partitions, tail_bytes))
     }
 
     /// Returns a partition, or None if the shard has no partition with this id.
     pub fn get(&self, id: PartitionId) -> Option<Arc<PartitionView>> {
         self.views.read().get(&id).cloned()
+    }
+
+    /// Returns the number of producers that the shard has state for in a topic, once for each partition.
+    pub fn producer_count(&self, topic: TopicId) -> usize {
+        self.producer_counts.lock().of(topic)
     }
 
     /// Copies sealed segments to the far (remote) tier, and deletes from the near tier the segments that `keep` does not retain there. Only

@@ -32,6 +32,9 @@ pub(crate) struct CapArgs {
     /// The schema versions of all its subjects, or none
     #[arg(long, group = "caps", value_name = "COUNT", value_parser = count)]
     schemas: Option<Cap>,
+    /// The producers that its partitions remember, or none
+    #[arg(long, group = "caps", value_name = "COUNT", value_parser = count)]
+    producers: Option<Cap>,
     /// The longest retention of a topic that is not only compacted, or none
     #[arg(long, group = "caps", value_name = "DURATION", value_parser = duration)]
     retention: Option<Cap>,
@@ -78,6 +81,7 @@ pub(super) async fn set(args: CapArgs, remote: &ConnectionArgs) -> Result<(), Cl
         (&mut caps.stored_bytes, args.bytes),
         (&mut caps.groups, args.groups),
         (&mut caps.schemas, args.schemas),
+        (&mut caps.producers, args.producers),
         (&mut caps.retention_ms, args.retention),
     ] {
         *current = new.map_or(*current, |Cap(cap)| cap);
@@ -107,6 +111,8 @@ pub(super) async fn list(args: &OutputArgs, remote: &ConnectionArgs) -> Result<(
         "groups_cap",
         "schemas",
         "schemas_cap",
+        "producers",
+        "producers_cap",
         "retention_ms_cap",
         "classes",
     ]);
@@ -119,13 +125,14 @@ pub(super) async fn list(args: &OutputArgs, remote: &ConnectionArgs) -> Result<(
     listing.print(args)
 }
 
-/// Returns the use and the cap of partitions, bytes, groups and schemas.
-fn amounts(Team { caps, usage, .. }: &Team) -> [(Option<u64>, Option<u64>); 4] {
+/// Returns the use and the cap of partitions, bytes, groups, schemas and producers.
+fn amounts(Team { caps, usage, .. }: &Team) -> [(Option<u64>, Option<u64>); 5] {
     [
         (Some(usage.partitions), caps.partitions),
         (usage.stored_bytes, caps.stored_bytes),
         (usage.groups, caps.groups),
         (Some(usage.schemas), caps.schemas),
+        (usage.producers, caps.producers),
     ]
 }
 
@@ -137,6 +144,7 @@ fn table(teams: Vec<Team>) -> OutputTable {
         "bytes",
         "groups",
         "schemas",
+        "producers",
         "retention_ms",
         "classes",
     ]);

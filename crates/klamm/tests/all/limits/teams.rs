@@ -14,6 +14,7 @@ fn partitions_classes_retention_and_schemas_are_capped() {
     assert_refused(&broker, "alice", "klamm team cap shop --partitions 99", "lacks the right");
     assert_refused(&broker, "admin", "klamm team cap shops --partitions 5", "there is no team shops");
     assert_refused(&broker, "admin", "klamm team cap shop --classes tape", "not a storage class");
+    assert_refused(&broker, "admin", "klamm team cap shop --classes object", "none of these storage classes");
     run_as(
         &broker,
         "admin",
@@ -51,7 +52,8 @@ fn partitions_classes_retention_and_schemas_are_capped() {
     run_as(&broker, "bob", &format!("klamm topic create staff.a -p 9 && {}", register("staff.a-value")));
     let own: Value = serde_json::from_str(&run_as(&broker, "alice", "klamm team list -o json")).unwrap();
     let expected = json!({"team": "shop", "prefixes": ["shop."], "partitions": 4, "partitions_cap": 5, "bytes": 0, "bytes_cap": null,
-        "groups": 0, "groups_cap": null, "schemas": 1, "schemas_cap": 1, "retention_ms_cap": 604_800_000, "classes": ["disk"]});
+        "groups": 0, "groups_cap": null, "schemas": 1, "schemas_cap": 1, "producers": 0, "producers_cap": null,
+        "retention_ms_cap": 604_800_000, "classes": ["disk"]});
     assert_eq!(own, json!([expected]));
 
     run_as(&broker, "alice", "for n in 1 2 3 4 5 6; do klamm topic create shop.race$n -p 1 & done; wait");
@@ -90,4 +92,42 @@ fn bytes_and_groups_are_capped_across_brokers() {
         &format!("{} && klamm topic delete shop.a && klamm topic create shop.a", commit("shop.one")),
     );
     wait_for("accepted", || try_as(broker, "alice", fill));
+}
+
+#[test]
+fn a_mirror_warns_of_the_caps_that_it_meets() {
+    let sites = [Site::new(""), Site::new(LOGINS)];
+    let [source, broker] = sites.each_ref().map(|site| site.start(1, ""));
+    let start = format!("klamm mirror start --from {} --sync-interval 100ms", source.address);
+    create_teams(&broker);
+    source.run("klamm topic create shop.a -p 3 && echo pen | klamm produce shop.a -q");
+    run_as(&broker, "admin", "klamm team cap shop --partitions 2 --retention 7d");
+    let plan = try_as(&broker, "admin", &format!("{start} --dry-run"));
+    assert!(plan.contains("topic shop.a can't be created: team shop has 0 partitions"), "{plan}");
+
+    run_as(&broker, "admin", &format!("klamm team cap shop --partitions 3 && {start}"));
+    wait_for("pen", || try_as(&broker, "alice", "klamm consume shop.a -e"));
+    source.run("klamm topic alter shop.a -c retention.ms=8d");
+    wait_for("topic shop.a keeps its source's retention", || try_as(&broker, "admin", "klamm mirror status"));
+    assert!(run_as(&broker, "alice", "klamm topic describe shop.a").contains("691200000"));
+}
+
+#[test]
+fn producers_are_capped_across_brokers_and_known_ones_continue() {
+    let site = Site::replicated(3);
+    let brokers = [1, 2, 3].map(|id| site.launch(id, LOGINS)).map(Launched::ready);
+    let broker = &brokers[0];
+    create_teams(broker);
+    let produce = |partition: i32| format!("echo pen | klamm produce shop.a -p {partition} -q");
+    run_as(broker, "alice", &format!("klamm topic create shop.a -p 3 && {} && {}", produce(0), produce(1)));
+    run_as(broker, "admin", "klamm team cap shop --producers 3");
+    // This producer is the third, and sends its second record at the cap.
+    let script = "(echo one; until klamm team list | grep -q '3 of 3'; do sleep 0.2; done; echo two)";
+    run_as(broker, "alice", &format!("{script} | klamm produce shop.a -p 2 -q"));
+    for partition in 0..3 {
+        wait_for("cap of 3", || try_as(broker, "alice", &produce(partition)));
+    }
+    run_as(broker, "bob", "klamm topic create staff.a && echo ink | klamm produce staff.a -q");
+    run_as(broker, "alice", "klamm topic delete shop.a && klamm topic create shop.a");
+    wait_for("accepted", || try_as(broker, "alice", &produce(0)));
 }

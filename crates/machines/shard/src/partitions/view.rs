@@ -425,7 +425,11 @@ impl View<Machine> for PartitionsView {
 
     fn measure(&mut self, machine: &Machine) {
         if let Some(lease) = &self.producers {
-            lease.set(machine.producer_count() * PRODUCER_BYTES);
+            lease.set(machine.producer_counts().total() * PRODUCER_BYTES);
+        }
+        let mut published = self.shared.producer_counts.lock();
+        if !published.is_clone_of(machine.producer_counts()) {
+            published.clone_from(machine.producer_counts());
         }
     }
 

@@ -10,13 +10,14 @@ use super::roles::RoleAdmin;
 use crate::{Broker, Principal, observability::audit};
 
 fn to_api(caps: Caps) -> api::Caps {
-    let Caps { partitions, stored_bytes, groups, schemas, retention_ms, classes } = caps;
+    let Caps { partitions, stored_bytes, groups, schemas, producers, retention_ms, classes } = caps;
     let classes = classes.into_iter().map(|class| class.name().to_owned()).collect();
-    api::Caps { partitions, stored_bytes, groups, schemas, retention_ms, classes }
+    api::Caps { partitions, stored_bytes, groups, schemas, producers, retention_ms, classes }
 }
 
 fn from_api(caps: api::Caps) -> Result<Caps, Failure> {
-    let api::Caps { partitions, stored_bytes, groups, schemas, retention_ms, classes: names } = caps;
+    let api::Caps { partitions, stored_bytes, groups, schemas, producers, retention_ms, classes: names } =
+        caps;
     let mut classes = Vec::new();
     for name in names {
         let unknown =
@@ -26,7 +27,7 @@ fn from_api(caps: api::Caps) -> Result<Caps, Failure> {
             classes.push(class);
         }
     }
-    Ok(Caps { partitions, stored_bytes, groups, schemas, retention_ms, classes })
+    Ok(Caps { partitions, stored_bytes, groups, schemas, producers, retention_ms, classes })
 }
 
 impl Broker {
@@ -44,6 +45,7 @@ impl Broker {
                 stored_bytes: spread.map(|spread| spread.stored_bytes),
                 groups: spread.map(|spread| spread.groups),
                 schemas: image.schemas_of_team(&team),
+                producers: spread.map(|spread| spread.producers),
             };
             api::Team { name: team.name, prefixes: team.topic_prefixes, caps: to_api(team.caps), usage }
         };
@@ -57,8 +59,15 @@ impl RoleAdmin<'_> {
         let (broker, detail) = (self.broker, serde_json::json!(caps).to_string());
         let caps = from_api(caps)?;
         self.require_controller().await?;
+        let image = broker.local_shards.image.load();
+        if !caps.classes.is_empty()
+            && caps.classes.iter().all(|class| image.first_unhomed_shard(*class).is_none())
+        {
+            let reason = "this cluster has none of these storage classes, so the team could create no topic";
+            return Err(Failure::Invalid(reason.to_owned()));
+        }
         // A cap on a role that owns no prefix would limit nothing.
-        let team = broker.local_shards.image.load().teams().into_iter().find(|team| team.name == name);
+        let team = image.teams().into_iter().find(|team| team.name == name);
         let team = team.ok_or_else(|| {
             Failure::NotFound(format!("there is no team {name:.255}; `klamm team create` makes one"))
         })?;

@@ -88,7 +88,7 @@ klamm_peer::calls! {
         DescribeShareLogs = 59: (String, Repeated<(PartitionId, bool)>) => Raw,
         /// Likewise: read the records of a partition that the proxy can offer to a share group. Since format level 3.
         ReadShareOffer = 60: (PartitionId, Raw) => Raw,
-        /// To any broker: return the bytes or the number of groups that it holds for each of these names. Since format level 4.
+        /// To any broker: return the bytes, or the number of groups or producers, that it holds for each of these names. Since format level 4.
         MeasureNames = 61: Repeated<NameSelector> => Repeated<u64>,
     }
 }
@@ -98,6 +98,8 @@ pub(crate) enum NameSelector {
     Topic(String),
     TopicPrefix(String),
     GroupPrefix(String),
+    /// The producers of the topics with this prefix.
+    Producers(String),
 }
 
 /// A client's request that is forwarded to another broker, with the client's principal and addresses.

@@ -25,6 +25,11 @@ pub(crate) enum LimitError {
         /// False while the figure may count batches that were refused later. The producer must retry then.
         is_final: bool,
     },
+    #[error(
+        "the partitions of team {team} remember {used} producers, and one more would exceed its cap of {cap}; \
+         reuse producers, wait for producer.id.expiration.ms, or have the cap raised with `klamm team cap`"
+    )]
+    Producers { team: String, used: u64, cap: u64 },
     #[error("team {team} may not use the storage class {}; set klamm.storage.class to {allowed}", class.name())]
     Class { team: String, class: StorageClass, allowed: String },
     #[error(

@@ -30,6 +30,8 @@ pub(super) struct TeamMeter {
     /// The monotonic time until which `stored_bytes` may include admitted bytes that were not stored after all.
     pub(super) uncertain_until: Mutex<Duration>,
     pub(super) groups_elsewhere: AtomicU64,
+    /// The last measurement of the whole cluster, plus the producers that this broker has added since.
+    pub(super) producers: AtomicU64,
 }
 
 /// The capped teams of one metadata image.

@@ -87,8 +87,8 @@ impl Broker {
             teams.as_deref().unwrap_or_default().iter().filter(|team| team.owns_topic(new.name.as_str()))
         {
             require_class(team, new.class)?;
-            require_retention(team, retained_ms(&new.name, &self.tunables().log.with(&new.configs)))?;
         }
+        self.check_retention_cap(&new.name, &new.configs)?;
         self.claim_partitions(
             &new.name,
             new.partitions as usize,
@@ -138,19 +138,27 @@ impl Broker {
         let (image, tunables) = (self.local_shards.image.load(), self.tunables());
         let [before_ms, after_ms] =
             [&topic.configs, after].map(|configs| retained_ms(&topic.name, &tunables.log.with(configs)));
-        let teams = self.local_shards.ledger().capped_teams(&image);
+        let teams = self.local_shards.ledger().capped_teams(&image).filter(|_| class != topic.class);
         for team in
             teams.as_deref().unwrap_or_default().iter().filter(|team| team.owns_topic(topic.name.as_str()))
         {
-            if class != topic.class {
-                require_class(team, class)?;
-            }
-            if after_ms > before_ms {
-                require_retention(team, after_ms)?;
-            }
+            require_class(team, class)?;
+        }
+        if after_ms > before_ms {
+            self.check_retention_cap(&topic.name, after)?;
         }
         let bytes = configs_memory_bytes(after).saturating_sub(configs_memory_bytes(&topic.configs));
         Ok(self.measured_ledger(&image).memory.require_growth(StateKind::Topics, bytes)?)
+    }
+
+    /// Checks a topic's retention against its teams' caps, also if the topic has had it before.
+    pub(crate) fn check_retention_cap(&self, name: &TopicName, configs: &Configs) -> Result<(), LimitError> {
+        let teams = self.local_shards.ledger().capped_teams(&self.local_shards.image.load());
+        let mut owners =
+            teams.as_deref().unwrap_or_default().iter().filter(|team| team.owns_topic(name.as_str()));
+        owners.try_for_each(|team| {
+            require_retention(team, retained_ms(name, &self.tunables().log.with(configs)))
+        })
     }
 
     /// Admits a group's new configuration, which needs no group.

@@ -1,7 +1,11 @@
 //! Admits produced batches. Their shard makes the refusal, because only it can tell a new batch from the retry of a stored one.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::{
+    convert::Infallible,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
 
+use klamm_cluster::Team;
 use klamm_env::StateKind;
 use klamm_model::{PartitionId, StorageClass};
 use klamm_partition::{Admits, ProduceError};
@@ -23,6 +27,8 @@ impl Broker {
             self.admit_stored_bytes(topic.name.as_str(), batch.bytes().len() as u64).is_err()
         }) {
             Admits::OnlyRetries
+        } else if capped.is_some() && self.admit_producer(partition).is_err() {
+            Admits::ProducersUpTo(0)
         } else if memory.require(StateKind::Producers, PRODUCER_BYTES).is_ok() {
             Admits::All
         } else if memory.require_growth(StateKind::Producers, PRODUCER_BYTES).is_ok() {
@@ -32,12 +38,48 @@ impl Broker {
         }
     }
 
+    /// Checks that the teams of a partition may have one more producer.
+    fn admit_producer(&self, partition: PartitionId) -> Result<(), LimitError> {
+        self.try_for_each_producer_meter(partition, |team, count| {
+            match (count.load(Relaxed), team.caps.producers) {
+                (used, Some(cap)) if used >= cap => {
+                    Err(LimitError::Producers { team: team.name.clone(), used, cap })
+                }
+                _ => Ok(()),
+            }
+        })
+    }
+
+    /// Counts a producer whose first batch a partition has stored.
+    pub(crate) fn count_new_producer(&self, partition: PartitionId) {
+        let Ok(()) = self.try_for_each_producer_meter(partition, |_, count| {
+            count.fetch_add(1, Relaxed);
+            Ok::<_, Infallible>(())
+        });
+    }
+
+    fn try_for_each_producer_meter<E>(
+        &self,
+        partition: PartitionId,
+        visit: impl Fn(&Team, &AtomicU64) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (image, ledger) = (self.local_shards.image.load(), self.local_shards.ledger());
+        let Some((teams, topic)) = ledger.capped_teams(&image).zip(image.topic(partition.topic)) else {
+            return Ok(());
+        };
+        let mut owners =
+            teams.iter().filter(|team| team.caps.producers.is_some() && team.owns_topic(topic.name.as_str()));
+        owners.try_for_each(|team| visit(team, &ledger.meter(team).producers))
+    }
+
     /// Returns the limit for which a shard has refused a batch, if a limit is the reason.
     pub(crate) fn limit_behind(&self, partition: PartitionId, error: ProduceError) -> Option<LimitError> {
         let (image, ledger) = (self.local_shards.image.load(), self.local_shards.ledger());
         match error {
             ProduceError::TooManyProducers => {
-                Some(ledger.memory.refusal(StateKind::Producers, PRODUCER_BYTES).into())
+                let of_memory =
+                    || ledger.memory.require(StateKind::Producers, PRODUCER_BYTES).err().map(Into::into);
+                self.admit_producer(partition).err().or_else(of_memory)
             }
             ProduceError::Full
                 if image.class_of(image.partition(partition)?.shard) == Some(StorageClass::Memory) =>

@@ -1,4 +1,4 @@
-//! Measures the stored bytes and the groups of teams, which are spread over the brokers, and admits records against those figures.
+//! Measures the stored bytes, groups and producers of teams, which are spread over the brokers, and admits records against those figures.
 
 use std::{
     collections::BTreeMap,
@@ -25,16 +25,18 @@ use crate::{
 const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A team's stored bytes and groups.
+/// A team's stored bytes, groups and producers.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct SpreadUsage {
     pub(crate) stored_bytes: u64,
     pub(crate) groups: u64,
+    pub(crate) producers: u64,
 }
 
 fn selectors(team: &Team) -> impl Iterator<Item = NameSelector> {
     let topics = team.topic_prefixes.iter().cloned().map(NameSelector::TopicPrefix);
-    topics.chain(team.group_prefixes.iter().cloned().map(NameSelector::GroupPrefix))
+    let groups = team.group_prefixes.iter().cloned().map(NameSelector::GroupPrefix);
+    topics.chain(groups).chain(team.topic_prefixes.iter().cloned().map(NameSelector::Producers))
 }
 
 /// Divides the figures for the [`selectors`] of these teams among them.
@@ -46,6 +48,7 @@ fn by_team(teams: &[Team], figures: Vec<u64>) -> Vec<SpreadUsage> {
         .map(|team| SpreadUsage {
             stored_bytes: sum(&team.topic_prefixes),
             groups: sum(&team.group_prefixes),
+            producers: sum(&team.topic_prefixes),
         })
         .collect()
 }
@@ -65,7 +68,8 @@ impl Broker {
             let (ledger, image) = (self.local_shards.ledger(), self.local_shards.image.load());
             ledger.measure_metadata(&image);
             let mut teams = ledger.capped_teams(&image).as_deref().unwrap_or_default().to_vec();
-            teams.retain(|team| team.caps.stored_bytes.is_some() || team.caps.groups.is_some());
+            teams
+                .retain(|team| team.caps.stored_bytes.or(team.caps.groups).or(team.caps.producers).is_some());
             drop(image);
             if !teams.is_empty() {
                 Box::pin(self.update_meters(&teams, &mut reported)).await;
@@ -98,6 +102,9 @@ impl Broker {
             meter
                 .stored_bytes
                 .store(local.stored_bytes + others.clone().map(|one| one.stored_bytes).sum::<u64>(), Relaxed);
+            meter
+                .producers
+                .store(local.producers + others.clone().map(|one| one.producers).sum::<u64>(), Relaxed);
             meter.groups_elsewhere.store(others.map(|one| one.groups).sum(), Relaxed);
         }
     }
@@ -151,9 +158,13 @@ impl Broker {
             });
             views.map(|view| view.bytes()).sum()
         };
+        let producers = |topic: &Arc<Topic>| -> u64 {
+            shards.values().map(|shard| shard.view.producer_count(topic.id) as u64).sum()
+        };
         let measure = |name: &NameSelector| match name {
             NameSelector::Topic(name) => image.topic_named(name).map_or(0, bytes),
             NameSelector::TopicPrefix(prefix) => image.topics_with_prefix(prefix).map(bytes).sum(),
+            NameSelector::Producers(prefix) => image.topics_with_prefix(prefix).map(producers).sum(),
             NameSelector::GroupPrefix(prefix) => {
                 stored_groups(&self.local_shards, std::slice::from_ref(prefix))
             }

@@ -122,6 +122,15 @@ impl Host {
         }
     }
 
+    /// Returns the limit that would refuse a new topic, or the cap on retention that an existing one exceeds with this configuration.
+    pub fn exceeded_limit(&self, name: &str, partitions: i32, configs: &Configs) -> Option<String> {
+        let checked = match self.image().topic_named(name) {
+            Some(topic) => self.0.check_retention_cap(&topic.name, configs),
+            None => self.0.admit_topic(&self.plan_topic(name, partitions, configs.clone()).ok()?).map(drop),
+        };
+        checked.err().map(|error| error.to_string())
+    }
+
     /// Changes a topic's configuration.
     #[klamm_env::boxed]
     pub async fn configure_topic(

@@ -234,6 +234,9 @@ pub(super) fn apply_reply(
             response.base_offset = produced.base_offset;
             response.log_append_time_ms = produced.append_time_ms;
             response.log_start_offset = produced.log_start_offset;
+            if produced.is_new_producer {
+                broker.count_new_producer(partition);
+            }
             if is_reservation_due(&produced) {
                 reserve_offsets_in_background(broker, partition);
             }

@@ -84,7 +84,7 @@ pub(crate) fn produce_error(error: ProduceError) -> (ErrorCode, String) {
             (ErrorCode::POLICY_VIOLATION, "the records exceed a cap of their team".to_owned())
         }
         ProduceError::TooManyProducers => {
-            (ErrorCode::POLICY_VIOLATION, "the broker has too many producers".to_owned())
+            (ErrorCode::POLICY_VIOLATION, "the broker or the topic's team has too many producers".to_owned())
         }
         ProduceError::TransactionOver => {
             (ErrorCode::INVALID_TXN_STATE, "the transaction of this batch has ended".to_owned())

@@ -99,9 +99,12 @@ impl SyncRound<'_> {
                 let results =
                     join_all(chunk.iter().map(|(topic, configs)| self.sync_topic(&image, topic, configs)))
                         .await;
-                for ((topic, _), result) in chunk.iter().zip(results) {
+                for ((topic, configs), result) in chunk.iter().zip(results) {
                     match result {
-                        Ok(()) => copied.push(*topic),
+                        Ok(()) => {
+                            copied.push(*topic);
+                            outcome.plan.warnings.extend(self.limit_warning(&image, topic, configs));
+                        }
                         Err(TopicSyncError::Change(reason)) => {
                             outcome.errors.push(format!("topic {}: {reason}", topic.name))
                         }
@@ -121,6 +124,16 @@ impl SyncRound<'_> {
             outcome.errors.push(error.to_string());
         }
         copied.iter().flat_map(|topic| partitions_of(topic)).collect()
+    }
+
+    /// Warns of a topic that a dry run could not create, or that follows its source beyond a cap. A shorter retention would lose records.
+    fn limit_warning(&self, image: &Cluster, topic: &Topic, configs: &Configs) -> Option<String> {
+        let (name, count) = (&topic.name, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
+        let limit = self.host.exceeded_limit(name, count, configs)?;
+        Some(match image.topic_named(name) {
+            Some(_) => format!("topic {name} keeps its source's retention, although {limit}"),
+            None => format!("topic {name} can't be created: {limit}"),
+        })
     }
 
     /// Gives each Iceberg export the owner that it has at the source, if that user's rights are copied. Otherwise the mirror's owner is its owner.

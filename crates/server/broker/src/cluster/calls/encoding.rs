@@ -44,6 +44,7 @@ impl WireEncoding<Kind> for NameSelector {
             Self::Topic(name) => (0, name),
             Self::TopicPrefix(name) => (1, name),
             Self::GroupPrefix(name) => (2, name),
+            Self::Producers(name) => (3, name),
         };
         out.u8(tag);
         out.bytes(name.as_bytes());
@@ -54,6 +55,7 @@ impl WireEncoding<Kind> for NameSelector {
             0 => input.text().map(Self::Topic),
             1 => input.text().map(Self::TopicPrefix),
             2 => input.text().map(Self::GroupPrefix),
+            3 => input.text().map(Self::Producers),
             _ => Err(Corrupt::Unknown("an unknown selector of names")),
         }
     }
