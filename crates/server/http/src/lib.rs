@@ -183,7 +183,9 @@ fn routes(app: AppState) -> Router {
 }
 
 async fn serve_metrics(caller: Caller) -> Response {
-    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(caller)).into_response()
+    // The work grows with the partitions and groups, and must not hold up the requests of clients.
+    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], klamm_env::busy(|| metrics::text(caller)))
+        .into_response()
 }
 
 /// Accepts and serves connections until the task is aborted.

@@ -65,10 +65,8 @@ impl Collector for Caller {
         gauges(&mut out, "klamm_controller", "The controller's id", one(controller.into()))?;
         app.encode_registry(&mut out)?;
         let can_describe = |topic: &str| self.may(Operation::Describe, Resource::Topic(topic));
-        let mut visible = broker.topic_metrics();
-        visible.retain(|topic| can_describe(&topic.name));
         let mut partitions = SeriesBudget::new(app.metrics_partitions_max);
-        visible.retain(|topic| partitions.admits(topic.partitions.len()));
+        let visible = broker.topic_metrics_where(|topic, led| can_describe(topic) && partitions.admits(led));
         topics(&mut out, &visible)?;
         let mut visible = broker.traffic_metrics();
         visible.retain(|traffic| traffic.is_overflow() || can_describe(&traffic.topic));

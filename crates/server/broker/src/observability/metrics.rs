@@ -121,11 +121,19 @@ impl Broker {
 
     /// Returns the metrics of all topics, ordered by name.
     pub fn topic_metrics(&self) -> Vec<TopicMetrics> {
-        let image = self.local_shards.image.load();
+        self.topic_metrics_where(|_, _| true)
+    }
+
+    /// Like [`Self::topic_metrics`], for the topics that `is_wanted` selects by their name and the number of their partitions on this broker.
+    pub fn topic_metrics_where(&self, mut is_wanted: impl FnMut(&str, usize) -> bool) -> Vec<TopicMetrics> {
+        let (image, shards) = (self.local_shards.image.load(), self.local_shards.shards());
+        let led_here = |topic: &klamm_cluster::Topic| {
+            topic.partitions.iter().filter(|one| shards.contains_key(&one.shard)).count()
+        };
         let topic = |topic: &Arc<klamm_cluster::Topic>| {
             let partition = |(index, assignment): (i32, &klamm_cluster::TopicPartition)| {
                 let id = PartitionId { topic: topic.id, index };
-                let view = self.local_shards.shard(assignment.shard)?.view.get(id)?;
+                let view = shards.get(&assignment.shard)?.view.get(id)?;
                 let (marks, led) = (view.watermarks(), self.leadership(id, assignment));
                 Some(PartitionMetrics {
                     index,
@@ -144,7 +152,7 @@ impl Broker {
                 partitions: (0..).zip(&topic.partitions).filter_map(partition).collect(),
             }
         };
-        image.topics().map(topic).collect()
+        image.topics().filter(|one| is_wanted(one.name.as_str(), led_here(one))).map(topic).collect()
     }
 
     /// Returns the write progress of each shard that this broker serves: shard 0 first if this broker is the controller, then the others.

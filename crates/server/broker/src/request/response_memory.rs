@@ -5,6 +5,7 @@
 
 use std::{
     collections::BTreeMap,
+    hash::{DefaultHasher, Hash as _, Hasher as _},
     net::IpAddr,
     sync::{
         Arc, Weak,
@@ -33,16 +34,24 @@ const EVICTION_MESSAGE: &str = "it is too slow to read its response, and other c
 pub(crate) struct ResponseMemory {
     limit: usize,
     used: AtomicUsize,
-    /// The leases that began above a quarter of the limit, oldest first. Below it, no response takes this lock.
-    holders: Mutex<BTreeMap<u64, Holder>>,
+    /// The leases that began above a quarter of the limit. Below it, no response takes this lock.
+    holders: Mutex<Holders>,
     has_holders: AtomicBool,
     clock: Arc<dyn Clock>,
 }
 
+#[derive(Default)]
+struct Holders {
+    /// The oldest is first.
+    by_id: BTreeMap<u64, Holder>,
+    /// The number of holders with each of the [`Recipient::sources`].
+    by_source: BTreeMap<u64, usize>,
+}
+
 struct Holder {
     since: Duration,
-    source: (Principal, IpAddr),
-    client: Arc<str>,
+    address: IpAddr,
+    sources: [u64; 3],
     /// Empty once the connection is evicted.
     reader: Weak<ResponseReader>,
     login: Weak<Login>,
@@ -97,6 +106,24 @@ impl ResponseMemory {
     }
 }
 
+impl Holders {
+    fn insert(&mut self, holder: Holder) -> u64 {
+        holder.sources.iter().for_each(|source| *self.by_source.entry(*source).or_default() += 1);
+        let id = self.by_id.last_key_value().map_or(0, |(id, _)| id + 1);
+        self.by_id.insert(id, holder);
+        id
+    }
+
+    fn remove(&mut self, id: u64) {
+        for source in self.by_id.remove(&id).into_iter().flat_map(|holder| holder.sources) {
+            match self.by_source.get_mut(&source) {
+                Some(count @ 2..) => *count -= 1,
+                _ => drop(self.by_source.remove(&source)),
+            }
+        }
+    }
+}
+
 impl ResponseLease {
     /// Adds bytes without asking whether they fit.
     pub(crate) fn add(&mut self, recipient: Recipient<'_>, bytes: usize) {
@@ -105,16 +132,14 @@ impl ResponseLease {
         if memory.used.fetch_add(bytes, Relaxed) + bytes > memory.limit / 4 && self.holder.is_none() {
             let holder = Holder {
                 since: memory.clock.monotonic(),
-                source: (recipient.principal.clone(), recipient.address),
-                client: recipient.client.into(),
+                address: recipient.address,
+                sources: recipient.sources(),
                 reader: Arc::downgrade(recipient.reader),
                 login: recipient.login.map(Arc::downgrade).unwrap_or_default(),
             };
             let mut holders = memory.holders.lock();
-            let id = holders.last_key_value().map_or(0, |(id, _)| id + 1);
-            holders.insert(id, holder);
+            self.holder = Some(holders.insert(holder));
             memory.has_holders.store(true, Relaxed);
-            self.holder = Some(id);
         }
     }
 
@@ -147,8 +172,8 @@ impl Drop for ResponseLease {
         self.shrink_to(0);
         if let Some(id) = self.holder {
             let mut holders = self.memory.holders.lock();
-            holders.remove(&id);
-            self.memory.has_holders.store(!holders.is_empty(), Relaxed);
+            holders.remove(id);
+            self.memory.has_holders.store(!holders.by_id.is_empty(), Relaxed);
         }
     }
 }
@@ -201,18 +226,25 @@ impl<'a> Recipient<'a> {
         }
     }
 
+    /// Returns the hashes of the user, of the user at its address, and of its client id there.
+    fn sources(self) -> [u64; 3] {
+        let mut hasher = DefaultHasher::new();
+        self.principal.as_str().hash(&mut hasher);
+        let user = hasher.finish();
+        self.address.hash(&mut hasher);
+        let address = hasher.finish();
+        self.client.hash(&mut hasher);
+        [user, address, hasher.finish()]
+    }
+
     /// Returns the free bytes in the part of the memory where this client gets responses of any size, or None if that part is full.
     fn free_bytes(self) -> Option<usize> {
         let memory = &self.broker.response_memory;
         // The user, its address and its client id each get an eighth while they hold nothing.
         let mut holding = 0;
         if memory.has_holders.load(Relaxed) {
-            let closeness = |holder: &Holder| match holder.source.0 == *self.principal {
-                false => 0,
-                true if holder.source.1 != self.address => 1,
-                true => 2 + usize::from(*holder.client == *self.client),
-            };
-            holding = memory.holders.lock().values().map(closeness).max().unwrap_or_default();
+            let (sources, holders) = (self.sources(), memory.holders.lock());
+            holding = sources.iter().filter(|source| holders.by_source.contains_key(source)).count();
         }
         let eighths = 7 - holding + usize::from(self.reader.is_prompt.load(Relaxed));
         (memory.limit / 8 * eighths).checked_sub(memory.used.load(Relaxed))
@@ -249,9 +281,9 @@ impl<'a> Recipient<'a> {
         let (memory, broker) = (&self.broker.response_memory, self.broker);
         let now = memory.clock.monotonic();
         let mut holders = memory.holders.lock();
-        let mut overdue = holders.values_mut().take_while(|holder| now >= holder.since + HOLD_TIME_MAX);
+        let mut overdue = holders.by_id.values_mut().take_while(|holder| now >= holder.since + HOLD_TIME_MAX);
         let evicted = overdue.find_map(|holder| {
-            Some((std::mem::take(&mut holder.reader).upgrade()?, holder.login.upgrade(), holder.source.1))
+            Some((std::mem::take(&mut holder.reader).upgrade()?, holder.login.upgrade(), holder.address))
         });
         drop(holders);
         let Some((reader, login, address)) = evicted else { return };
