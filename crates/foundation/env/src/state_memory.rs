@@ -94,6 +94,11 @@ impl StateMemory {
         Arc::new(Self { limit, used: Default::default() })
     }
 
+    /// Returns the limit that all kinds share.
+    pub fn limit(&self) -> usize {
+        self.limit
+    }
+
     /// Creates a lease that holds no bytes yet.
     pub fn lease(self: &Arc<Self>, kind: StateKind) -> StateLease {
         StateLease { memory: Arc::clone(self), kind, bytes: AtomicUsize::new(0) }

@@ -29,6 +29,8 @@ use crate::LocalShards;
 
 /// The maximum number of partitions that are copied at the same time.
 const CONCURRENT_MOVES_MAX: usize = 16;
+/// A small broker copies one partition for each this many bytes of its memory for state. Each copy holds its chunk twice.
+const STATE_BYTES_PER_MOVE: usize = 64 << 20;
 
 /// The delay before a failed move is retried.
 const MOVE_RETRY_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
@@ -143,8 +145,10 @@ impl MoverTask {
 
     fn start_moves(&mut self, moves: &mut FuturesUnordered<BoxFuture<'static, MoveOutcome>>) {
         let image = self.local_shards.image.load();
+        let moves_max =
+            (self.local_shards.ledger().memory.limit() / STATE_BYTES_PER_MOVE).clamp(2, CONCURRENT_MOVES_MAX);
         for (id, _) in image.moves() {
-            if moves.len() >= CONCURRENT_MOVES_MAX {
+            if moves.len() >= moves_max {
                 break;
             }
             if self.failed.contains(&id) || self.in_progress.contains(&id) {

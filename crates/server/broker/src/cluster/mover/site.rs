@@ -100,7 +100,10 @@ impl MoveShard {
         cursor: MoveCopyCursor,
     ) -> Result<(Offset, usize), MoveError> {
         let MoveCopyCursor { id, number, offset } = cursor;
-        let PartitionChunk { batches, .. } = source.read(id, Some(offset), 2 * SMALL_CHUNK_BYTES).await?;
+        // A full shard refuses the chunk, and all waiting moves retry often. One batch is enough to learn that.
+        let is_full = self.local_shards.shard(self.shard).is_some_and(|shard| shard.view.is_disk_full());
+        let bytes_max = if is_full { 1 } else { 2 * SMALL_CHUNK_BYTES };
+        let PartitionChunk { batches, .. } = source.read(id, Some(offset), bytes_max).await?;
         let Some(last) = batches.last() else { return Ok((offset, 0)) };
         let next = last.header().next_offset();
         let bytes: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
