@@ -20,7 +20,7 @@ steps=(
   "red     600 normal compile - an extra step"
   "blue    600 normal -       - another extra step"
   "main    600 normal -       - a step that CI always runs"
-  "sim     600 normal -       - a step that CI runs beside main if both fit"
+  "sim     600 normal -       - a step that CI always starts"
   "types   600 normal -       - a step that CI runs if it fits"
 )
 default_steps="compile lint" quick_steps=compile
@@ -168,12 +168,10 @@ fn ci_starts_no_suite_that_does_not_fit() {
 }
 
 #[test]
-fn ci_needs_the_simulator_unless_only_main_fits() {
+fn ci_always_starts_the_simulator() {
     let project = Project::new("ci_simulator");
     project.write("steps/sim", "false");
-    project.check("bash .ci/run", false, "4 passed, 1 failed");
-    project.write("test", &SCRIPT.replace("[red]=1000", "[main]=5000 [sim]=1000"));
-    project.check("bash .ci/run", true, "the time ran out: sim (run them: ./test sim)\n4 passed, 0 failed");
+    project.check("KLAMM_CI_SECONDS=0 bash .ci/run", false, "3 passed, 1 failed");
 }
 
 #[test]
