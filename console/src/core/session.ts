@@ -1,27 +1,9 @@
 // Who is logged in, and what this broker offers.
 import { call, get, queryText } from "./api";
+import type { Schema, Sent } from "./schema";
 import { Store, useStore } from "./store";
 
-/** `GET /api/v1/session`. */
-export interface Session {
-  /** Null without a login. */
-  user: string | null;
-  /** The user's groups from the identity provider, and the roles that have the user or one of these groups as a member. */
-  groups: string[];
-  roles: string[];
-  login_required: boolean;
-  /** The kinds of login that are enabled. */
-  password_login: boolean;
-  token_login: boolean;
-  oidc_login: boolean;
-  /** The routes about the whole cluster need this right. A page that is open to all users must not call or link to them without it. */
-  may_describe_cluster: boolean;
-  /** Null if there is no audit topic, or the user may not read it. */
-  audit_topic: string | null;
-  read_only: boolean;
-  sql: boolean;
-  version: string;
-}
+export type Session = Sent<"Session">;
 
 /** Null until the broker has responded. */
 export const session = new Store<Session | null>(null);
@@ -30,7 +12,7 @@ export async function refreshSession(): Promise<void> {
   session.set(await get<Session>("api/v1/session"));
 }
 
-export async function logIn(credentials: { user: string; password: string } | { token: string }): Promise<void> {
+export async function logIn(credentials: Schema<"SessionCredentials">): Promise<void> {
   session.set(await call<Session>("POST", "api/v1/session", { body: credentials }));
 }
 

@@ -3,11 +3,11 @@ import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 import { get } from "../core/api";
 import { useQuery } from "../core/query";
+import type { Sent } from "../core/schema";
 import { useSession } from "../core/session";
 import { Dialog } from "../ui/dialog";
 import { Table } from "../ui/table";
 import { Text } from "../ui/text";
-import type { Team } from "./access/lists";
 import { TEAM_COLUMNS } from "./access/teams";
 
 function Names({ title, names }: { title: string; names: string[] }): VNode {
@@ -17,7 +17,7 @@ function Names({ title, names }: { title: string; names: string[] }): VNode {
 }
 
 function OwnTeams({ roles }: { roles: string[] }): VNode | null {
-  const query = useQuery((signal) => get<{ teams: Team[] }>("api/v1/teams", { limit: 1000 }, signal), []);
+  const query = useQuery((signal) => get<Sent<"Teams">>("api/v1/teams", { limit: 1000 }, signal), []);
   const teams = query.data?.teams.filter(({ name }) => roles.includes(name)) ?? [];
   return teams.length === 0 ? null : <Table label="Your teams" columns={TEAM_COLUMNS} rows={teams} rowKey={({ name }) => name} empty={null} />;
 }

@@ -4,6 +4,7 @@ import { useLayoutEffect, useState } from "preact/hooks";
 import { call } from "../../core/api";
 import { useQuery } from "../../core/query";
 import { href, setParameters, useRoute } from "../../core/router";
+import type { Sent } from "../../core/schema";
 import { Button } from "../../ui/button";
 import { Input, Select } from "../../ui/fields";
 import { Badge, Card, Notice } from "../../ui/layout";
@@ -23,16 +24,7 @@ interface Question {
   host: string;
 }
 
-/** `POST /api/v1/acls/check`. */
-interface Result {
-  allowed: boolean;
-  reason: "no_authorizer" | "super_user" | "deny_rule" | "allow_rule" | "no_rule" | "allow_everyone" | "unknown";
-  host: string;
-  /** The roles that have the user or one of its groups as a member. */
-  roles: string[];
-  /** The deciding rule comes first. */
-  rules: Rule[];
-}
+type Result = Sent<"AclCheckResult", "literal">;
 
 function explanation({ allowed, reason, rules }: Result, operation: string): ComponentChildren {
   switch (reason) {

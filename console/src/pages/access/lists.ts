@@ -2,59 +2,24 @@
 import { type Parameters, get } from "../../core/api";
 import { type Query, useQuery } from "../../core/query";
 import { useParameter } from "../../core/router";
+import type { Sent } from "../../core/schema";
 import { splitPrincipal } from "./notation";
 
-export interface User {
-  name: string;
-  mechanisms: string[];
-}
-
-export interface ListedRole {
-  name: string;
-  /** Principals of users and groups. */
-  members: string[];
-  acl_count: number;
-}
-
-export interface Rule {
-  principal: string;
-  permission: "allow" | "deny";
-  operation: string;
-  resource: string;
-  host: string;
-  /** The `*` at the end of the resource is part of its name. */
-  literal?: boolean;
-}
+export type User = Sent<"User">;
+export type ListedRole = Sent<"Role">;
+export type Rule = Sent<"Rule", "literal">;
+export type Quota = Sent<"Limits">;
+export type Team = Sent<"Team">;
 
 /** Whom a quota is for. `*` stands for each that has none of its own. */
-export interface Entity {
-  user: string | null;
-  client: string | null;
-  address: string | null;
-}
+export type Entity = Pick<Quota, "user" | "client" | "address">;
 
 export type RateName = "produce" | "fetch" | "requests" | "mutations" | "connections";
-export type Quota = Entity & Record<RateName, number | bigint | null>;
-
 export type Amount = "partitions" | "stored_bytes" | "groups" | "schemas" | "producers";
 
-export interface Team {
-  name: string;
-  /** Null means no limit. */
-  caps: Record<Amount | "retention_ms", number | bigint | null> & { classes: string[] };
-  /** Null means that a broker has not reported its part. */
-  usage: Record<Amount, number | bigint | null>;
-}
-
-interface Entries {
-  teams: Team;
-  users: User;
-  roles: ListedRole;
-  acls: Rule;
-  quotas: Quota;
-}
-
-type ListPage<K extends keyof Entries> = Record<K, Entries[K][]> & { next: string | null };
+type Lists = Sent<"Teams"> & Sent<"Users"> & Sent<"Roles"> & Sent<"Rules", "literal"> & Sent<"Quotas">;
+type Entries = { [K in Exclude<keyof Lists, "next">]: Lists[K][number] };
+type ListPage<K extends keyof Entries> = Record<K, Entries[K][]> & Pick<Lists, "next">;
 
 export const REFRESH_MS = 10_000;
 

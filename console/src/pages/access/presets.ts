@@ -13,7 +13,7 @@ export interface Draft {
   mayCreate: boolean;
   mayRead: boolean;
   /** These four are for `custom`. */
-  permission: Rule["permission"];
+  permission: "allow" | "deny";
   kind: Kind;
   name: string;
   operations: string[];

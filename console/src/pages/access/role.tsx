@@ -5,6 +5,7 @@ import { ApiError, call, get, path } from "../../core/api";
 import { plural } from "../../core/format";
 import { useQuery } from "../../core/query";
 import { href, navigate } from "../../core/router";
+import type { Sent } from "../../core/schema";
 import { ChangeButton } from "../../ui/button";
 import { FormDialog } from "../../ui/dialog";
 import { Input } from "../../ui/fields";
@@ -19,12 +20,7 @@ import { REFRESH_MS, type Rule, exists } from "./lists";
 import { splitLines, toPrincipal } from "./notation";
 import { Rules } from "./rules";
 
-/** `GET /api/v1/roles/{role}`. */
-interface Role {
-  name: string;
-  members: string[];
-  acls: Rule[];
-}
+type Role = Sent<"RoleDetails", "literal">;
 
 type Change = { kind: "add members" | "add rules" | "delete" } | { kind: "remove member"; member: string } | { kind: "remove rule"; rule: Rule };
 

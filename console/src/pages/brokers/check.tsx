@@ -3,29 +3,15 @@ import type { VNode } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { get, toError } from "../../core/api";
 import { bytes, plural, sentence } from "../../core/format";
-import type { Int } from "../../core/json";
+import type { Narrow, Sent } from "../../core/schema";
 import { Button } from "../../ui/button";
 import { Card, Notice } from "../../ui/layout";
 import { Failure } from "../../ui/states";
 import { type Column, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
 
-interface Finding {
-  topic: string;
-  partition: number;
-  first_offset: Int;
-  last_offset: Int | null;
-  kind: string;
-  message: string;
-}
-
-interface Report {
-  partitions: number;
-  bytes: number;
-  findings: Finding[];
-  /** Null after the last page. */
-  next?: string | null;
-}
+type Finding = Sent<"CheckFinding">;
+type Report = Narrow<Sent<"CheckPage", "next">, { partitions: number; bytes: number }>;
 
 const NOTHING: Report = { partitions: 0, bytes: 0, findings: [] };
 

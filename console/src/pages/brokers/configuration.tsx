@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import { call, get } from "../../core/api";
 import { useQuery } from "../../core/query";
 import { setParameters, useParameter } from "../../core/router";
+import type { Narrow, Sent } from "../../core/schema";
 import { ChangeButton, Segments } from "../../ui/button";
 import { FormDialog } from "../../ui/dialog";
 import { Checkbox, Input, Search } from "../../ui/fields";
@@ -13,17 +14,7 @@ import { type Column, Table } from "../../ui/table";
 import { Text, visible } from "../../ui/text";
 import { toast } from "../../ui/toast";
 
-/** An element of `GET /api/v1/configs/details`. */
-interface Setting {
-  name: string;
-  value: string | null;
-  set_for: "broker" | "cluster" | null;
-  default: string | null;
-  dynamic: boolean;
-  sensitive: boolean;
-  description: string | null;
-  has_effect: boolean;
-}
+type Setting = Narrow<Sent<"BrokerSetting">, { set_for: "broker" | "cluster" | null }>;
 
 /** A broker's id; null for all brokers. */
 type Owner = number | null;

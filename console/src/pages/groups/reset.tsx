@@ -5,6 +5,7 @@ import { call, path } from "../../core/api";
 import { count, plural } from "../../core/format";
 import { type Int, parseInteger } from "../../core/json";
 import { useQuery } from "../../core/query";
+import type { Sent } from "../../core/schema";
 import { Button, Segments } from "../../ui/button";
 import { Dialog, FormDialog } from "../../ui/dialog";
 import { Input } from "../../ui/fields";
@@ -74,7 +75,7 @@ export function ResetDialog({ name, group, onClose, ...first }: Props): VNode {
     const to = target === "offset" ? { offset: parseInteger(offset, "Offset") } : target === "time" ? { time: new Date(time).getTime() } : target;
     const which = partition.trim() ? parseInteger(partition, "Partition") : null;
     const body = { topic: topic.trim(), partition: which, to, share: group?.kind === "share", execute };
-    return (await call<{ offsets: Move[] }>("POST", path`api/v1/groups/${name}/reset`, { body, signal })).offsets;
+    return (await call<Sent<"Changes">>("POST", path`api/v1/groups/${name}/reset`, { body, signal })).offsets;
   };
   const isReady = members === 0 && topic.trim() !== "" && (target !== "offset" || offset !== "") && (target !== "time" || time !== "");
   const preview = useQuery(async (signal) => (isReady ? request(false, signal) : null), [isReady, topic, partition, target, offset, time]);

@@ -3,26 +3,14 @@ import type { VNode } from "preact";
 import { get } from "../../core/api";
 import { compact, duration, sentence } from "../../core/format";
 import { useQuery } from "../../core/query";
+import type { Sent } from "../../core/schema";
 import { Card, Notice } from "../../ui/layout";
 import { type Column, Table } from "../../ui/table";
 
 const POLL_EVERY_MS = 10_000;
 
-interface Item {
-  item: string;
-  basis: string;
-  quantity: number;
-  unit: string;
-  price: number | null;
-  monthly_dollars: number;
-}
-
-interface Estimate {
-  window_ms: number;
-  monthly_dollars: number;
-  items: Item[];
-  warnings: string[];
-}
+type Item = Sent<"CostItem">;
+type Estimate = Sent<"CostEstimate">;
 
 const TITLES: Record<string, string> = {
   put: "Puts",

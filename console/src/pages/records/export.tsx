@@ -11,7 +11,7 @@ import { Select } from "../../ui/fields";
 import { toast } from "../../ui/toast";
 import { payloadOf, toBase64, toHex } from "./bytes";
 import { type Formats, detailParameters, isReadByBroker } from "./formats";
-import type { RecordDetails, RecordPreview, Side, StoredRecord } from "./types";
+import type { RecordDetails, RecordPreview, Side, StoredRecord, StoredRecords } from "./types";
 
 /** The API's greatest `limit`. */
 const READ_RECORDS_MAX = 1000;
@@ -37,7 +37,7 @@ export async function* readInFull(topic: string, rows: RecordPreview[], signal: 
       const span = ({ offset }: { offset: Int }): number => Number(BigInt(offset) - BigInt(row.offset)) + 1;
       const near = sorted.slice(index).findLast((each) => each.partition === row.partition && span(each) <= READ_RECORDS_MAX) ?? row;
       const query = { offset: row.offset, limit: span(near), uncommitted: true };
-      read = (await get<{ records: StoredRecord[] }>(path`api/v1/topics/${topic}/partitions/${row.partition}/records`, query, signal)).records;
+      read = (await get<StoredRecords>(path`api/v1/topics/${topic}/partitions/${row.partition}/records`, query, signal)).records;
     }
     const record = find();
     if (!record) throw new Error(`Offset ${row.offset} of partition ${row.partition} was deleted meanwhile. Search again, and then export.`);

@@ -3,6 +3,7 @@ import type { VNode } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { ApiError, call, path, toError } from "../../core/api";
 import { bytes, sentence } from "../../core/format";
+import type { Sent } from "../../core/schema";
 import { Button } from "../../ui/button";
 import { FormDialog } from "../../ui/dialog";
 import { Input, Select } from "../../ui/fields";
@@ -91,7 +92,7 @@ function HeadersEditor({ headers, onChange }: { headers: HeaderDraft[]; onChange
 
 /** The broker reports a record that the topic refused in a list. */
 function reasonOf(thrown: unknown): unknown {
-  const failure = thrown instanceof ApiError ? (thrown.body as { failed?: { error: string }[] } | undefined)?.failed?.[0] : undefined;
+  const failure = thrown instanceof ApiError ? (thrown.body as Partial<Sent<"Written">> | undefined)?.failed?.[0] : undefined;
   return failure ? new Error(failure.error) : thrown;
 }
 

@@ -1,13 +1,11 @@
 // Templates that the broker makes from a topic's schemas.
 import { get, path } from "../../core/api";
 import { indented, parseInteger } from "../../core/json";
+import type { Sent } from "../../core/schema";
 import { type Draft, blank } from "./draft";
 import type { Side } from "./types";
 
-interface Template {
-  json: string | null;
-  warning: string | null;
-}
+type Template = Sent<"RecordTemplate">;
 
 /** A draft with a template of the schema that `choice` selects. Null if it selects the default subject, and the topic has none. */
 export async function templateDraft(topic: string, side: Side, choice: Partial<Draft> = {}): Promise<Draft | null> {

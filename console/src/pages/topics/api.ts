@@ -2,60 +2,16 @@
 import { call, get, path } from "../../core/api";
 import type { Int } from "../../core/json";
 import { type Query, useQuery } from "../../core/query";
+import type { Narrow, Sent } from "../../core/schema";
 
 export const STORAGE_CLASS = "klamm.storage.class";
 export const REFRESH_MS = 5000;
 
-export interface ListedTopic {
-  name: string;
-  internal: boolean;
-  partitions: number;
-  details: {
-    replicas: number;
-    under_replicated: number;
-    offline: number;
-    records: Int | null;
-    bytes: Int | null;
-    records_per_second: number | null;
-    moving: boolean | null;
-    storage_class: string | null;
-    cleanup_policy: string | null;
-  };
-}
-
-export interface Partition {
-  partition: number;
-  leader: number | null;
-  replicas: number[];
-  in_sync: number[];
-  first: Int | null;
-  end: Int | null;
-}
-
-export interface Topic {
-  name: string;
-  partitions: Partition[];
-  /** Empty for a user who may not describe them. */
-  configs: Record<string, string | null | undefined>;
-}
-
-/** A partition in a store. `remaining` marks the copy that a move is making. */
-export interface Stored {
-  partition: number;
-  /** Empty for a user who may not describe the cluster. */
-  store: string;
-  bytes: Int;
-  remaining: Int | null;
-}
-
-export interface Config {
-  name: string;
-  value: string | null;
-  own: boolean;
-  description: string;
-  has_effect: boolean;
-  choices: string[];
-}
+export type ListedTopic = Narrow<Sent<"ListedTopic">, { details: Sent<"TopicDetails"> }>;
+export type Partition = Sent<"Partition">;
+export type Topic = Sent<"Topic">;
+export type Stored = Sent<"StoredPartition">;
+export type Config = Sent<"TopicConfig">;
 
 /** Changes only the keys that are named; null takes one back to its default. */
 export async function configure(topic: string, configs: Record<string, string | null>): Promise<void> {

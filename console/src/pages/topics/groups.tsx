@@ -2,25 +2,17 @@
 import type { VNode } from "preact";
 import { get } from "../../core/api";
 import { count } from "../../core/format";
-import type { Int } from "../../core/json";
 import { useQuery } from "../../core/query";
 import { href, useParameter } from "../../core/router";
 import { Card } from "../../ui/layout";
 import { Empty, Loaded } from "../../ui/states";
 import { type Column, Pager, Table, useOrder } from "../../ui/table";
 import { Text } from "../../ui/text";
+import type { GroupList, ListedGroup } from "../groups/api";
 import { State } from "../groups/state";
 import { REFRESH_MS } from "./api";
 
-interface Group {
-  name: string;
-  state: string;
-  kind: string;
-  members?: number | null;
-  lag?: Int | null;
-}
-
-const COLUMNS: Column<Group>[] = [
+const COLUMNS: Column<ListedGroup>[] = [
   { title: "Group", kind: "wide", sort: { key: "name", isDefault: true }, cell: ({ name }) => <a href={href(["groups", name])}><Text value={name} /></a> },
   { title: "State", cell: ({ state }) => <State state={state} /> },
   { title: "Kind", cell: ({ kind }) => kind },
@@ -31,7 +23,7 @@ const COLUMNS: Column<Group>[] = [
 export function TopicGroups({ topic }: { topic: string }): VNode {
   const after = useParameter("after");
   const parameters = { topic, details: true, limit: 50, after: after || null, ...useOrder() };
-  const load = (signal: AbortSignal): Promise<{ groups: Group[]; next: string | null; total?: Int }> => get("api/v1/groups", parameters, signal);
+  const load = (signal: AbortSignal): Promise<GroupList> => get("api/v1/groups", parameters, signal);
   const list = useQuery(load, Object.values(parameters), { everyMs: REFRESH_MS, keepPrevious: true });
   const empty = <Empty icon="groups" title="No groups">No group that you may describe reads this topic.</Empty>;
   return (

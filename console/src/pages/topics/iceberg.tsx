@@ -5,6 +5,7 @@ import { bytes, count, plural, sentence, time } from "../../core/format";
 import type { Int } from "../../core/json";
 import { useQuery } from "../../core/query";
 import { href, setParameters, useParameter } from "../../core/router";
+import type { Sent } from "../../core/schema";
 import { Segments } from "../../ui/button";
 import { Badge, Card, Notice, Stats, type Tone } from "../../ui/layout";
 import { Empty, Loaded } from "../../ui/states";
@@ -15,30 +16,8 @@ import { REFRESH_MS } from "./api";
 const MODE = "klamm.iceberg.mode";
 const TONES: Record<string, Tone | undefined> = { running: "good", starting: "info", unassigned: "warning", paused: "warning", failing: "bad" };
 
-interface Gap {
-  partition: number;
-  from: Int;
-  /** The offset after the last missing one. */
-  to: Int;
-}
-
-interface TableStatus {
-  mode: string;
-  state: string;
-  message: string | null;
-  location: string | null;
-  lag: Int | null;
-  rows: Int;
-  error_rows: Int;
-  data_files: Int;
-  delete_files: Int;
-  bytes: Int;
-  last_commit_ms: Int | null;
-  gap_offsets: Int;
-  gaps: Gap[];
-  catalog_url: string;
-  snippets: { reader: string; text: string }[];
-}
+type Gap = Sent<"ExportGap">;
+type TableStatus = Sent<"TableDetails">;
 
 const GAP_COLUMNS: Column<Gap>[] = [
   { title: "Partition", cell: ({ partition }) => String(partition) },

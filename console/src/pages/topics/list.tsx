@@ -5,6 +5,7 @@ import { get } from "../../core/api";
 import { bytes, count, perSecond, plural } from "../../core/format";
 import { useQuery } from "../../core/query";
 import { href, setParameters, useParameter } from "../../core/router";
+import type { Narrow, Sent } from "../../core/schema";
 import { ChangeButton } from "../../ui/button";
 import { Checkbox, Search } from "../../ui/fields";
 import { Badge, Card, Page } from "../../ui/layout";
@@ -18,11 +19,7 @@ const PAGE_SIZE = 50;
 /** The broker derives rates from two requests that are at least a second apart. */
 const FIRST_RATES_MS = 1200;
 
-interface TopicPage {
-  topics: ListedTopic[];
-  next: string | null;
-  total: number;
-}
+type TopicPage = Narrow<Sent<"Topics">, { topics: ListedTopic[]; total: number }>;
 
 function Name({ topic: { name, internal, details } }: { topic: ListedTopic }): VNode {
   return (

@@ -3,8 +3,8 @@ import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 import { call, get, path } from "../../core/api";
 import { count, plural } from "../../core/format";
-import type { Int } from "../../core/json";
 import { type Query, useQuery } from "../../core/query";
+import type { Schema, Sent } from "../../core/schema";
 import { FormDialog } from "../../ui/dialog";
 import { Input } from "../../ui/fields";
 import { Notice } from "../../ui/layout";
@@ -16,11 +16,7 @@ import type { GroupList } from "../groups/api";
 const GROUPS_NAMED_MAX = 3;
 
 /** The offsets of a partition from `first` up to, but not including, `before`. */
-interface Range {
-  partition: number;
-  first: Int;
-  before: Int;
-}
+type Range = Sent<"TruncatedPartition">;
 
 interface Props {
   topic: string;
@@ -32,8 +28,8 @@ function total(ranges: Range[]): bigint {
   return ranges.reduce((sum, { first, before }) => sum + BigInt(before) - BigInt(first), 0n);
 }
 
-async function truncate(topic: string, body: object, signal?: AbortSignal): Promise<Range[]> {
-  return (await call<{ partitions: Range[] }>("POST", path`api/v1/topics/${topic}/truncate`, { body, signal })).partitions;
+async function truncate(topic: string, body: Schema<"Truncation">, signal?: AbortSignal): Promise<Range[]> {
+  return (await call<Sent<"Truncated">>("POST", path`api/v1/topics/${topic}/truncate`, { body, signal })).partitions;
 }
 
 /** All records of one partition or of the whole topic, as of the dialog's opening. */
