@@ -37,7 +37,7 @@ Running it again adds members and changes quotas. `klamm role` lists, changes an
     #[command(after_help = "\
 Examples:
   klamm team cap billing --partitions 500 --bytes 200GB --retention 30d
-  klamm team cap billing --classes disk,object --groups none     the other caps stay
+  klamm team cap billing --classes memory,disk --groups none     the other caps stay
 
 A cap refuses more; it deletes nothing that the team has.")]
     Cap(caps::CapArgs),
