@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_broker::{
-    Broker, BrokerConfig, GroupShard, Listeners, LocalShards, LogConfig, LoginConfig, NoAclAuthorizer,
-    PartitionShard, ResponseAction, Session, Tunables,
+    BareProcess, Broker, BrokerConfig, GroupShard, Listeners, LocalShards, LogConfig, LoginConfig,
+    NoAclAuthorizer, PartitionShard, ResponseAction, Session, Tunables,
 };
 use klamm_cluster::{Cluster, Command, ShardRole};
 use klamm_env::Env;
@@ -118,8 +118,9 @@ pub async fn node(partitions: i32) -> Node {
         fetch_bytes_max: 64 << 20,
         ..Tunables::default()
     };
-    let broker = Broker::new(broker_config(), tunables, env, Arc::new(NoAclAuthorizer), parts);
-    broker.start_controller_tasks().await;
+    let broker =
+        Broker::new(broker_config(), tunables, env, Arc::new(NoAclAuthorizer), parts, Arc::new(BareProcess));
+    broker.controller.start_controller_tasks().await;
     let node = Node { broker: Arc::new(broker), stores };
     call(&mut node.session(), request::body(request::create("bench", partitions, "memory"))).await;
     node
@@ -135,6 +136,7 @@ pub fn observer(cluster: Arc<Cluster>) -> Node {
         Env::os(),
         Arc::new(NoAclAuthorizer),
         LocalShards::new(image),
+        Arc::new(BareProcess),
     );
     Node { broker: Arc::new(broker), stores: BTreeMap::new() }
 }

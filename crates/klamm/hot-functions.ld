@@ -55,7 +55,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_broker13observability11request_log10RequestLog13log_completed17h*
   .text._ZN12klamm_broker13observability11request_log10RequestLog19log_refused_batches17h*
   .text._ZN12klamm_broker13observability7traffic20TopicTrafficCounters5count17h*
-  .text._ZN12klamm_broker4auth10authorizer46_$LT$impl$u20$klamm_broker..broker..Broker$GT$3may17h*
+  .text._ZN12klamm_broker4auth10authorizer60_$LT$impl$u20$klamm_broker..auth..service..AccessService$GT$3may17h*
   .text._ZN12klamm_broker4auth4sasl5Login9principal17h*
   .text._ZN12klamm_broker5fetch13partition_set12PartitionSet10mark_stale17h*
   .text._ZN12klamm_broker5fetch13partition_set12PartitionSet12prepare_read17h*
@@ -80,15 +80,15 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_broker5fetch8response14build_response17h*
   .text._ZN12klamm_broker5fetch8sessions12SessionCache6insert17h*
   .text._ZN12klamm_broker5fetch8sessions12SessionCache6remove17h*
-  .text._ZN12klamm_broker5fetch9long_poll11apply_quota17h*
+  .text._ZN12klamm_broker5fetch5local11apply_quota17h*
   .text._ZN12klamm_broker5zones7proxies58_$LT$impl$u20$klamm_broker..request..context..Incoming$GT$13proxied_owner17h*
-  .text._ZN12klamm_broker6broker12serving_view17h*
-  .text._ZN12klamm_broker6broker6Broker18shard_of_partition17h*
-  .text._ZN12klamm_broker6broker6Broker5topic17h*
-  .text._ZN12klamm_broker6broker6Broker6locate17h*
+  .text._ZN12klamm_broker7cluster8metadata12serving_view17h*
+  .text._ZN12klamm_broker7cluster8metadata15MetadataService18shard_of_partition17h*
+  .text._ZN12klamm_broker7cluster8metadata15MetadataService5topic17h*
+  .text._ZN12klamm_broker7cluster8metadata15MetadataService6locate17h*
   .text._ZN12klamm_broker6config10log_config9LogConfig4with17h*
-  .text._ZN12klamm_broker6config7dynamic46_$LT$impl$u20$klamm_broker..broker..Broker$GT$8tunables17h*
-  .text._ZN12klamm_broker6mirror46_$LT$impl$u20$klamm_broker..broker..Broker$GT$20require_not_mirrored17h*
+  .text._ZN12klamm_broker6config7dynamic62_$LT$impl$u20$klamm_broker..config..service..ConfigService$GT$8tunables17h*
+  .text._ZN12klamm_broker6mirror66_$LT$impl$u20$klamm_broker..cluster..metadata..MetadataService$GT$20require_not_mirrored17h*
   .text._ZN12klamm_broker7cluster12local_shards11LocalShards5shard17h*
   .text._ZN12klamm_broker7cluster12local_shards11LocalShards8tunables17h*
   .text._ZN12klamm_broker7cluster5nodes11LeaderHints6leader17h*

@@ -95,9 +95,9 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "klamm-recovery",
         &[
-            "klamm-member",
+            "klamm-evidence",
             "klamm-store-blobs",
-            "klamm-broker",
+            "klamm-coordinators",
             "klamm-shard",
             "klamm-partition",
             "klamm-group",
@@ -188,6 +188,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "klamm-member",
         &[
+            "klamm-evidence",
             "klamm-broker",
             "klamm-client",
             "klamm-protocol",
@@ -205,6 +206,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "klamm-broker",
         &[
+            "klamm-coordinators",
             "klamm-registry-api",
             "klamm-registry",
             "klamm-schema",
@@ -252,6 +254,10 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-env",
         ],
     ),
+    // The conclusions about journals from the metadata and from end marks.
+    ("klamm-evidence", &["klamm-shard", "klamm-cluster", "klamm-store", "klamm-env", "klamm-model"]),
+    // The two machines that share the journal of a group shard.
+    ("klamm-coordinators", &["klamm-group", "klamm-transaction", "klamm-machine"]),
     // The runtime of machines over a store. Speaks no protocol.
     (
         "klamm-shard",
@@ -312,6 +318,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
 /// Crates that must run anywhere, WebAssembly too, and the same way each time.
 pub const PURE: &[&str] = &[
     "klamm-checker",
+    "klamm-coordinators",
     "klamm-partition",
     "klamm-group",
     "klamm-transaction",

@@ -26,7 +26,7 @@ const USES: &[(&str, &str)] = &[
     ("server/node/src/node.rs", "the embedding program lists the brokers"),
     ("server/node/src/sql/served.rs", "the embedding program's own statements; a view runs as its creator"),
     ("server/node/src/watch.rs", "the broker's log names the largest topics on a full disk"),
-    ("tools/mirror/src/service.rs", "a mirror runs only while its owner has Alter on the cluster"),
+    ("server/mirror/src/service.rs", "a mirror runs only while its owner has Alter on the cluster"),
 ];
 
 #[test]

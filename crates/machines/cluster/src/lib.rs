@@ -53,3 +53,6 @@ pub use security::SecurityChange;
 pub use state::{Cluster, Effect, EffectKind, Shard, ShardRole, Topic, TopicPartition};
 pub use storage::{JournalEnd, StoreBinding, StoreBindings};
 pub use teams::{Caps, Team};
+
+/// The number of shards that groups are spread over when the store is shared.
+pub const GROUP_SHARD_COUNT: usize = 4;

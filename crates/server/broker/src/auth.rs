@@ -12,5 +12,6 @@ pub(crate) mod principal;
 pub(crate) mod revocation;
 pub(crate) mod roles;
 pub(crate) mod sasl;
+pub(crate) mod service;
 pub(crate) mod sessions;
 mod teams;

@@ -14,9 +14,12 @@ mod import;
 mod read;
 mod registry;
 mod restore;
+pub(crate) mod service;
 mod share_groups;
 pub(crate) mod tables;
 mod topics;
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_backup_api::{self as api, Call, Envelope, Failure, PartitionKey};
@@ -24,9 +27,9 @@ use klamm_model::{PartitionId, TopicId};
 use prost::Message;
 
 use crate::{
-    Operation, Resource,
+    BackupService, Operation, Resource,
     observability::{access_log::resource_name, audit},
-    request::private_api::{Caller, PrivateApi, Request, Response},
+    request::private_api::{self, PrivateApi, Request, Response},
 };
 
 pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
@@ -36,7 +39,12 @@ pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
     handle,
 };
 
-fn handle(caller: Caller, request: Request) -> Option<Response> {
+fn handle(caller: private_api::Caller, request: Request) -> Option<Response> {
+    let caller = Caller {
+        service: Arc::clone(&caller.broker.backups),
+        principal: caller.principal,
+        peer: caller.peer,
+    };
     let call = Envelope::decode(request.body)?;
     Some(Box::pin(async move {
         let response = dispatch(&caller, call).await;
@@ -50,21 +58,21 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
     }
     let Envelope { tag, message, payload } = call;
     Ok(match tag {
-        api::Probe::METHOD => encode_reply(&catalog::probe(&caller.broker)?),
+        api::Probe::METHOD => encode_reply(&catalog::probe(&caller.service)?),
         api::ExportCatalog::METHOD => encode_reply(&catalog::export(caller, decode_request(message)?).await?),
         api::HoldCommits::METHOD => encode_reply(&cut::hold_commits(caller, decode_request(message)?).await?),
         api::ReleaseCommits::METHOD => {
-            encode_reply(&cut::release_commits(&caller.broker, decode_request(message)?).await?)
+            encode_reply(&cut::release_commits(&caller.service, decode_request(message)?).await?)
         }
         api::ReadGroups::METHOD => encode_reply(&cut::read_groups(caller, decode_request(message)?)?),
-        api::ReadLogEnds::METHOD => encode_reply(&cut::read_log_ends(&caller.broker).await),
+        api::ReadLogEnds::METHOD => encode_reply(&cut::read_log_ends(&caller.service).await),
         api::ReadBatches::METHOD => {
             let (batches, pieces) = read::read(caller, decode_request(message)?).await?;
             Envelope::encode(api::REPLY_TAG, &batches, pieces)
         }
         api::Check::METHOD => encode_reply(&check::check(caller, decode_request(message)?).await?),
         api::ListFiles::METHOD => {
-            encode_reply(&tables::list(&caller.broker, decode_request(message)?).await?)
+            encode_reply(&tables::list(&caller.service, decode_request(message)?).await?)
         }
         api::ReadFile::METHOD => {
             let bytes = tables::read(caller, decode_request(message)?).await?;
@@ -128,9 +136,16 @@ fn store_full_failure() -> Failure {
     Failure::fatal("the broker's store is full; make room, and run the restore again")
 }
 
+/// The authenticated client of a call.
+struct Caller {
+    service: Arc<BackupService>,
+    principal: crate::Principal,
+    peer: std::net::SocketAddr,
+}
+
 impl Caller {
     fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.broker.may(&self.principal, self.peer.ip(), operation, resource)
+        self.service.access.may(&self.principal, self.peer.ip(), operation, resource)
     }
 
     /// Fails the call if the caller lacks a permission. A backup never silently omits resources that the caller can't access.
@@ -140,14 +155,14 @@ impl Caller {
         }
         let resource_text = resource_name(resource);
         let reason = format!("{} lacks the right {} on {resource_text}", self.principal, operation.name());
-        self.broker.log_backup_denial(&self.principal, self.peer, &reason, &resource_text);
+        self.service.audit.log_backup_denial(&self.principal, self.peer, &reason, &resource_text);
         Err(Failure::fatal(format!("{reason}; `klamm acl allow` grants it")))
     }
 
     /// Rejects a restore call unless the caller may alter the cluster and the cluster is restoring that backup.
     fn require_restoring(&self, backup: &str) -> Result<(), Failure> {
         self.require(Operation::Alter, Resource::Cluster)?;
-        let image = self.broker.local_shards.image.load();
+        let image = self.service.local_shards.image.load();
         if image.restoring_backup() == Some(backup) {
             Ok(())
         } else if image.restored_backup() == Some(backup) {
@@ -159,6 +174,6 @@ impl Caller {
     }
 
     fn audit(&self, step: &str, subject: &str) {
-        audit::backup_step(&self.broker, &self.principal, self.peer, step, subject);
+        audit::backup_step(&self.service.audit, &self.principal, self.peer, step, subject);
     }
 }

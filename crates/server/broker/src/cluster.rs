@@ -2,6 +2,7 @@
 
 pub(crate) mod assignments;
 pub(crate) mod calls;
+pub(crate) mod controller;
 pub(crate) mod departed;
 pub(crate) mod effects;
 pub(crate) mod factor_change;
@@ -11,6 +12,7 @@ pub(crate) mod followers;
 pub(crate) mod forks;
 pub(crate) mod leader_query;
 pub(crate) mod local_shards;
+pub(crate) mod metadata;
 pub(crate) mod mover;
 pub(crate) mod nodes;
 pub(crate) mod outbox;

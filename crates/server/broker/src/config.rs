@@ -10,6 +10,7 @@ pub(crate) mod group_configs;
 pub(crate) mod group_keys;
 pub(crate) mod log_config;
 pub(crate) mod schema_rule;
+pub(crate) mod service;
 pub(crate) mod share_settings;
 pub(crate) mod streams_settings;
 pub(crate) mod topic_configs;

@@ -6,6 +6,7 @@ pub(crate) mod errors;
 mod listing;
 mod notices;
 pub(crate) mod patterns;
+pub(crate) mod service;
 pub(crate) mod streams;
 mod task;
 
@@ -21,8 +22,7 @@ use klamm_shard::{Image, Shard};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::{
-    LocalShards,
-    groups::coordinators::Coordinators,
+    Coordinators, LocalShards,
     limits::{
         error::LimitError,
         groups::{GroupAdmission, transactional_id_bytes},

@@ -16,7 +16,7 @@ use klamm_security::{ANY, Pattern, ResourceType};
 use prost::Message;
 use tokio::sync::Notify;
 
-use crate::{Broker, Operation, Principal, Resource};
+use crate::{MonitoringService, Operation, Principal, Resource};
 
 /// The number of points that a broker keeps: an hour at the default interval.
 const POINTS_MAX: usize = 360;
@@ -111,7 +111,7 @@ impl Points {
     }
 }
 
-impl Broker {
+impl MonitoringService {
     /// Returns the cluster's history. The caller must already be authorized to describe the cluster.
     ///
     /// A total can't be split by topic afterwards. So throughput needs Describe on every topic, and lag also on every group.
@@ -139,7 +139,7 @@ impl Broker {
         names.chain([String::new()]).all(|name| {
             let is_topic = resource_type == ResourceType::Topic;
             let resource = if is_topic { Resource::Topic(&name) } else { Resource::Group(&name) };
-            self.may(principal, from, Operation::Describe, resource)
+            self.access.may(principal, from, Operation::Describe, resource)
         })
     }
 

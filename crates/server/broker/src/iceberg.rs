@@ -1,13 +1,9 @@
 //! The broker's side of the export to Iceberg tables (`docs/adr/0075`). The crate `klamm-iceberg` runs the exports, and `klamm-node`
-//! registers it as the [`Service`].
+//! provides it as the [`Service`].
 
 mod cleanup_waits;
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, OnceLock, Weak},
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -17,13 +13,11 @@ use klamm_cluster::{
 };
 use klamm_model::{Offset, PartitionId};
 use klamm_protocol::ErrorCode;
-use parking_lot::Mutex;
 use serde_json::json;
 
-pub(crate) use self::cleanup_waits::Cleanup;
-use self::cleanup_waits::CleanupWaits;
+pub(crate) use self::cleanup_waits::{Cleanup, CleanupWaits};
 use crate::{
-    Broker, Principal,
+    MaintenanceService, MetadataService, Principal,
     request::private_api::{self, Caller, PrivateApi, Response},
 };
 
@@ -51,13 +45,6 @@ pub trait Service: Send + Sync {
     fn exported_offset(&self, partition: PartitionId, wanted: Offset) -> Offset;
 }
 
-/// The registered service, and the cleanups that wait for it.
-#[derive(Default)]
-pub(crate) struct Exports {
-    service: OnceLock<Weak<dyn Service>>,
-    waits: Mutex<CleanupWaits>,
-}
-
 pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
     key_and_version: API,
     call_name: "call about Iceberg tables",
@@ -67,7 +54,7 @@ pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
 
 fn handle(caller: Caller, request: private_api::Request) -> Option<Response> {
     Some(Box::pin(async move {
-        let response = match caller.broker.iceberg_service() {
+        let response = match caller.broker.process.exports() {
             Some(service) => service.respond(&caller.principal, caller.peer, &request.body).await,
             None => json!({"Err": {"unsupported": NOT_BUILT}}).to_string().into_bytes(),
         };
@@ -80,16 +67,7 @@ pub fn is_exported(configs: &Configs) -> bool {
     configs.get(ICEBERG_MODE).is_some_and(|mode| mode != "off")
 }
 
-impl Broker {
-    /// Registers the service that exports topics, for as long as it is alive. Later registrations are ignored.
-    pub fn register_iceberg_service(&self, service: Weak<dyn Service>) {
-        let _ = self.exports.service.set(service);
-    }
-
-    fn iceberg_service(&self) -> Option<Arc<dyn Service>> {
-        self.exports.service.get()?.upgrade()
-    }
-
+impl MetadataService {
     /// Returns true if this broker runs the topic's export, which the leader of its first partition does.
     pub fn runs_export_of(&self, topic: &Arc<Topic>) -> bool {
         self.locate(Arc::clone(topic), 0).is_ok_and(|located| located.view(-1).is_ok())
@@ -100,13 +78,15 @@ impl Broker {
         if !is_exported(configs) {
             return Ok(());
         }
-        let reason = match self.iceberg_service() {
+        let reason = match self.process.exports() {
             Some(service) => service.unavailable_reason(),
             None => Some(NOT_BUILT.to_owned()),
         };
         reason.map_or(Ok(()), |reason| Err((ErrorCode::INVALID_CONFIG, format!("{ICEBERG_MODE}: {reason}"))))
     }
+}
 
+impl MaintenanceService {
     /// Returns the offset up to which a cleanup that wants to reach `wanted` may remove records now.
     pub(crate) fn cleanup_limit(
         &self,
@@ -119,12 +99,12 @@ impl Broker {
             return wanted;
         }
         let partition = PartitionId { topic: topic.id, index };
-        let exported = self.iceberg_service().map_or(0, |service| service.exported_offset(partition, wanted));
+        let exported = self.process.exports().map_or(0, |service| service.exported_offset(partition, wanted));
         let wait_ms = topic_config::value_or_default(&topic.configs, "klamm.iceberg.retention.wait.ms");
         // On a full disk, producers depend on the cleanup, and so may the export itself.
-        let wait_ms = wait_ms.parse().ok().filter(|_| !self.is_disk_full()).unwrap_or(0);
+        let wait_ms = wait_ms.parse().ok().filter(|_| !self.metadata.is_disk_full()).unwrap_or(0);
         let (now, wait) = (self.env.clock.monotonic(), Duration::from_millis(wait_ms));
-        let limit = self.exports.waits.lock().limit((partition, cleanup), exported..wanted, now, wait);
+        let limit = self.cleanup_waits.lock().limit((partition, cleanup), exported..wanted, now, wait);
         if limit.has_timed_out {
             tracing::warn!(topic = %topic.name, partition = index, ?cleanup, from = exported, to = limit.offset,
                 "records are removed although the Iceberg table may lack them");
@@ -136,6 +116,6 @@ impl Broker {
     pub(crate) fn prune_cleanup_waits(&self) {
         let image = self.local_shards.image.load();
         let is_current = |id| image.topic(id).is_some_and(|topic| is_exported(&topic.configs));
-        self.exports.waits.lock().retain_topics(is_current);
+        self.cleanup_waits.lock().retain_topics(is_current);
     }
 }

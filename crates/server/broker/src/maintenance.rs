@@ -4,4 +4,5 @@ pub(crate) mod compaction;
 pub(crate) mod protection;
 pub(crate) mod retention;
 pub(crate) mod scrub;
+pub(crate) mod service;
 pub(crate) mod tiering;

@@ -1,4 +1,4 @@
-//! The broker's side of mirroring (`docs/adr/0045`). The crate `klamm-mirror` runs the mirrors, and registers itself as the [`Service`].
+//! The broker's side of mirroring (`docs/adr/0045`). The crate `klamm-mirror` runs the mirrors, as the [`Service`].
 //!
 //! Code map: `wire` authorizes the calls of the private API and passes them to the service. [`Host`] has the privileged operations that
 //! mirrors may use and clients may not: those in `partitions` run on the partition's leader, and those in `topics` on the controller.
@@ -7,10 +7,7 @@ mod partitions;
 mod topics;
 pub(crate) mod wire;
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Weak},
-};
+use std::{net::SocketAddr, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -22,7 +19,7 @@ pub use self::{
     partitions::{LogEndState, WriteError},
     topics::ChangeError,
 };
-use crate::{Broker, Principal, observability::audit};
+use crate::{Broker, MetadataService, MonitoringService, Principal, observability::audit};
 
 /// The service that runs a broker's mirrors. `klamm-mirror` implements it.
 #[async_trait]
@@ -71,12 +68,7 @@ impl Host {
 
     /// Reports a change of a mirror to the audit log.
     pub fn audit(&self, caller: &Caller, change: &str, mirror: &str, detail: &str) {
-        audit::mirror_changed(&self.0, &caller.principal, caller.address, change, mirror, detail);
-    }
-
-    /// Registers the service that handles calls about mirrors for as long as it is alive. Later registrations are ignored.
-    pub fn register(&self, service: Weak<dyn Service>) {
-        let _ = self.0.mirrors.set(service);
+        audit::mirror_changed(&self.0.audit, &caller.principal, caller.address, change, mirror, detail);
     }
 
     /// Returns the underlying broker.
@@ -95,16 +87,14 @@ impl Host {
     }
 }
 
-impl Broker {
+impl MonitoringService {
     /// Returns the metrics of each topic that this broker copies from another cluster.
     pub fn mirror_metrics(&self) -> Vec<TopicMetrics> {
-        self.mirror_service().map(|service| service.metrics()).unwrap_or_default()
+        self.process.mirrors().map(|service| service.metrics()).unwrap_or_default()
     }
+}
 
-    fn mirror_service(&self) -> Option<Arc<dyn Service>> {
-        self.mirrors.get()?.upgrade()
-    }
-
+impl MetadataService {
     /// Returns POLICY_VIOLATION if a mirror is copying the topic, which makes it read-only for clients.
     pub(crate) fn require_not_mirrored(&self, topic: &Topic) -> Result<(), (ErrorCode, String)> {
         let image = self.local_shards.image.load();

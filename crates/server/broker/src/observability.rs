@@ -3,6 +3,7 @@
 pub(crate) mod access_log;
 pub mod audit;
 pub(crate) mod audit_queue;
+pub(crate) mod audit_service;
 mod audit_topic;
 pub(crate) mod loggers;
 pub(crate) mod metrics;
@@ -10,6 +11,7 @@ pub(crate) mod ocsf;
 pub(crate) mod outside_commits;
 pub(crate) mod repeats;
 pub(crate) mod request_log;
+pub(crate) mod service;
 pub(crate) mod share_counts;
 pub(crate) mod share_figures;
 pub(crate) mod telemetry;

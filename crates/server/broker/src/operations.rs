@@ -65,11 +65,11 @@ async fn respond(Caller { broker, principal, peer }: Caller, request: Request) -
     let failed = |error| Response { error: Some(error), ..Response::default() };
     let is_balance = request.placement() == PlacementAction::Balance;
     let operation = if is_balance { Operation::Alter } else { Operation::Describe };
-    if !broker.authorize(&principal, peer, operation, Resource::Cluster) {
+    if !broker.access.authorize(&principal, peer, operation, Resource::Cluster) {
         return failed(format!("not authorized: this needs {operation:?} on the cluster"));
     }
     if let Some(id) = request.may_stop {
-        return match broker.may_stop(id) {
+        return match broker.monitoring.may_stop(id) {
             None => failed(format!("the cluster has no broker {id}; `klamm cluster brokers` lists them")),
             verdict => Response { verdict, ..Response::default() },
         };
@@ -83,7 +83,7 @@ async fn respond(Caller { broker, principal, peer }: Caller, request: Request) -
         return Response { level_too_low: Some(error.to_string()), ..Response::default() };
     }
     if is_balance {
-        audit::disks_balanced(&broker, &principal, peer);
+        audit::disks_balanced(&broker.audit, &principal, peer);
     }
     match placement.plan(&image, request.placement()).await {
         Ok(disks) => Response { disks, ..Response::default() },

@@ -10,6 +10,7 @@ pub(crate) mod controller;
 pub(crate) mod external;
 mod host;
 pub(crate) mod metrics;
+pub(crate) mod service;
 pub(crate) mod wire;
 
 pub use klamm_registry_api::{BODY_BYTES_MAX, CONTENT_TYPE, ROOTS, Request, Response};

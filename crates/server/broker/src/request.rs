@@ -16,5 +16,6 @@ pub(crate) mod quotas;
 pub(crate) mod response_budget;
 pub(crate) mod response_memory;
 pub(crate) mod restoring;
+pub(crate) mod service;
 pub(crate) mod session;
 pub(crate) mod throttling;

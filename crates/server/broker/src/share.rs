@@ -10,5 +10,6 @@ mod leading;
 mod offer;
 mod remote;
 pub(crate) mod requests;
+pub(crate) mod service;
 pub(crate) mod sessions;
 mod source;

@@ -133,8 +133,15 @@ async fn broker_in(
         replica_dir: None,
         check_change: |_, _| Ok(()),
     };
-    let broker = Arc::new(Broker::new(config, Tunables::default(), env, authorizer, parts));
-    broker.start_controller_tasks().await;
+    let broker = Arc::new(Broker::new(
+        config,
+        Tunables::default(),
+        env,
+        authorizer,
+        parts,
+        Arc::new(crate::BareProcess),
+    ));
+    broker.controller.start_controller_tasks().await;
     broker
 }
 

@@ -16,7 +16,9 @@ use klamm_peer::{PeerError, Refusal};
 use klamm_protocol::ErrorCode;
 use klamm_transaction::{Command, Participants, Producer, Reply, Request, TransactionError};
 
-use crate::{Broker, cluster::calls::JoinTransaction, groups::coordinators::submit_transaction_command};
+use crate::{
+    CoordinatorService, cluster::calls::JoinTransaction, groups::coordinators::submit_transaction_command,
+};
 
 pub(crate) use crate::cluster::calls::JoinTransactionRequest;
 pub(crate) use commit_gate::{CommitGate, LEASE_DURATION};
@@ -85,7 +87,7 @@ impl JoinTransactionRequest {
     }
 }
 
-impl Broker {
+impl CoordinatorService {
     /// Sends a request to the coordinator of a transactional id, which must be on this broker. Waits for the previous transaction to
     /// complete, which saves clients repeated retries.
     pub(crate) async fn call_transaction_coordinator(
@@ -110,7 +112,7 @@ impl Broker {
             drop(permit);
             match reply.map_err(|_| ErrorCode::NOT_COORDINATOR)? {
                 Reply::NeedsProducerId => {
-                    request = request_with_producer_id(request, self.producer_id().await?)
+                    request = request_with_producer_id(request, self.controller.producer_id().await?)
                 }
                 Reply::Refused(TransactionError::ConcurrentTransactions)
                     if self.env.clock.monotonic() - started < PREVIOUS_TRANSACTION_WAIT_MAX =>

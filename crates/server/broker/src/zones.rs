@@ -7,4 +7,5 @@
 pub(crate) mod forward;
 pub(crate) mod map;
 mod proxies;
+pub(crate) mod service;
 pub(crate) mod traffic;

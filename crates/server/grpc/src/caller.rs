@@ -62,12 +62,16 @@ impl Service {
         if let Some(login) = login
             .as_ref()
             .filter(|login| login.authorization.as_deref() == authorization && login.expires_at > now)
-            && let Some(identity) = self.broker.reauthenticate(&login.identity)
+            && let Some(identity) = self.broker.access.reauthenticate(&login.identity)
         {
             return Ok((identity, login.client.clone()));
         }
-        let identity =
-            self.broker.authenticate_header(authorization, peer.address).await.map_err(unauthenticated)?;
+        let identity = self
+            .broker
+            .access
+            .authenticate_header(authorization, peer.address)
+            .await
+            .map_err(unauthenticated)?;
         peer.record_admitted_call();
         let options = Options {
             bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],

@@ -18,7 +18,11 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Health(pub(crate) Arc<Broker>);
 
 fn status(broker: &Broker) -> ServingStatus {
-    if broker.unready_reasons().is_empty() { ServingStatus::Serving } else { ServingStatus::NotServing }
+    if broker.monitoring.unready_reasons().is_empty() {
+        ServingStatus::Serving
+    } else {
+        ServingStatus::NotServing
+    }
 }
 
 fn response(status: ServingStatus) -> HealthCheckResponse {

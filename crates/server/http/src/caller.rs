@@ -55,7 +55,7 @@ pub(crate) async fn admit(
     let handler = Box::pin(next.run(Request::from_parts(head, body)));
     tokio::select! { biased;
         expired = identity.expired() => Err(expired.into()),
-        response = app.broker.within_request_quota(&identity.principal, CLIENT_ID, handler) => Ok(response),
+        response = app.broker.limits.within_request_quota(&identity.principal, CLIENT_ID, handler) => Ok(response),
     }
 }
 
@@ -75,7 +75,8 @@ pub(crate) async fn log_in(app: &AppState, head: &Parts) -> Result<Identity, Pro
 pub(crate) async fn identify(app: &AppState, head: &Parts) -> Result<Identity, LoginError> {
     let (broker, address) = (&app.broker, client_address(app, head));
     let sessions = app.console.cookie.read(&head.headers);
-    if let Some(identity) = sessions.iter().find_map(|session| broker.resume_session(session, address)) {
+    if let Some(identity) = sessions.iter().find_map(|session| broker.access.resume_session(session, address))
+    {
         return Ok(identity);
     }
     let authorization = head.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
@@ -86,7 +87,7 @@ pub(crate) async fn identify(app: &AppState, head: &Parts) -> Result<Identity, L
         && let Some((scheme, token)) = authorization.and_then(|value| value.split_once(' '))
         && scheme.eq_ignore_ascii_case("Bearer")
         && let Some(session) = token.trim().strip_prefix(CATALOG_TOKEN_PREFIX)
-        && let Some(identity) = broker.resume_session(session, address)
+        && let Some(identity) = broker.access.resume_session(session, address)
     {
         return Ok(identity);
     }
@@ -141,12 +142,12 @@ pub(crate) struct Caller {
 impl Caller {
     /// Returns whether the ACLs allow the caller this operation.
     pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.app.broker.may(&self.identity.principal, self.identity.address.ip(), operation, resource)
+        self.app.broker.access.may(&self.identity.principal, self.identity.address.ip(), operation, resource)
     }
 
     /// Like [`Self::may`], for an operation that the caller attempts: a denial is written to the audit log.
     pub(crate) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.app.broker.authorize(&self.identity.principal, self.identity.address, operation, resource)
+        self.app.broker.access.authorize(&self.identity.principal, self.identity.address, operation, resource)
     }
 
     /// Returns a Kafka client that acts for the caller on this broker and, through it, on all others.

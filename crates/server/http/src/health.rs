@@ -39,7 +39,7 @@ pub(crate) async fn started() -> &'static str {
     (status = 503, description = "The broker is not ready; one line for each reason", body = String, content_type = "text/plain")
 ))]
 pub(crate) async fn ready(State(app): State<AppState>) -> Response {
-    match app.broker.unready_reasons() {
+    match app.broker.monitoring.unready_reasons() {
         reasons if reasons.is_empty() => OK.into_response(),
         reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n").into_response(),
     }
@@ -53,7 +53,7 @@ pub(crate) async fn ready(State(app): State<AppState>) -> Response {
 pub(crate) async fn may_stop(State(app): State<AppState>) -> Response {
     let mut blockers = Vec::new();
     for _ in 0..STOP_CHECKS_MAX {
-        blockers = app.broker.may_stop(app.broker.id()).unwrap_or_default().blockers;
+        blockers = app.broker.monitoring.may_stop(app.broker.id()).unwrap_or_default().blockers;
         if blockers.is_empty() {
             return OK.into_response();
         }

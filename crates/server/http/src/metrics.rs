@@ -56,28 +56,29 @@ impl Collector for Caller {
             )?;
         }
         machine::encode(&*app.host_metrics, &mut out)?;
-        let usage = broker.usage(&self.identity.principal, self.identity.address.ip());
-        cost::metrics::encode(&mut out, &usage, broker.zone_traffic())?;
+        let usage = broker.monitoring.usage(&self.identity.principal, self.identity.address.ip());
+        cost::metrics::encode(&mut out, &usage, broker.zones.zone_traffic())?;
         app.encode_connections(&mut out)?;
         app.encode_memory(&mut out)?;
-        let (brokers, controller) = broker.live_broker_count_and_controller();
+        let (brokers, controller) = broker.monitoring.live_broker_count_and_controller();
         gauges(&mut out, "kafka_brokers", "Live brokers", one(saturating_i64(brokers)))?;
         gauges(&mut out, "klamm_controller", "The controller's id", one(controller.into()))?;
         app.encode_registry(&mut out)?;
         let can_describe = |topic: &str| self.may(Operation::Describe, Resource::Topic(topic));
         let mut partitions = SeriesBudget::new(app.metrics_partitions_max);
-        let visible = broker.topic_metrics_where(|topic, led| can_describe(topic) && partitions.admits(led));
+        let visible =
+            broker.monitoring.topic_metrics_where(|topic, led| can_describe(topic) && partitions.admits(led));
         topics(&mut out, &visible)?;
-        let mut visible = broker.traffic_metrics();
+        let mut visible = broker.monitoring.traffic_metrics();
         visible.retain(|traffic| traffic.is_overflow() || can_describe(&traffic.topic));
         encode_traffic(&mut out, &visible)?;
-        let mut visible = broker.mirror_metrics();
+        let mut visible = broker.monitoring.mirror_metrics();
         visible.retain(|mirrored| can_describe(&mirrored.topic));
         mirror_metrics::encode(&mut out, visible)?;
         let mut visible = (app.iceberg_metrics)();
         visible.retain(|table| can_describe(&table.topic));
         iceberg::metrics::encode(&mut out, &visible)?;
-        let mut visible = broker.group_metrics();
+        let mut visible = broker.monitoring.group_metrics();
         visible.retain(|group| self.may(Operation::Describe, Resource::Group(&group.name)));
         for group in &mut visible {
             group.offsets.retain(|(topic, ..)| can_describe(topic));
@@ -88,7 +89,7 @@ impl Collector for Caller {
         visible.extend(idle);
         visible.retain(|group| offsets.admits(1 + group.offsets.len()));
         groups(&mut out, &visible)?;
-        let mut shared = broker.share_group_metrics();
+        let mut shared = broker.monitoring.share_group_metrics();
         shared.retain(|group| self.may(Operation::Describe, Resource::Group(&group.name)));
         for group in &mut shared {
             group.partitions.retain(|partition| can_describe(&partition.topic));
@@ -104,7 +105,7 @@ impl Collector for Caller {
         )?;
         encode_group_states(&mut out, &visible, &shared)?;
         share_metrics::groups(&mut out, &shared)?;
-        share_metrics::records(&mut out, &broker.share_metrics())?;
+        share_metrics::records(&mut out, &broker.shares.share_metrics())?;
         #[cfg(feature = "sql")]
         encode_views(&mut out, self)?;
         encode_client_metrics(&mut out, self)
@@ -140,6 +141,7 @@ impl AppState {
         all.push(("requests", requests.used() as u64, requests.limit() as u64));
         all.extend(
             self.broker
+                .limits
                 .memory_usage()
                 .into_iter()
                 .map(|(name, used, limit)| (name, used as u64, limit as u64)),
@@ -153,7 +155,7 @@ impl AppState {
     }
 
     fn encode_requests(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let metrics = self.broker.request_metrics();
+        let metrics = self.broker.monitoring.request_metrics();
         let used = || metrics.iter().filter(|of| of.latency.count() > 0);
         let errors = used().map(|of| ([("api", of.api.to_string())], of.errors));
         counters(out, "klamm_request_errors", "Requests with an error response", errors)?;
@@ -163,7 +165,7 @@ impl AppState {
     }
 
     fn encode_shards(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let (shards, now) = (self.broker.shard_metrics(), self.env.clock.monotonic());
+        let (shards, now) = (self.broker.monitoring.shard_metrics(), self.env.clock.monotonic());
         let shard = |id: ShardId| [("shard", id.to_string())];
         let times = shards.iter().map(|(id, of)| (shard(*id), of.append_latency()));
         histograms(out, "klamm_journal_append_seconds", "Latency of journal appends until durable", times)?;
@@ -176,7 +178,7 @@ impl AppState {
     }
 
     fn encode_registry(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let metrics = self.broker.registry_metrics();
+        let metrics = self.broker.registry.registry_metrics();
         for (name, help, value) in [
             ("klamm_registry_subjects", "Subjects with a version that is not deleted", metrics.subjects),
             ("klamm_registry_schemas", "Schemas with an id", metrics.schemas),
@@ -324,7 +326,7 @@ fn label_resource((label, value): &(String, String)) -> Option<Resource<'_>> {
 fn encode_client_metrics(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
     let help = "Metrics that clients report, named as in their libraries";
     let mut family = out.encode_descriptor("klamm_client_metric", help, None, MetricType::Gauge)?;
-    for (client, instance, metrics) in caller.app.broker.client_metrics() {
+    for (client, instance, metrics) in caller.app.broker.monitoring.client_metrics() {
         for ClientMetric { name, labels, value } in metrics {
             if !labels
                 .iter()

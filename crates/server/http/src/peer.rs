@@ -40,17 +40,19 @@ impl Peer {
         address: SocketAddr,
         now: Duration,
     ) -> Result<Identity, LoginError> {
-        let Some(presented) = authorization else { return broker.authenticate_header(None, address).await };
+        let Some(presented) = authorization else {
+            return broker.access.authenticate_header(None, address).await;
+        };
         let mut cached = self.login.lock().await;
         if let Some(cached) = cached
             .as_ref()
             .filter(|cached| now < cached.expires_at && constant_time_eq(&cached.authorization, presented))
             && cached.identity.address.ip() == address.ip()
-            && let Some(identity) = broker.reauthenticate(&cached.identity)
+            && let Some(identity) = broker.access.reauthenticate(&cached.identity)
         {
             return Ok(identity);
         }
-        let identity = broker.authenticate_header(authorization, address).await?;
+        let identity = broker.access.authenticate_header(authorization, address).await?;
         *cached = Some(CachedLogin {
             authorization: presented.to_owned(),
             identity: identity.clone(),

@@ -44,7 +44,7 @@ pub(crate) async fn respond(State(app): State<Arc<AppState>>, request: Request) 
     let media_type = negotiate_media_type(request.headers());
     let response = forward_to_broker(&app, request).await.unwrap_or_else(|problem| {
         let (status, message) = problem.into_parts();
-        app.broker.count_registry_response(status.as_u16());
+        app.broker.registry.count_registry_response(status.as_u16());
         registry::Response::error(status.as_u16().into(), &message)
     });
     to_http(response, media_type)
@@ -59,7 +59,7 @@ async fn forward_to_broker(app: &AppState, request: Request) -> Result<registry:
     let (head, body) = request.into_parts();
     let identity = caller::log_in(app, &head).await?;
     let caller = registry::Caller {
-        broker: Arc::clone(&app.broker),
+        service: Arc::clone(&app.broker.registry),
         principal: identity.principal.clone(),
         address: identity.address,
         client: Arc::clone(&CLIENT_ID),

@@ -25,7 +25,7 @@ fn body_bytes(body: &Body) -> Option<usize> {
 /// Returns the size at which a page of records should stop now.
 pub(crate) fn allowance(caller: &Caller) -> usize {
     let address = caller.identity.address.ip();
-    Recipient::new(&caller.app.broker, &Principal::anonymous(), address, CLIENT_ID, &Arc::default())
+    Recipient::new(&caller.app.broker.limits, &Principal::anonymous(), address, CLIENT_ID, &Arc::default())
         .allowance()
 }
 
@@ -35,7 +35,7 @@ pub(crate) async fn charge(State(app): State<AppState>, request: Request, next: 
     // The login is checked further inside, so HTTP's clients differ only by their addresses.
     let (principal, reader) = (Principal::anonymous(), Arc::clone(&peer(&head).reader));
     let recipient =
-        Recipient::new(&app.broker, &principal, client_address(&app, &head).ip(), CLIENT_ID, &reader);
+        Recipient::new(&app.broker.limits, &principal, client_address(&app, &head).ip(), CLIENT_ID, &reader);
     // Monitoring must show a lack of memory, so it does not wait.
     let may_repeat =
         head.method == Method::GET && body_bytes(&body) == Some(0) && head.uri.path() != "/metrics";

@@ -280,12 +280,12 @@ impl Controller {
     /// Returns the shards to reassign now, with their new owners.
     fn plan_reassignments(&self, common: &MemberContext, image: &Cluster) -> Vec<(ShardId, BrokerId)> {
         self.report_loads(common, common.id, &common.shard_loads());
-        let (policy, now) = (common.broker.tunables().balancing, common.env.clock.monotonic());
+        let (policy, now) = (common.broker.configs.tunables().balancing, common.env.clock.monotonic());
         let mut balancer = self.balancer.lock();
         let standing = common.standing.lock();
         balancer.avoid(image, standing.withdrawn(now), &standing.failed_shards(now), now);
         drop(standing);
-        balancer.consolidate(image, common.broker.tunables().consolidation);
+        balancer.consolidate(image, common.broker.configs.tunables().consolidation);
         let changes = balancer.plan_assignments(image, &policy, now);
         if !changes.is_empty() {
             return changes;
@@ -399,7 +399,7 @@ impl Controller {
         // Clear these only now, because a heartbeat may have arrived while the fence was being written.
         self.last_heard.lock().remove(&id);
         self.hold_times.lock().remove(&id);
-        common.broker.followers.set_progress(id, None);
+        common.broker.metadata.followers.set_progress(id, None);
         Ok(())
     }
 
@@ -427,7 +427,7 @@ impl Controller {
             self.report_loads(common, from, &fields.loads);
         }
         self.record_broker_clock(common, from, heartbeat.fields.as_ref().and_then(|fields| fields.wall_ms));
-        common.broker.followers.set_progress(from, Some(heartbeat.next));
+        common.broker.metadata.followers.set_progress(from, Some(heartbeat.next));
         let new_metadata =
             async { while self.cluster.durable() <= heartbeat.next && changes.changed().await.is_ok() {} };
         let held = self.hold_times.lock().get(&from).copied().unwrap_or_default();
@@ -515,7 +515,7 @@ impl Controller {
         let serving =
             |ServedShard { shard, epoch, handovers }| Command::Serving { shard, owner, epoch, handovers };
         let result = self.cluster.submit(shards.into_iter().map(serving).collect(), Ack::Durable).await;
-        common.broker.wake_controller_tasks();
+        common.broker.controller.wake_controller_tasks();
         result.map(drop).map_err(ServeError::Shard)
     }
 

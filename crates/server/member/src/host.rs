@@ -10,10 +10,10 @@ use klamm_model::{BrokerId, Bug, Epoch, ShardId, StorageClass, planted};
 use klamm_shard::{
     Evidence, Halt, Image, Partitions, RecentWrites, Shard, ShardConfig, ShardState, TakeoverPermit,
 };
-use klamm_store::{Key, ShardStore};
+use klamm_store::ShardStore;
 use tokio::sync::Mutex;
 
-use crate::{JournalEnds, OpenError, Settings, Stores, calls::ServedShard, with_mark};
+use crate::{JournalEnds, OpenError, Settings, Stores, calls::ServedShard, journal_evidence, with_mark};
 
 /// The delay before this broker tries to restart a shard that it released or that another broker took over. The metadata with the new owner
 /// may still be in flight.
@@ -410,20 +410,4 @@ impl ShardHost {
         let config = self.settings.groups.clone();
         ShardHandle::Groups(GroupShard::start(self.env.clone(), shard, image, config, &self.local_shards))
     }
-}
-
-/// Returns the metadata's evidence about a shard's journal.
-pub fn journal_evidence(cluster: &Cluster, id: ShardId) -> Evidence {
-    let (epoch, slot) = cluster.journal_end(id);
-    let shard = cluster.shard(id);
-    let has_records =
-        shard.is_some_and(|shard| shard.partitions > 0) && cluster.confirmed_partitions(id).next().is_some();
-    let is_disposable = match shard.map(|shard| shard.role) {
-        Some(ShardRole::Partitions(StorageClass::Memory)) => true,
-        // A separate directory for records may be replaced once it has no partitions.
-        Some(ShardRole::Partitions(StorageClass::Disk)) => !has_records,
-        // The disks record the loss of a single replica themselves (`docs/adr/0040`).
-        _ => id.is_single(),
-    };
-    Evidence { end: Key { epoch, slot }, has_records, is_disposable }
 }

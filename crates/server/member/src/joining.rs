@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use klamm_broker::LocalShards;
 use klamm_client::{Client, Options};
-use klamm_cluster::{BrokerStatus, Cluster, Command, IdTaken, Registration, Reply};
+use klamm_cluster::{BrokerStatus, Cluster, Command, GROUP_SHARD_COUNT, IdTaken, Registration, Reply};
 use klamm_env::{Backoff, Env, Listener};
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
 use klamm_peer::{Member as Peer, PeerAddress, PeerError, Peers, Secret};
@@ -44,8 +44,6 @@ const ELECTION_DELAY_MAX: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 /// The timeout of a connection attempt that only checks whether the last controller still listens.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The number of shards that groups are spread over when the store is shared.
-pub const GROUP_SHARD_COUNT: usize = 4;
 /// The most times that refused stores are verified again, because the metadata changed during the check.
 const REVERIFICATIONS_MAX: u32 = 4;
 const METADATA_IS_COPY: &str = "the cluster's controller writes to another store than this broker's store.meta, which is a copy of it; \

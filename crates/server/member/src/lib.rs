@@ -22,7 +22,6 @@ mod follower;
 mod heartbeats;
 mod host;
 mod joining;
-mod marks;
 mod member;
 mod monitor;
 mod removal;
@@ -33,11 +32,9 @@ mod timing;
 
 pub use error::LoadError;
 pub use failover::Failover;
-pub use host::{HostError, journal_evidence};
-pub use joining::{GROUP_SHARD_COUNT, JoinError, JoinFailure, Joined, find_running_broker, join};
-pub use marks::Marks;
+pub use host::HostError;
+pub use joining::{JoinError, JoinFailure, Joined, find_running_broker, join};
+pub use klamm_evidence::{JournalEnds, Marks, OpenError, VerifyError, journal_evidence, with_mark};
 pub use member::{Member, StartError};
-pub use settings::{
-    Disks, JournalEnds, MarkScope, OpenError, Settings, StoreComparison, Stores, VerifyError,
-};
-pub use storage::{check_metadata_end, with_mark};
+pub use settings::{Disks, MarkScope, Settings, StoreComparison, Stores};
+pub use storage::check_metadata_end;

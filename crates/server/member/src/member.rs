@@ -95,7 +95,7 @@ impl State {
         self.common.local_shards.set_metadata_shard(Some(cluster));
         *self.common.reads_metadata_since.lock() = None;
         tokio::select! { biased;
-            () = self.common.broker.start_controller_tasks() => {}
+            () = self.common.broker.controller.start_controller_tasks() => {}
             () = self.common.withdrawn() => {}
         }
         controller
@@ -104,7 +104,7 @@ impl State {
     fn resign_as_controller(&self) {
         *self.leading.lock() = None;
         self.common.local_shards.set_metadata_shard(None);
-        self.common.broker.stop_controller_tasks();
+        self.common.broker.controller.stop_controller_tasks();
     }
 
     /// Stops shard 0, and notes where its journal ends.
@@ -410,7 +410,7 @@ impl Member {
         self.tasks.iter().for_each(JoinHandle::abort);
         self.state.common.host.close().await;
         if let Some(controller) = self.state.controller() {
-            self.state.common.broker.stop_controller_tasks();
+            self.state.common.broker.controller.stop_controller_tasks();
             self.state.stop_metadata(&controller.cluster).await;
         }
         if let Some(server) = self.server.take() {

@@ -179,7 +179,7 @@ impl Monitor<'_> {
     fn step(&mut self, now: Duration) -> bool {
         let (common, image) = (self.common, self.common.local_shards.image.load());
         let observed = self.observe(now);
-        common.broker.departed.update(&image, now);
+        common.broker.metadata.departed.update(&image, now);
         let running = common.crashes.borrow().survivors(&image);
         let silent = BTreeSet::from_iter(observed.silences_ms.keys().copied());
         let voters = image.replicas(ShardId::CLUSTER).iter().map(|replica| replica.broker).collect();

@@ -41,7 +41,7 @@ pub(crate) async fn advance_shard_removals(
             let step = common.local_shards.image.load().next_evacuation_step(id);
             if let Some(command) = step {
                 cluster.submit_one(command).await?;
-                common.broker.wake_controller_tasks();
+                common.broker.controller.wake_controller_tasks();
                 if common.local_shards.image.load().shard(id).is_none() {
                     tracing::info!(
                         shard = id.0,
@@ -98,6 +98,6 @@ async fn remove_lost_shard(
             );
         }
     }
-    common.broker.wake_controller_tasks();
+    common.broker.controller.wake_controller_tasks();
     Ok(())
 }

@@ -7,8 +7,9 @@ use std::{
 };
 
 use async_trait::async_trait;
-use klamm_cluster::{Cluster, Command, Endpoint, JournalEnd, ShardRole, StoreBindings};
+use klamm_cluster::{Cluster, Command, Endpoint, ShardRole, StoreBindings};
 use klamm_env::SteadyClock;
+use klamm_evidence::{JournalEnds, OpenError, VerifyError};
 use klamm_group::GroupConfig;
 use klamm_model::{BrokerId, FormatLevel, ShardId, Slot, StorageClass};
 use klamm_shard::RecordsMemory;
@@ -85,22 +86,6 @@ impl Settings {
     }
 }
 
-/// The reason why a shard's store can't be opened, as a human-readable message.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct OpenError(pub String);
-
-/// The reason why the stores were not accepted as the cluster's.
-#[derive(Debug, thiserror::Error)]
-pub enum VerifyError {
-    /// A store did not respond, so nothing is known.
-    #[error(transparent)]
-    Unavailable(OpenError),
-    /// The stores differ from the cluster's, or have lost a part.
-    #[error(transparent)]
-    Refused(OpenError),
-}
-
 /// The acceptable differences between a broker's stores and those that the metadata records.
 #[derive(Debug, Default)]
 pub struct StoreComparison {
@@ -111,9 +96,6 @@ pub struct StoreComparison {
     /// True if the object store of the class `tiered` did not respond, and was left out.
     pub is_partial: bool,
 }
-
-/// Positions that the journals are known to have reached.
-pub type JournalEnds = BTreeMap<ShardId, JournalEnd>;
 
 /// The stores that get an end mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

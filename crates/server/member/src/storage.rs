@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_cluster::{Cluster, Command, JournalEnd};
 use klamm_env::Backoff;
 use klamm_model::ShardId;
-use klamm_shard::{Evidence, Shard, ShardState};
+use klamm_shard::{Shard, ShardState};
 use klamm_store::{Key, ShardStore};
 use tokio::time::{sleep, timeout};
 
@@ -118,11 +118,6 @@ pub(crate) fn metadata_end(metadata: &Shard<Cluster>) -> Option<JournalEnd> {
 pub(crate) async fn mark_ends(common: &MemberContext, ends: &JournalEnds, scope: MarkScope) -> bool {
     let image = common.local_shards.image.load();
     matches!(timeout(MARK_TIMEOUT, common.stores.mark_ends(&image, ends, scope)).await, Ok(Ok(())))
-}
-
-/// Adds a shard's end mark to the evidence about its journal.
-pub fn with_mark(evidence: Evidence, marks: &JournalEnds, id: ShardId) -> Evidence {
-    marks.get(&id).map_or(evidence, |&(epoch, slot)| evidence.reaching(Key { epoch, slot }))
 }
 
 /// Checks that the metadata is not older than its mark. Old metadata would apply settings that were changed since, such as a retention.

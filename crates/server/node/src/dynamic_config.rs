@@ -256,7 +256,7 @@ impl DynamicConfigState {
         let static_config = self.static_config.lock().clone();
         let (config, overrides) = overrides.apply_to(&static_config);
         server.set_connections_max(config.max_connections, config.max_connections_per_ip);
-        broker.loggers.configure(&config.klamm_log);
+        broker.configs.loggers.configure(&config.klamm_log);
         let mut tunables = tunables(&static_config, &config, self.id, &overrides);
         if let Some(stores) = self.stores.upgrade() {
             tunables.consolidation = stores.consolidation_policy(&config);
@@ -273,7 +273,7 @@ impl DynamicConfigState {
                 tracing::warn!(why = %error, "the configuration may not do what is meant");
             }
         }
-        broker.set_tunables(tunables);
+        broker.configs.set_tunables(tunables);
     }
 }
 

@@ -34,7 +34,7 @@ use tokio::{
 };
 
 pub(crate) use self::location::TemporaryFolder;
-use crate::{Config, config::ConfigError, stores::Stores};
+use crate::{Config, config::ConfigError, process::NodeProcess, stores::Stores};
 
 /// How often the leadership of exported topics is checked. A shard starts and stops serving without a metadata change.
 const LEADERSHIP_INTERVAL: Duration = Duration::from_millis(500);
@@ -54,13 +54,13 @@ struct ExportOwners(Arc<Broker>);
 impl Owners for ExportOwners {
     fn authorize(&self, topic: &ExportedTopic) -> Result<(), Denial> {
         let Some(owner) = topic.owner.as_deref().map(Owner::parse) else { return Ok(()) };
-        Ok(self.0.authorize_owner(&owner, Operation::Read, Resource::Topic(&topic.name))?)
+        Ok(self.0.access.authorize_owner(&owner, Operation::Read, Resource::Topic(&topic.name))?)
     }
 
     fn restrict(&self, topic: &ExportedTopic, registry: &RegistryClient) -> RegistryClient {
         let owner = topic.owner.as_deref().map(Owner::parse);
         registry.restricted_to(
-            owner.and_then(|owner| self.0.subject_read_check(owner.principal().clone(), owner.address())),
+            owner.and_then(|owner| self.0.registry.subject_read_check(owner.principal().clone(), owner.address())),
         )
     }
 }
@@ -71,6 +71,7 @@ pub(crate) fn start(
     env: &Env,
     stores: &Stores,
     (broker, shards): (&Arc<Broker>, &LocalShards),
+    process: &NodeProcess,
     external_registry: Option<RegistryClient>,
     tasks: &mut JoinSet<()>,
 ) -> Result<(IcebergMetrics, Option<Arc<TemporaryFolder>>), ConfigError> {
@@ -109,7 +110,7 @@ pub(crate) fn start(
     });
     service.update();
     let weak_service: Weak<IcebergService> = Arc::downgrade(&service);
-    broker.register_iceberg_service(weak_service);
+    process.exports.get_or_init(|| weak_service);
     tasks.spawn(service.follow_metadata());
     Ok((metrics, temporary))
 }
@@ -151,7 +152,7 @@ impl IcebergService {
             id: topic.id.0,
             partitions: topic.partitions.len(),
             owner: topic.configs.get(EXPORT_OWNER).cloned(),
-            is_local: self.broker.runs_export_of(topic),
+            is_local: self.broker.metadata.runs_export_of(topic),
             is_mirrored: self.shards.image.load().mirror_of(topic).is_some(),
             mode: Mode::parse(value(ICEBERG_MODE))?,
             partitioning: Partitioning::parse(value("klamm.iceberg.partitioning"))?,
@@ -163,7 +164,7 @@ impl IcebergService {
                 .configs
                 .get("delete.retention.ms")
                 .and_then(|ms| ms.trim().parse().ok())
-                .unwrap_or_else(|| self.broker.tunables().log.delete_retention_ms),
+                .unwrap_or_else(|| self.broker.configs.tunables().log.delete_retention_ms),
             has_record_subjects: ["klamm.key.subject.strategy", "klamm.value.subject.strategy"]
                 .map(|name| value(name) != "topic"),
         })
@@ -172,7 +173,7 @@ impl IcebergService {
     fn describable_topics(&self, principal: &Principal, address: SocketAddr) -> Vec<String> {
         let mut topics = self.exports.topics();
         topics.retain(|topic| {
-            self.broker.may(principal, address.ip(), Operation::Describe, Resource::Topic(topic))
+            self.broker.access.may(principal, address.ip(), Operation::Describe, Resource::Topic(topic))
         });
         topics
     }
@@ -187,7 +188,7 @@ impl IcebergService {
         let request: Request = serde_json::from_slice(request).map_err(|_| {
             Failure::Unsupported("this broker does not know the request about Iceberg tables".to_owned())
         })?;
-        let require = |operation: Operation, verb: &str, topic: &str| match self.broker.authorize(
+        let require = |operation: Operation, verb: &str, topic: &str| match self.broker.access.authorize(
             principal,
             address,
             operation,

@@ -23,6 +23,7 @@ mod memory;
 mod mirror_tokens;
 mod node;
 mod oidc;
+mod process;
 pub mod recovery;
 mod seed;
 mod service;

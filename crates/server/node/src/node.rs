@@ -156,12 +156,12 @@ impl Klamm {
 
     /// Returns a receiver of the log filter, in the syntax of `klamm.log`. The filter can change while the broker runs.
     pub fn log_filter(&self) -> klamm_env::watch::Receiver<String> {
-        self.broker.loggers.filter()
+        self.broker.configs.loggers.filter()
     }
 
     /// Waits until a reload of the configuration is requested over HTTP.
     pub async fn reload_asked(&self) {
-        self.broker.reload_requested.notified().await;
+        self.broker.configs.reload_requested.notified().await;
     }
 
     /// Returns a human-readable description of the broker's stores, without secrets.
@@ -171,7 +171,7 @@ impl Klamm {
 
     /// Returns the number of topics.
     pub fn topic_count(&self) -> usize {
-        self.broker.topic_count()
+        self.broker.metadata.topic_count()
     }
 
     /// Waits until the broker fails fatally (a disk fails to sync, or a shard halts), and returns the reason. The process must then exit,
@@ -209,7 +209,7 @@ impl Klamm {
 
     /// Returns the sorted ids of the live brokers. A Metadata response also lists brokers that have just stopped.
     pub(crate) fn live_brokers(&self) -> Vec<i32> {
-        let topology = self.broker.topology(&Principal::program(), Ipv4Addr::LOCALHOST.into());
+        let topology = self.broker.monitoring.topology(&Principal::program(), Ipv4Addr::LOCALHOST.into());
         topology.members.iter().filter(|member| member.is_live).map(|member| member.id).collect()
     }
 
@@ -222,7 +222,7 @@ impl Klamm {
     }
 
     pub(crate) async fn retain_now(&self) {
-        self.broker.apply_retention().await;
+        self.broker.maintenance.apply_retention().await;
     }
 
     /// Hands this broker's shards over to the other brokers.
@@ -249,7 +249,7 @@ impl Klamm {
     async fn close(self, grace: Duration) {
         self.server.shutdown(grace).await;
         log_suppressed(&self.server, &self.broker, Duration::MAX);
-        if timeout(grace.min(AUDIT_FLUSH_TIMEOUT), self.broker.flush_audit_events()).await.is_err() {
+        if timeout(grace.min(AUDIT_FLUSH_TIMEOUT), self.broker.audit.flush_audit_events()).await.is_err() {
             tracing::warn!("the last audit events are only in the log");
         }
         drop((

@@ -30,7 +30,7 @@ impl Service for KafkaService {
     type Session = KafkaSession;
 
     fn may_connect(&self, address: IpAddr) -> bool {
-        self.broker.may_connect(address)
+        self.broker.limits.may_connect(address)
     }
 
     fn open(&self, info: ConnectionInfo) -> KafkaSession {

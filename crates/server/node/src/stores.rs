@@ -295,7 +295,7 @@ impl Stores {
         let (Some(replicas), broker) = (&self.replicas, Arc::downgrade(broker)) else { return };
         replicas.on_change_request(Box::new(move |request: klamm_store_raft::ChangeRequest| {
             if let Some(broker) = broker.upgrade() {
-                broker.audit_cluster_change(
+                broker.audit.audit_cluster_change(
                     request.change,
                     request.broker,
                     &request.address,

@@ -135,7 +135,7 @@ async fn format_largest_topics(broker: &Arc<Broker>) -> String {
     };
     let mut sizes = match timeout(TOPIC_SIZES_TIMEOUT, client.topic_sizes()).await {
         Ok(Ok(sizes)) => sizes,
-        _ => broker.topic_metrics().into_iter().map(led_here).collect(),
+        _ => broker.monitoring.topic_metrics().into_iter().map(led_here).collect(),
     };
     let mut largest = Vec::new();
     while largest.len() < LARGEST_TOPICS_LISTED

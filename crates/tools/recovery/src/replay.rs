@@ -6,8 +6,8 @@ use std::{
     ops::Range,
 };
 
-use klamm_broker::{Coordinators, GroupOrTransaction};
 use klamm_cluster::{Cluster, ClusterRecord};
+use klamm_coordinators::{Coordinators, GroupOrTransaction};
 use klamm_group::{GroupId, GroupRecord, Groups};
 use klamm_machine::{Machine, ReplayContext};
 use klamm_model::{Offset, PartitionId, ProducerId};

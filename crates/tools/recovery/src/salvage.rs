@@ -16,11 +16,11 @@ use std::{
     path::PathBuf,
 };
 
-use klamm_broker::Coordinators;
 use klamm_cluster::{Cluster, ClusterRecord, Command, Shard, ShardRole};
+use klamm_coordinators::Coordinators;
 use klamm_env::Env;
+use klamm_evidence::{JournalEnds, Marks, journal_evidence, with_mark};
 use klamm_machine::{DecideContext, Machine as _, ReplayContext};
-use klamm_member::{JournalEnds, Marks, journal_evidence, with_mark};
 use klamm_model::{Epoch, FormatLevel, ShardId, Slot, StorageClass};
 use klamm_partition::Partitions;
 use klamm_store_blobs::Label;

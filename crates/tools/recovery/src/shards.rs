@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use klamm_broker::Coordinators;
 use klamm_cluster::Cluster;
+use klamm_coordinators::Coordinators;
 use klamm_env::Env;
 use klamm_machine::{Corrupt, Machine, PayloadReader, PayloadWriter, Record, ReplayContext};
 use klamm_model::{Epoch, PartitionId, ShardId};

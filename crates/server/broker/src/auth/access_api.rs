@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::roles::{MemberChange, RoleAdmin};
 use crate::{
-    Broker, Operation, Principal, Resource,
+    AccessService, Operation, Principal, Resource,
     request::private_api::{self, Caller, PrivateApi, Response},
 };
 
@@ -25,13 +25,13 @@ pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
 
 fn handle(caller: Caller, request: private_api::Request) -> Option<Response> {
     Some(Box::pin(async move {
-        let result = dispatch(&caller.broker, &caller.principal, caller.peer, &request.body).await;
+        let result = dispatch(&caller.broker.access, &caller.principal, caller.peer, &request.body).await;
         vec![Bytes::from(json!(result).to_string())]
     }))
 }
 
 async fn dispatch(
-    broker: &Broker,
+    service: &AccessService,
     principal: &Principal,
     address: SocketAddr,
     body: &[u8],
@@ -45,28 +45,28 @@ async fn dispatch(
         .map_err(|_| Failure::Invalid("this broker does not know the call; upgrade it".to_owned()))?;
     let operation = if request.is_change() { Operation::Alter } else { Operation::Describe };
     if matches!(request, Request::ListTeams)
-        && !broker.may(principal, address.ip(), operation, Resource::Cluster)
+        && !service.may(principal, address.ip(), operation, Resource::Cluster)
     {
-        return Ok(json!(broker.list_teams(Some(principal)).await?));
+        return Ok(json!(service.list_teams(Some(principal)).await?));
     }
-    if !broker.authorize(principal, address, operation, Resource::Cluster) {
+    if !service.authorize(principal, address, operation, Resource::Cluster) {
         return Err(Failure::Denied(format!(
             "{principal} lacks the right {} on the cluster",
             operation.name()
         )));
     }
-    let admin = RoleAdmin { broker, principal, address };
+    let admin = RoleAdmin { service, principal, address };
     Ok(match request {
-        Request::ListRoles => json!(broker.list_roles()?),
+        Request::ListRoles => json!(service.list_roles()?),
         Request::AddMembers(members) => json!(admin.change_members(MemberChange::Add, &members).await?),
         Request::RemoveMembers(members) => json!(admin.change_members(MemberChange::Remove, &members).await?),
         Request::DeleteRole(role) => admin.delete(&role).await.map(|()| Value::Null)?,
-        Request::ListTeams => json!(broker.list_teams(None).await?),
+        Request::ListTeams => json!(service.list_teams(None).await?),
         Request::SetCaps(team, caps) => admin.set_caps(team, caps).await.map(|()| Value::Null)?,
-        Request::Revoke(user) => json!(broker.revoke(&user, principal, address).await?),
+        Request::Revoke(user) => json!(service.revoke(&user, principal, address).await?),
         Request::Check(check) => {
             let Decision { allowed, reason, host, roles, rules } =
-                broker.check_access(&check, address.ip())?;
+                service.check_access(&check, address.ip())?;
             json!(Decision { allowed, reason, host, roles, rules: rules.iter().map(acl_to_rule).collect() })
         }
     })

@@ -1,13 +1,13 @@
 //! Checks whether a principal may perform an operation, and reports the ACLs that decided the result.
 //!
-//! Invariant: the result is always that of [`Broker::may`]. The reported ACLs only explain it.
+//! Invariant: the result is always that of [`AccessService::may`]. The reported ACLs only explain it.
 
 use std::net::IpAddr;
 
 use klamm_access_api::{Check, Decision, Failure, Reason};
 use klamm_security::{ANY, Acl, Operation, Pattern, Permission, ResourceType, Verdict, resource};
 
-use crate::{Broker, Principal, Resource};
+use crate::{AccessService, Principal, Resource};
 
 /// A principal with an empty type and name, which no client can authenticate as. It has only the permissions that everyone has.
 const EMPTY_PRINCIPAL: &str = ":";
@@ -61,7 +61,7 @@ impl<'a> ParsedAccessCheck<'a> {
     }
 }
 
-impl Broker {
+impl AccessService {
     /// Evaluates an access check. The caller must be allowed to describe the cluster. `caller_address` is used if the check names no host.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use klamm_security::{
     Acl, AclDefect, AclFilter, CLUSTER, Credential, Mechanism, Operation, Pattern, Permission, ResourceType,
 };
 
-use crate::{Broker, request::errors};
+use crate::{AccessService, request::errors};
 
 /// Kafka's code `ANY`: the filter field matches every value.
 const FILTER_ANY: i8 = 1;
@@ -104,7 +104,7 @@ impl AclFields<'_> {
     }
 }
 
-impl Broker {
+impl AccessService {
     /// Submits changes of ACLs, credentials, tokens or quotas to shard 0. Returns once they are durable and in effect on this broker.
     pub(crate) async fn alter_security(&self, changes: Vec<SecurityChange>) -> Result<(), ErrorCode> {
         if changes.is_empty() {
@@ -114,7 +114,7 @@ impl Broker {
         let cluster = self.local_shards.cluster().map_err(failed)?;
         match cluster.submit_one(Command::AlterSecurity(changes)).await.map_err(failed)? {
             Reply::Done => {
-                self.followers.await_propagation(cluster.durable()).await;
+                self.metadata.followers.await_propagation(cluster.durable()).await;
                 Ok(())
             }
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),

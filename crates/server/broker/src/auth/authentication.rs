@@ -14,7 +14,7 @@ use klamm_security::{Credential, Mechanism, session::LIFETIME_MS_MAX};
 use klamm_shard::Image;
 
 use crate::{
-    Broker, Principal, Sasl,
+    AccessService, Principal, Sasl,
     auth::sasl::{BearerTokenError, FAILED_LOGIN_DELAY, lifetime},
     observability::audit_queue::AuditQueue,
 };
@@ -143,7 +143,7 @@ impl Identity {
     }
 }
 
-impl Broker {
+impl AccessService {
     /// Authenticates a caller by the `Authorization` header of an HTTP or gRPC request.
     ///
     /// # Errors
@@ -184,9 +184,9 @@ impl Broker {
             Proof::Token(_) => ("token", None),
         };
         match &identity {
-            Ok(identity) => self.log_login(&identity.principal, address, mechanism),
+            Ok(identity) => self.audit.log_login(&identity.principal, address, mechanism),
             Err(error) => {
-                self.log_failed_login(user, address, &error.to_string());
+                self.audit.log_failed_login(user, address, &error.to_string());
                 tokio::time::sleep(FAILED_LOGIN_DELAY).await;
             }
         }
@@ -208,8 +208,8 @@ impl Broker {
                 .map_err(SignOnError::Login)
         });
         match &identity {
-            Ok(identity) => self.log_login(&identity.principal, address, "oidc"),
-            Err(error) => self.log_failed_login(None, address, &error.to_string()),
+            Ok(identity) => self.audit.log_login(&identity.principal, address, "oidc"),
+            Err(error) => self.audit.log_failed_login(None, address, &error.to_string()),
         }
         identity
     }
@@ -287,7 +287,7 @@ impl Broker {
             return Err(LoginError::Expired);
         }
         let expires_at = valid_for.map(|valid_for| clock.monotonic() + valid_for);
-        let (image, audit) = (Arc::clone(&self.local_shards.image), Arc::clone(&self.audit));
+        let (image, audit) = (Arc::clone(&self.local_shards.image), Arc::clone(&self.audit.queue));
         let identity =
             Identity { principal, address, verified, expires_at, known_revocation, image, clock, audit };
         if identity.is_revoked() { Err(LoginError::Expired) } else { Ok(identity) }

@@ -7,7 +7,7 @@ use klamm_security::{CLUSTER, ResourceType, Verdict};
 
 pub use klamm_security::Operation;
 
-use crate::{Broker, LocalShards, Principal};
+use crate::{AccessService, LocalShards, Principal};
 
 /// The resource that an operation is authorized on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,7 +136,7 @@ impl Authorizer for AclAuthorizer {
     }
 }
 
-impl Broker {
+impl AccessService {
     /// Returns true if a principal that connects from the address `from` may perform an operation. All authorization checks go through
     /// here.
     pub fn may(
@@ -159,6 +159,6 @@ impl Broker {
     /// Whether the resource is the audit topic. A handler that accepts a cluster permission in place of a topic permission must not do so
     /// for this topic.
     pub(crate) fn is_audit_topic(&self, resource: Resource<'_>) -> bool {
-        self.audit_topic().is_some_and(|name| resource == Resource::Topic(name))
+        self.audit.audit_topic().is_some_and(|name| resource == Resource::Topic(name))
     }
 }

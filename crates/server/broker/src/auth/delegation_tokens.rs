@@ -5,7 +5,7 @@ use std::sync::Arc;
 use klamm_protocol::{ApiKey, ErrorCode, Str};
 use klamm_security::DelegationToken;
 
-use crate::{Broker, auth::sasl::LoginSource, request::context::Incoming};
+use crate::{AccessService, auth::sasl::LoginSource, request::context::Incoming};
 
 pub(crate) const APIS: [ApiKey; 4] = [
     ApiKey::CreateDelegationToken,
@@ -29,7 +29,7 @@ pub enum DelegationTokens {
 /// Checks that the connection's login is still good for a new credential.
 pub(crate) fn check_login(incoming: &Incoming) -> Result<(), ErrorCode> {
     let (image, policy) =
-        (incoming.broker.local_shards.image.load(), incoming.broker.config.logins.delegation_tokens);
+        (incoming.requests.local_shards.image.load(), incoming.requests.config.logins.delegation_tokens);
     let is_allowed = match incoming.login.source() {
         _ if policy == DelegationTokens::Disabled => return Err(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED),
         _ if incoming.login.is_revoked(&image) => false,
@@ -62,7 +62,7 @@ pub(crate) fn requester(incoming: &Incoming, principal: &str) -> (Str<'static>, 
     if incoming.version < REQUESTER_SINCE_VERSION { Default::default() } else { split_principal(principal) }
 }
 
-impl Broker {
+impl AccessService {
     /// Returns the cluster's secret, from which the HMACs (passwords) of tokens are derived.
     pub(crate) fn token_secret(&self) -> [u8; 32] {
         self.local_shards.image.load().secret().unwrap_or_default()
@@ -74,13 +74,14 @@ pub(crate) fn find(incoming: &Incoming, hmac: &[u8]) -> Result<Arc<DelegationTok
     if !incoming.principal.may_use_delegation_tokens() {
         return Err(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
     }
-    let (image, secret) = (incoming.broker.local_shards.image.load(), incoming.broker.token_secret());
+    let (image, secret) =
+        (incoming.requests.local_shards.image.load(), incoming.requests.access.token_secret());
     let token = image.tokens().find(|token| token.hmac(&secret) == hmac);
     let token = token.ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)?;
     if !token.is_owner_or_renewer(incoming.principal.as_str()) {
         return Err(ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH);
     }
-    if token.expires_ms < incoming.broker.env.clock.wall_ms() {
+    if token.expires_ms < incoming.requests.env.clock.wall_ms() {
         return Err(ErrorCode::DELEGATION_TOKEN_EXPIRED);
     }
     Ok(Arc::clone(token))

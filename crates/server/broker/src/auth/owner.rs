@@ -10,7 +10,7 @@ use std::{
 
 use klamm_model::FormatLevel;
 
-use crate::{Broker, Operation, Principal, Resource, request::context::Incoming};
+use crate::{AccessService, Operation, Principal, Resource, request::context::Incoming};
 
 /// A user as it was when it started some work: its name, its groups and its address.
 #[derive(Debug, Clone)]
@@ -72,7 +72,7 @@ impl fmt::Display for Owner {
     }
 }
 
-impl Broker {
+impl AccessService {
     /// Returns the stored form of the owner of work that a caller starts now, or None if the work gets none.
     pub fn new_owner(&self, principal: &Principal, address: IpAddr) -> Option<String> {
         self.new_owner_since(FormatLevel::OWNERS, principal, address)
@@ -129,7 +129,7 @@ impl Broker {
 impl Incoming {
     /// Returns the owner of work that this request starts, as [`Broker::new_owner`] does.
     pub(crate) fn owner(&self) -> Option<String> {
-        self.broker.new_owner(&self.principal, self.peer.ip())
+        self.requests.access.new_owner(&self.principal, self.peer.ip())
     }
 }
 

@@ -10,7 +10,7 @@ use klamm_access_api::{Failure, Revoked};
 use klamm_cluster::SecurityChange;
 use serde_json::Value;
 
-use crate::{Broker, Principal, observability::audit};
+use crate::{AccessService, Principal, observability::audit};
 
 pub(crate) const REVOKED_MESSAGE: &str = "the user's logins were revoked";
 const NAME_BYTES_MAX: usize = 1000;
@@ -24,7 +24,7 @@ fn issued_ms(token: &str) -> Option<i64> {
     Some((seconds * 1000.0) as i64)
 }
 
-impl Broker {
+impl AccessService {
     /// Revokes a user, for a caller that has the right Alter on the cluster.
     pub(super) async fn revoke(
         &self,
@@ -51,7 +51,7 @@ impl Broker {
         }
         let change = SecurityChange::Revoke { principal: user.to_owned(), at_ms: self.env.clock.wall_ms() };
         self.alter_security_and_propagate(vec![change]).await?;
-        audit::user_revoked(self, by, address, user);
+        audit::user_revoked(&self.audit, by, address, user);
         Ok(revoked)
     }
 

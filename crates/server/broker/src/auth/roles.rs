@@ -10,7 +10,7 @@ use klamm_cluster::{Caps, Command, Reply, SecurityChange};
 use klamm_model::FormatLevel;
 use klamm_security::{InvalidName, Membership, Named, ROLE_PREFIX, role_principal};
 
-use crate::{Broker, Principal, observability::audit};
+use crate::{AccessService, Principal, observability::audit};
 
 /// The maximum number of members in one call. All changes of a call are written as one record.
 const MEMBERS_PER_CALL_MAX: usize = 10_000;
@@ -23,7 +23,7 @@ pub(super) enum MemberChange {
 
 /// Changes roles on behalf of a caller that has the Alter permission on the cluster.
 pub(super) struct RoleAdmin<'a> {
-    pub(super) broker: &'a Broker,
+    pub(super) service: &'a AccessService,
     pub(super) principal: &'a Principal,
     pub(super) address: SocketAddr,
 }
@@ -47,7 +47,7 @@ impl RoleAdmin<'_> {
         let memberships = members.iter().map(|member| Membership::new(role, member));
         let mut memberships = memberships.collect::<Result<BTreeSet<_>, _>>().map_err(invalid_name)?;
         self.require_controller().await?;
-        let image = self.broker.local_shards.image.load();
+        let image = self.service.local_shards.image.load();
         image
             .format_level()
             .require(FormatLevel::ROLES, "a role")
@@ -58,9 +58,9 @@ impl RoleAdmin<'_> {
             MemberChange::Add => (SecurityChange::AddMember, "member added"),
             MemberChange::Remove => (SecurityChange::RemoveMember, "member removed"),
         };
-        self.broker.alter_security_and_propagate(memberships.iter().cloned().map(record).collect()).await?;
+        self.service.alter_security_and_propagate(memberships.iter().cloned().map(record).collect()).await?;
         for Membership { member, .. } in &memberships {
-            audit::role_changed(self.broker, self.principal, self.address, label, role, Some(member));
+            audit::role_changed(&self.service.audit, self.principal, self.address, label, role, Some(member));
         }
         Ok(memberships.len())
     }
@@ -69,7 +69,7 @@ impl RoleAdmin<'_> {
     pub(super) async fn delete(&self, name: &str) -> Result<(), Failure> {
         let role = role_principal(name).map_err(invalid_name)?;
         self.require_controller().await?;
-        let image = self.broker.local_shards.image.load();
+        let image = self.service.local_shards.image.load();
         let members = image.roles().iter().filter(|membership| membership.role == role);
         let acls = image.acls().iter().filter(|acl| acl.principal == role).cloned();
         let mut changes: Vec<_> =
@@ -86,16 +86,16 @@ impl RoleAdmin<'_> {
         if changes.is_empty() {
             return Err(Failure::NotFound(format!("there is no role {name}")));
         }
-        self.broker.alter_security_and_propagate(changes).await?;
-        audit::role_changed(self.broker, self.principal, self.address, "deleted", name, None);
+        self.service.alter_security_and_propagate(changes).await?;
+        audit::role_changed(&self.service.audit, self.principal, self.address, "deleted", name, None);
         Ok(())
     }
 
     /// Checks that ACLs are enabled and that this broker is still the controller. A deposed controller must not conclude from its stale
     /// image that nothing has to change.
     pub(super) async fn require_controller(&self) -> Result<(), Failure> {
-        self.broker.require_authorizer()?;
-        let proven = async { self.broker.local_shards.cluster()?.prove_ownership().await };
+        self.service.require_authorizer()?;
+        let proven = async { self.service.local_shards.cluster()?.prove_ownership().await };
         proven
             .await
             .map(drop)
@@ -103,7 +103,7 @@ impl RoleAdmin<'_> {
     }
 }
 
-impl Broker {
+impl AccessService {
     /// Returns all roles that have members or ACLs, sorted by name.
     pub(super) fn list_roles(&self) -> Result<Vec<Role>, Failure> {
         self.require_authorizer()?;
@@ -137,7 +137,7 @@ impl Broker {
         let cluster = self.local_shards.cluster().map_err(unavailable)?;
         match cluster.submit_one(Command::AlterSecurity(changes)).await.map_err(unavailable)? {
             Reply::Done => {
-                self.followers.await_propagation(cluster.durable()).await;
+                self.metadata.followers.await_propagation(cluster.durable()).await;
                 Ok(())
             }
             Reply::LevelTooLow(error) => Err(Failure::Invalid(error.to_string())),

@@ -10,7 +10,7 @@ use klamm_model::{FormatLevel, LevelTooLow};
 use klamm_security::{Credential, Mechanism, plain, scram};
 use parking_lot::Mutex;
 
-use crate::{Broker, DelegationTokens, Listener, Principal, TokenValidator, request::listener::Sasl};
+use crate::{AccessService, DelegationTokens, Listener, Principal, TokenValidator, request::listener::Sasl};
 
 /// The delay after each failed authentication, which slows down password guessing.
 pub(crate) const FAILED_LOGIN_DELAY: Duration = Duration::from_millis(100);
@@ -246,14 +246,14 @@ impl Login {
     /// Processes one SASL token from the client. The outcome of a finished exchange is written to the audit log.
     pub(crate) async fn step(
         &self,
-        broker: &Broker,
+        service: &AccessService,
         listener: &Listener,
         address: SocketAddr,
         token: &[u8],
     ) -> Result<SaslStep, SaslError> {
         // SASL requests don't overlap, so the state can't change while a ticket or a token is verified.
         let progress = match (self.chosen_mechanism(), &listener.kerberos) {
-            (Some(Sasl::Token), _) => Box::pin(self.accept_bearer_token(broker, listener, token)).await,
+            (Some(Sasl::Token), _) => Box::pin(self.accept_bearer_token(service, listener, token)).await,
             (Some(Sasl::Kerberos), Some(acceptor)) => {
                 let accepted = Box::pin(acceptor.accept(token)).await;
                 accepted.map_err(SaslError::Kerberos).map(|(exchange, response)| {
@@ -261,20 +261,20 @@ impl Login {
                     (response, None)
                 })
             }
-            _ => self.0.lock().advance(broker, listener, token),
+            _ => self.0.lock().advance(service, listener, token),
         };
-        self.record_progress(broker, listener, address, progress)
+        self.record_progress(service, listener, address, progress)
     }
 
     async fn accept_bearer_token(
         &self,
-        broker: &Broker,
+        service: &AccessService,
         listener: &Listener,
         message: &[u8],
     ) -> Result<Progress, SaslError> {
         let token =
             klamm_bearer::extract_token(message).map_err(|error| SaslError::Failed(error.to_string()))?;
-        match broker.verify_bearer_token(listener.tokens.as_deref(), token).await {
+        match service.verify_bearer_token(listener.tokens.as_deref(), token).await {
             Ok((principal, expires_ms)) => {
                 self.0.lock().exchange = SaslExchange::None;
                 Ok((
@@ -297,7 +297,7 @@ impl Login {
 
     fn record_progress(
         &self,
-        broker: &Broker,
+        service: &AccessService,
         listener: &Listener,
         address: SocketAddr,
         progress: Result<Progress, SaslError>,
@@ -313,10 +313,10 @@ impl Login {
             Ok((token, None)) => Ok(SaslStep { token: Some(token), lifetime_ms: 0 }),
             Ok((token, Some(authenticated))) => {
                 let principal = authenticated.principal;
-                broker.log_login(&principal, address, state.attempt.0);
+                service.audit.log_login(&principal, address, state.attempt.0);
                 let valid_for =
-                    lifetime(listener.login_valid_for, authenticated.expires_ms, broker.env.clock.wall_ms());
-                state.expires_at = valid_for.map(|valid_for| broker.env.clock.monotonic() + valid_for);
+                    lifetime(listener.login_valid_for, authenticated.expires_ms, service.env.clock.wall_ms());
+                state.expires_at = valid_for.map(|valid_for| service.env.clock.monotonic() + valid_for);
                 state.source = authenticated.source;
                 (state.principal, state.is_raw) = (Some(principal), false);
                 state.token_requester = authenticated.token_requester;
@@ -328,9 +328,13 @@ impl Login {
                 let user = state.attempt.1.as_deref();
                 match &error {
                     SaslError::IllegalState(_) => {}
-                    SaslError::KeysUnavailable => broker.log_failed_login(user, address, &error.to_string()),
-                    SaslError::Failed(reason) => broker.log_failed_login(user, address, reason),
-                    SaslError::Kerberos(cause) => broker.log_failed_login(user, address, &cause.to_string()),
+                    SaslError::KeysUnavailable => {
+                        service.audit.log_failed_login(user, address, &error.to_string())
+                    }
+                    SaslError::Failed(reason) => service.audit.log_failed_login(user, address, reason),
+                    SaslError::Kerberos(cause) => {
+                        service.audit.log_failed_login(user, address, &cause.to_string())
+                    }
                 }
                 state.exchange = SaslExchange::Failed;
                 Err(error)
@@ -341,13 +345,18 @@ impl Login {
 
 impl LoginState {
     /// Advances the exchange by one token.
-    fn advance(&mut self, broker: &Broker, listener: &Listener, token: &[u8]) -> Result<Progress, SaslError> {
+    fn advance(
+        &mut self,
+        service: &AccessService,
+        listener: &Listener,
+        token: &[u8],
+    ) -> Result<Progress, SaslError> {
         let invalid = |mechanism: &str| {
             SaslError::Failed(format!(
                 "Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
             ))
         };
-        let image = broker.local_shards.image.load();
+        let image = service.local_shards.image.load();
         match std::mem::replace(&mut self.exchange, SaslExchange::None) {
             SaslExchange::None | SaslExchange::Failed | SaslExchange::Chosen(Sasl::Token) => {
                 Err(SaslError::IllegalState("SaslAuthenticate is not expected now"))
@@ -357,7 +366,7 @@ impl LoginState {
                 self.attempt.1 = Some(login.user.to_owned());
                 let source = match &listener.plain_users {
                     Some(users) => users.accepts(login.user, login.password).then_some(LoginSource::Other),
-                    None => broker
+                    None => service
                         .verify_password(login.user, login.password, &Mechanism::ALL)
                         .map(|(mechanism, credential)| LoginSource::StoredPassword(mechanism, credential)),
                 };
@@ -375,11 +384,11 @@ impl LoginState {
                     scram::ClientFirst::read(token).map_err(|error| SaslError::Failed(error.to_string()))?;
                 let (user, secret) = (first.user.clone(), image.secret().unwrap_or_default());
                 self.attempt.1 = Some(user.clone());
-                let token = image.token(&user).filter(|token| token.expires_ms > broker.env.clock.wall_ms());
+                let token = image.token(&user).filter(|token| token.expires_ms > service.env.clock.wall_ms());
                 let (authenticated, credential) =
                     match (first.is_token, token, image.credential(&user, mechanism)) {
                         (true, Some(token), _)
-                            if broker.config.logins.delegation_tokens != DelegationTokens::Disabled =>
+                            if service.config.logins.delegation_tokens != DelegationTokens::Disabled =>
                         {
                             let principal = Principal::named(&token.owner).by_token(true);
                             let credential = busy(|| token.credential(mechanism, &secret));
@@ -400,7 +409,7 @@ impl LoginState {
                         // A decoy credential hides from the client that the user does not exist.
                         _ => (None, Credential::decoy(mechanism, &secret, &user)),
                     };
-                let (pending, token) = first.challenge(mechanism, credential, broker.env.entropy.bytes16());
+                let (pending, token) = first.challenge(mechanism, credential, service.env.entropy.bytes16());
                 self.exchange = SaslExchange::Scram { authenticated, pending: Box::new(pending) };
                 Ok((token, None))
             }
@@ -434,7 +443,7 @@ pub(crate) fn lifetime(limit: Option<Duration>, expires_ms: Option<i64>, now_ms:
     limit.into_iter().chain(remaining_ms.map(Duration::from_millis)).min()
 }
 
-impl Broker {
+impl AccessService {
     /// Verifies a bearer token. Returns its principal and its expiry time.
     pub(crate) async fn verify_bearer_token(
         &self,

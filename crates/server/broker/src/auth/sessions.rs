@@ -25,7 +25,7 @@ use klamm_security::{
 use parking_lot::Mutex;
 
 use super::authentication::VerifiedCredential;
-use crate::{Broker, Identity, Principal, Sasl, cluster::calls::EndSession, observability::audit};
+use crate::{AccessService, Identity, Principal, Sasl, cluster::calls::EndSession, observability::audit};
 
 const CLAIMS_FORMAT_VERSION: u8 = 1;
 const REDUCED_CLAIMS_FORMAT_VERSION: u8 = 2;
@@ -111,7 +111,7 @@ fn sessions_are_cluster_wide(image: &Cluster) -> bool {
     image.format_level() >= FormatLevel::SHARED_SESSIONS
 }
 
-impl Broker {
+impl AccessService {
     /// Creates a signed session for a login, encoded as a cookie value. Returns None if the caller presented no credentials, or is revoked.
     pub fn issue_session(&self, identity: &Identity) -> Option<String> {
         let method = match identity.verified {
@@ -199,7 +199,7 @@ impl Broker {
             is_new
         };
         if is_new {
-            audit::logged_out(self, &principal, address);
+            audit::logged_out(&self.audit, &principal, address);
         }
         if !sessions_are_cluster_wide(&self.local_shards.image.load()) {
             return Ok(());

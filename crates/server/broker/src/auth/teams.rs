@@ -7,7 +7,7 @@ use klamm_cluster::{Caps, SecurityChange, Team};
 use klamm_model::StorageClass;
 
 use super::roles::RoleAdmin;
-use crate::{Broker, Principal, observability::audit};
+use crate::{AccessService, Principal, observability::audit};
 
 fn to_api(caps: Caps) -> api::Caps {
     let Caps { partitions, stored_bytes, groups, schemas, producers, retention_ms, classes } = caps;
@@ -30,14 +30,14 @@ fn from_api(caps: api::Caps) -> Result<Caps, Failure> {
     Ok(Caps { partitions, stored_bytes, groups, schemas, producers, retention_ms, classes })
 }
 
-impl Broker {
+impl AccessService {
     /// Returns the teams with their use; with `member`, only the teams of that principal.
     pub(super) async fn list_teams(&self, member: Option<&Principal>) -> Result<Vec<api::Team>, Failure> {
         self.require_authorizer()?;
         let image = self.local_shards.image.load();
         let (mut teams, roles) = (image.teams(), member.map(|member| self.roles_of(member)));
         teams.retain(|team| roles.as_ref().is_none_or(|roles| roles.contains(&team.name)));
-        let spread = self.cluster_usage(&teams).await;
+        let spread = self.limits.cluster_usage(&teams).await;
         let describe = |(index, team): (usize, Team)| {
             let spread = spread.as_ref().map(|all| all[index]);
             let usage = api::Usage {
@@ -56,10 +56,10 @@ impl Broker {
 impl RoleAdmin<'_> {
     /// Replaces a team's caps.
     pub(super) async fn set_caps(&self, name: String, caps: api::Caps) -> Result<(), Failure> {
-        let (broker, detail) = (self.broker, serde_json::json!(caps).to_string());
+        let (service, detail) = (self.service, serde_json::json!(caps).to_string());
         let caps = from_api(caps)?;
         self.require_controller().await?;
-        let image = broker.local_shards.image.load();
+        let image = service.local_shards.image.load();
         if !caps.classes.is_empty()
             && caps.classes.iter().all(|class| image.first_unhomed_shard(*class).is_none())
         {
@@ -71,12 +71,12 @@ impl RoleAdmin<'_> {
         let team = team.ok_or_else(|| {
             Failure::NotFound(format!("there is no team {name:.255}; `klamm team create` makes one"))
         })?;
-        broker.update_meters(&[team], &mut BTreeMap::new()).await;
-        broker
+        service.limits.update_meters(&[team], &mut BTreeMap::new()).await;
+        service
             .alter_security_and_propagate(vec![SecurityChange::SetCaps { team: name.clone(), caps }])
             .await?;
         audit::role_changed(
-            broker,
+            &service.audit,
             self.principal,
             self.address,
             &format!("caps set to {detail}"),

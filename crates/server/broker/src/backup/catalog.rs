@@ -5,21 +5,21 @@ use klamm_cluster::{Cluster, ConfigOwner, SecurityChange, topic_config::Configs}
 use klamm_protocol::Uuid;
 
 use super::{Caller, registry};
-use crate::{Broker, LogConfig, Operation, Resource};
+use crate::{BackupService, LogConfig, Operation, Resource};
 
-pub(super) fn probe(broker: &Broker) -> Result<api::Status, Failure> {
-    let image = broker.local_shards.image.load();
+pub(super) fn probe(service: &BackupService) -> Result<api::Status, Failure> {
+    let image = service.local_shards.image.load();
     let live = image.brokers().filter(|registered| registered.is_live());
     let mut brokers: Vec<_> = live.map(|registered| registered.registration.id).collect();
     if brokers.is_empty() {
-        brokers.push(broker.config.id);
+        brokers.push(service.config.id);
     }
     Ok(api::Status {
         brokers,
         group_shards: image.group_shards().map(|shard| shard.0).collect(),
-        groups: broker.group_count() as u64,
+        groups: service.metadata.group_count() as u64,
         restoring: image.restoring_backup().unwrap_or_default().to_owned(),
-        has_table_store: broker.table_store()?.is_some(),
+        has_table_store: service.table_store()?.is_some(),
         knows_share_groups: true,
         knows_registry: true,
         knows_closed_topics: true,
@@ -28,15 +28,15 @@ pub(super) fn probe(broker: &Broker) -> Result<api::Status, Failure> {
 }
 
 pub(super) async fn export(caller: &Caller, request: api::ExportCatalog) -> Result<api::Catalog, Failure> {
-    let broker = &caller.broker;
-    broker
+    let service = &caller.service;
+    service
         .local_shards
         .cluster()
         .map_err(Failure::retriable)?
         .prove_ownership()
         .await
         .map_err(Failure::retriable)?;
-    let (image, tunables) = (broker.local_shards.image.load(), broker.tunables());
+    let (image, tunables) = (service.local_shards.image.load(), service.configs.tunables());
     if let Some(backup) = image.restoring_backup() {
         return Err(Failure::fatal(format!(
             "the restore of backup {backup} into this cluster is unfinished"

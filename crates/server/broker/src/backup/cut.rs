@@ -16,7 +16,7 @@ use klamm_transaction::Stage;
 use tokio::time::{sleep, timeout};
 
 use super::{Caller, share_groups};
-use crate::{Broker, GroupShard, Operation, Resource, transactions::LEASE_DURATION};
+use crate::{BackupService, GroupShard, Operation, Resource, transactions::LEASE_DURATION};
 
 /// How often a hold checks whether the transaction markers have been written.
 const MARKER_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -25,30 +25,30 @@ pub(super) async fn hold_commits(
     caller: &Caller,
     request: api::HoldCommits,
 ) -> Result<api::Coordinators, Failure> {
-    let broker = &caller.broker;
-    if !broker.commit_gate.close(request.lease, broker.env.clock.monotonic()) {
+    let service = &caller.service;
+    if !service.coordinators.commit_gate.close(request.lease, service.env.clock.monotonic()) {
         return Err(Failure::retriable("too many backups are taking their cuts"));
     }
     caller.audit("commits held", &format!("lease {:016x}", request.lease));
-    let epochs = group_shard_epochs(broker);
-    let reason = match timeout(LEASE_DURATION, await_unfinished_commits(broker, &epochs)).await {
+    let epochs = group_shard_epochs(service);
+    let reason = match timeout(LEASE_DURATION, await_unfinished_commits(service, &epochs)).await {
         Ok(Ok(())) => return Ok(api::Coordinators { epochs }),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "a committed transaction can't write its markers; see `klamm txn list`".to_owned(),
     };
-    broker.commit_gate.open(request.lease, broker.env.clock.monotonic());
+    service.coordinators.commit_gate.open(request.lease, service.env.clock.monotonic());
     Err(Failure::retriable(reason))
 }
 
 pub(super) async fn release_commits(
-    broker: &Broker,
+    service: &BackupService,
     request: api::ReleaseCommits,
 ) -> Result<api::Coordinators, Failure> {
-    if !broker.commit_gate.open(request.lease, broker.env.clock.monotonic()) {
+    if !service.coordinators.commit_gate.open(request.lease, service.env.clock.monotonic()) {
         return Err(Failure::retriable(format!("the cut took longer than {} s", LEASE_DURATION.as_secs())));
     }
     // Another broker may have taken a shard over, and decided commits there.
-    let (epochs, shards) = (group_shard_epochs(broker), broker.local_shards.groups());
+    let (epochs, shards) = (group_shard_epochs(service), service.local_shards.groups());
     let mut proofs = Vec::new();
     for id in epochs.keys() {
         let groups = shards.get(&ShardId(*id));
@@ -57,16 +57,16 @@ pub(super) async fn release_commits(
     }
     let proofs: Result<Vec<()>, ShardError> = join_all(proofs).await.into_iter().collect();
     proofs.map_err(Failure::retriable)?;
-    if group_shard_epochs(broker) != epochs {
+    if group_shard_epochs(service) != epochs {
         return Err(Failure::retriable(ShardError::NotServing));
     }
     Ok(api::Coordinators { epochs })
 }
 
 /// Returns the epoch of each group shard that this broker serves, by shard id.
-fn group_shard_epochs(broker: &Broker) -> BTreeMap<u32, u32> {
+fn group_shard_epochs(service: &BackupService) -> BTreeMap<u32, u32> {
     let mut epochs = BTreeMap::new();
-    for (id, groups) in broker.local_shards.groups().iter() {
+    for (id, groups) in service.local_shards.groups().iter() {
         if let ShardState::Serving(epoch) = groups.shard.state() {
             epochs.insert(id.0, epoch.0);
         }
@@ -74,9 +74,12 @@ fn group_shard_epochs(broker: &Broker) -> BTreeMap<u32, u32> {
     epochs
 }
 
-async fn await_unfinished_commits(broker: &Broker, epochs: &BTreeMap<u32, u32>) -> Result<(), ShardError> {
-    broker.commit_gate.wait_for_permits_returned().await;
-    let shards = broker.local_shards.groups();
+async fn await_unfinished_commits(
+    service: &BackupService,
+    epochs: &BTreeMap<u32, u32>,
+) -> Result<(), ShardError> {
+    service.coordinators.commit_gate.wait_for_permits_returned().await;
+    let shards = service.local_shards.groups();
     let mut drains = Vec::new();
     for id in epochs.keys() {
         drains.push(await_shard_commits(shards.get(&ShardId(*id)).ok_or(ShardError::NotServing)?));
@@ -100,7 +103,7 @@ fn has_unfinished_commit(groups: &GroupShard) -> bool {
 
 pub(super) fn read_groups(caller: &Caller, request: api::ReadGroups) -> Result<api::Groups, Failure> {
     let mut groups = Vec::new();
-    for shard in caller.broker.local_shards.groups().values() {
+    for shard in caller.service.local_shards.groups().values() {
         if !matches!(shard.shard.state(), ShardState::Serving(_)) {
             continue;
         }
@@ -135,7 +138,7 @@ pub(super) fn read_groups(caller: &Caller, request: api::ReadGroups) -> Result<a
         }
     }
     let has_share_groups = groups.iter().any(|group| !group.share_topics.is_empty());
-    if !request.knows_share_groups && (has_share_groups || has_group_configs(&caller.broker)) {
+    if !request.knows_share_groups && (has_share_groups || has_group_configs(&caller.service)) {
         return Err(Failure::fatal(
             "the cluster has share groups or configurations of groups, which this klamm would leave out; back up with the \
              brokers' release",
@@ -144,17 +147,17 @@ pub(super) fn read_groups(caller: &Caller, request: api::ReadGroups) -> Result<a
     Ok(api::Groups { groups })
 }
 
-fn has_group_configs(broker: &Broker) -> bool {
-    let image = broker.local_shards.image.load();
+fn has_group_configs(service: &BackupService) -> bool {
+    let image = service.local_shards.image.load();
     image.config_owners().any(|(owner, _)| matches!(owner, ConfigOwner::Group(_)))
 }
 
 /// Returns the end offsets of the partitions that this broker leads. Skips shards whose ownership can't be confirmed.
-pub(super) async fn read_log_ends(broker: &Broker) -> api::LogEnds {
-    let (image, mut shards) = (broker.local_shards.image.load(), Vec::new());
+pub(super) async fn read_log_ends(service: &BackupService) -> api::LogEnds {
+    let (image, mut shards) = (service.local_shards.image.load(), Vec::new());
     for (id, metadata) in image.shards() {
         shards.extend(
-            broker.local_shards.shard(id).filter(|_| metadata.partitions > 0).map(|shard| (id, shard)),
+            service.local_shards.shard(id).filter(|_| metadata.partitions > 0).map(|shard| (id, shard)),
         );
     }
     // Confirming ownership also makes writes durable that were acknowledged with acks=1.

@@ -26,22 +26,22 @@ pub(super) async fn import_batches(
     request: api::ImportBatches,
     payload: Bytes,
 ) -> Result<api::ImportProgress, Failure> {
-    let (broker, id) = (&caller.broker, partition_id(&request.partition)?);
+    let (service, id) = (&caller.service, partition_id(&request.partition)?);
     caller.require(Operation::Alter, Resource::Cluster)?;
-    let image = broker.local_shards.image.load();
+    let image = service.local_shards.image.load();
     let (topic, location) = image.topic(id.topic).zip(image.partition(id)).ok_or_else(not_leader_failure)?;
     if image.restoring_topic(id.topic) != Some(request.backup.as_str()) {
         caller.require_restoring(&request.backup)?;
     }
     caller.require(Operation::Write, Resource::Topic(topic.name.as_str()))?;
-    let shard = broker.local_shards.shard(location.shard).ok_or_else(not_leader_failure)?;
+    let shard = service.local_shards.shard(location.shard).ok_or_else(not_leader_failure)?;
     let mut batches = parse_batches_with_epoch_zero(&payload)
         .map_err(|error| Failure::fatal(format!("a bad batch: {error}")))?;
     if request.start < 0 {
         return Err(Failure::fatal("a partition can't begin below offset 0"));
     }
 
-    let stored_id = PartitionId { topic: TopicId(broker.env.entropy.bytes16()), index: id.index };
+    let stored_id = PartitionId { topic: TopicId(service.env.entropy.bytes16()), index: id.index };
     let arrive = || Move {
         partition: id,
         number: MOVE_NUMBER_IMPORT,
@@ -134,7 +134,7 @@ pub(super) async fn restore_groups(
     caller.require_restoring(&request.backup)?;
     let mut commits = Vec::new();
     for group in request.groups {
-        if caller.broker.coordinator_shard(&group.name).is_ok() {
+        if caller.service.coordinators.coordinator_shard(&group.name).is_ok() {
             commits.push(restore_group_offsets(caller, group));
         }
     }
@@ -147,7 +147,7 @@ pub(super) async fn restore_groups(
 /// Creates an empty consumer group (KIP-848), by letting a member join without a subscription and then leave.
 async fn create_consumer_group(caller: &Caller, name: &str) -> Result<(), Failure> {
     let failed = |code: ErrorCode| Failure::retriable(format!("group {name}: {code}"));
-    let groups = caller.broker.coordinator_shard(name).map_err(failed)?;
+    let groups = caller.service.coordinators.coordinator_shard(name).map_err(failed)?;
     for epoch in [0, -1] {
         let heartbeat = ConsumerHeartbeat {
             group: name.into(),
@@ -167,7 +167,8 @@ async fn create_consumer_group(caller: &Caller, name: &str) -> Result<(), Failur
             assignment_interval_ms: 0,
         };
         let response = caller
-            .broker
+            .service
+            .coordinators
             .send_group_event(name, move |token| Event::ConsumerHeartbeat(token, heartbeat))
             .await;
         if let GroupResponse::ConsumerHeartbeat(Err(refusal)) = response.map_err(failed)? {
@@ -182,10 +183,10 @@ async fn restore_group_offsets(caller: &Caller, group: api::Group) -> Result<Str
     let api::Group { name, offsets: backed_up, share_topics, is_consumer } = group;
     caller.require(Operation::Read, Resource::Group(&name))?;
     if !share_topics.is_empty() {
-        share_groups::import(&caller.broker, &name, &share_topics).await?;
+        share_groups::import(&caller.service, &name, &share_topics).await?;
         return Ok(name);
     }
-    let (image, mut offsets) = (caller.broker.local_shards.image.load(), Vec::new());
+    let (image, mut offsets) = (caller.service.local_shards.image.load(), Vec::new());
     for entry in backed_up {
         let topic = image.topic_named(&entry.topic).filter(|topic| topic.has_partition(entry.partition));
         let topic =
@@ -202,7 +203,7 @@ async fn restore_group_offsets(caller: &Caller, group: api::Group) -> Result<Str
     }
     if is_consumer
         && image.format_level() >= FormatLevel::CONSUMER_GROUPS
-        && caller.broker.group_version() > 0
+        && caller.service.configs.group_version() > 0
     {
         create_consumer_group(caller, &name).await?;
     }
@@ -217,7 +218,12 @@ async fn restore_group_offsets(caller: &Caller, group: api::Group) -> Result<Str
         keeps_write_order: false,
         offsets,
     };
-    let error = match caller.broker.send_group_event(&name, move |token| Event::Commit(token, commit)).await {
+    let error = match caller
+        .service
+        .coordinators
+        .send_group_event(&name, move |token| Event::Commit(token, commit))
+        .await
+    {
         Ok(GroupResponse::Offsets(Ok(results))) => results.into_iter().find_map(Result::err),
         Ok(GroupResponse::Offsets(Err(error))) => Some(error),
         Ok(_) | Err(_) => Some(GroupError::NotCoordinator),

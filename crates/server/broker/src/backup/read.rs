@@ -17,14 +17,14 @@ pub(super) async fn read(
     caller: &Caller,
     request: api::ReadBatches,
 ) -> Result<(api::Batches, Vec<Bytes>), Failure> {
-    let (broker, id) = (&caller.broker, partition_id(&request.partition)?);
-    let topic = broker.local_shards.image.load().topic(id.topic).cloned();
+    let (service, id) = (&caller.service, partition_id(&request.partition)?);
+    let topic = service.local_shards.image.load().topic(id.topic).cloned();
     let Some(topic) = topic else {
         return Ok((api::Batches { is_deleted: true, ..api::Batches::default() }, Vec::new()));
     };
     caller.require(Operation::Read, Resource::Topic(topic.name.as_str()))?;
-    let delete_retention_ms = broker.tunables().log.with(&topic.configs).delete_retention_ms;
-    let located = broker.locate(Arc::clone(&topic), id.index).map_err(|_| not_leader_failure())?;
+    let delete_retention_ms = service.configs.tunables().log.with(&topic.configs).delete_retention_ms;
+    let located = service.metadata.locate(Arc::clone(&topic), id.index).map_err(|_| not_leader_failure())?;
     let (view, epoch) = located.view_for_end_offset(-1).map_err(|_| not_leader_failure())?;
 
     let compacted = view.dirty_stats().compacted;

@@ -24,15 +24,15 @@ pub(super) async fn export(
     caller: &Caller,
     request: api::ExportRegistry,
 ) -> Result<(api::ExportRegistryReply, Vec<Bytes>), Failure> {
-    let broker = &caller.broker;
-    broker
+    let service = &caller.service;
+    service
         .local_shards
         .cluster()
         .map_err(Failure::retriable)?
         .prove_ownership()
         .await
         .map_err(Failure::retriable)?;
-    let image = broker.local_shards.image.load();
+    let image = service.local_shards.image.load();
     if !is_registry_used(&image) {
         return Ok(Default::default());
     }
@@ -76,7 +76,7 @@ pub(super) async fn import(
 ) -> Result<api::RestoreWarnings, Failure> {
     caller.require_restoring(&request.backup)?;
     caller.require(Operation::AlterConfigs, Resource::Cluster)?;
-    match caller.broker.submit_to_registry(Command::Restore(piece)).await {
+    match caller.service.registry.submit_to_registry(Command::Restore(piece)).await {
         Ok(Outcome::Done) => {
             caller.audit("schemas restored", &request.backup);
             Ok(api::RestoreWarnings::default())

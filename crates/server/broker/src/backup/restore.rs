@@ -19,7 +19,7 @@ use super::{
     registry, share_groups, store_full_failure, tables, topic_id,
 };
 use crate::{
-    Broker, Operation, Resource, config::group_keys::DEAD_LETTER_OWNER_KEY, observability::telemetry,
+    BackupService, Operation, Resource, config::group_keys::DEAD_LETTER_OWNER_KEY, observability::telemetry,
 };
 
 /// The maximum number of security changes in one record.
@@ -33,8 +33,8 @@ pub(super) async fn begin(
     caller: &Caller,
     request: api::BeginRestore,
 ) -> Result<api::RestoreWarnings, Failure> {
-    let broker = &caller.broker;
-    broker
+    let service = &caller.service;
+    service
         .local_shards
         .cluster()
         .map_err(Failure::retriable)?
@@ -42,40 +42,40 @@ pub(super) async fn begin(
         .await
         .map_err(Failure::retriable)?;
     check_permissions(caller, &request)?;
-    check_backup_contents(broker, &request)?;
-    let image = broker.local_shards.image.load();
+    check_backup_contents(service, &request)?;
+    let image = service.local_shards.image.load();
     let is_resumed = image.restoring_backup() == Some(request.backup.as_str());
     if is_resumed {
-        check_retention_unchanged(broker, &image, &request.catalog)?;
+        check_retention_unchanged(service, &image, &request.catalog)?;
     } else {
-        check_cluster_empty(broker, &image, &request.catalog)?;
+        check_cluster_empty(service, &image, &request.catalog)?;
         if request.has_registry && registry::is_registry_used(&image) {
             return Err(cluster_not_empty_failure("used its schema registry"));
         }
     }
     if !request.sql_entries.is_empty() {
-        let store = tables::store(broker)?;
+        let store = tables::store(service)?;
         if !is_resumed && !store.list(tables::CATALOG_FOLDER).await.map_err(Failure::fatal)?.is_empty() {
             return Err(cluster_not_empty_failure("SQL tables or views in its sql.store"));
         }
     }
-    let (configure, notes) = dynamic_config_commands(broker, &image, &request.catalog);
+    let (configure, notes) = dynamic_config_commands(service, &image, &request.catalog);
     if request.validate_only {
         return Ok(api::RestoreWarnings::default());
     }
 
-    submit(broker, vec![Command::set_restoring(Some(&request.backup))]).await?;
-    if !is_resumed && any_non_audit_topic(broker, &broker.local_shards.image.load()).is_some() {
-        submit(broker, vec![Command::set_restoring(None)]).await?;
+    submit(service, vec![Command::set_restoring(Some(&request.backup))]).await?;
+    if !is_resumed && any_non_audit_topic(service, &service.local_shards.image.load()).is_some() {
+        submit(service, vec![Command::set_restoring(None)]).await?;
         return Err(cluster_not_empty_failure("a topic that a client has just created"));
     }
-    if !is_resumed && request.has_registry && registry::is_registry_used(&broker.local_shards.image.load()) {
-        submit(broker, vec![Command::set_restoring(None)]).await?;
+    if !is_resumed && request.has_registry && registry::is_registry_used(&service.local_shards.image.load()) {
+        submit(service, vec![Command::set_restoring(None)]).await?;
         return Err(cluster_not_empty_failure("a schema that a client has just registered"));
     }
     caller.audit("restore begun", &request.backup);
-    submit(broker, configure).await?;
-    advance_next_producer_id(broker, request.catalog.next_producer_id).await?;
+    submit(service, configure).await?;
+    advance_next_producer_id(service, request.catalog.next_producer_id).await?;
     Ok(api::RestoreWarnings { notes })
 }
 
@@ -84,8 +84,11 @@ fn check_permissions(caller: &Caller, request: &api::BeginRestore) -> Result<(),
     for operation in [Operation::Alter, Operation::AlterConfigs, Operation::Create] {
         caller.require(operation, Resource::Cluster)?;
     }
-    for topic in
-        request.catalog.topics.iter().filter(|topic| caller.broker.audit_topic() != Some(topic.name.as_str()))
+    for topic in request
+        .catalog
+        .topics
+        .iter()
+        .filter(|topic| caller.service.audit.audit_topic() != Some(topic.name.as_str()))
     {
         caller.require(Operation::Write, Resource::Topic(&topic.name))?;
     }
@@ -98,7 +101,7 @@ fn check_permissions(caller: &Caller, request: &api::BeginRestore) -> Result<(),
     request.groups.iter().try_for_each(|group| caller.require(Operation::Read, Resource::Group(group)))
 }
 
-fn check_backup_contents(broker: &Broker, request: &api::BeginRestore) -> Result<(), Failure> {
+fn check_backup_contents(service: &BackupService, request: &api::BeginRestore) -> Result<(), Failure> {
     let is_plain = request.backup.bytes().all(|byte| byte.is_ascii_graphic());
     if !is_plain || !(1..=BACKUP_ID_BYTES_MAX).contains(&request.backup.len()) {
         return Err(Failure::fatal("the backup's id is malformed"));
@@ -106,18 +109,18 @@ fn check_backup_contents(broker: &Broker, request: &api::BeginRestore) -> Result
     if request.catalog.next_producer_id > PRODUCER_ID_MAX {
         return Err(Failure::fatal("the backup's producer ids are out of range"));
     }
-    check_part_size(broker, request.part_bytes_max)?;
+    check_part_size(service, request.part_bytes_max)?;
     if request.has_share_groups {
-        share_groups::check_level(broker)?;
+        share_groups::check_level(service)?;
     }
     if request.has_registry {
-        registry::check_level(&broker.local_shards.image.load())?;
+        registry::check_level(&service.local_shards.image.load())?;
     }
     for topic in &request.catalog.topics {
-        plan_restored_topic(broker, topic)?;
+        plan_restored_topic(service, topic)?;
     }
     if let Some(topic) =
-        request.catalog.topics.iter().find(|topic| broker.audit_topic() == Some(topic.name.as_str()))
+        request.catalog.topics.iter().find(|topic| service.audit.audit_topic() == Some(topic.name.as_str()))
     {
         return Err(Failure::fatal(format!(
             "the backup has the topic {}, which is this cluster's audit topic; restore into a new cluster without \
@@ -125,22 +128,26 @@ fn check_backup_contents(broker: &Broker, request: &api::BeginRestore) -> Result
             topic.name
         )));
     }
-    let level = broker.local_shards.image.load().format_level();
+    let level = service.local_shards.image.load().format_level();
     decode_security_changes(&request.catalog.security)?
         .iter()
         .try_for_each(|change| change.check_level(level))
         .map_err(Failure::fatal)
 }
 
-pub(super) fn check_part_size(broker: &Broker, part_bytes_max: u64) -> Result<(), Failure> {
+pub(super) fn check_part_size(service: &BackupService, part_bytes_max: u64) -> Result<(), Failure> {
     let needed = part_bytes_max.saturating_add(1 << 20).max(2 * api::PAYLOAD_BYTES_MAX as u64);
-    if (broker.config.request_bytes_max as u64) < needed {
+    if (service.config.request_bytes_max as u64) < needed {
         return Err(Failure::fatal(format!("a restore needs socket.request.max.bytes of {needed} or more")));
     }
     Ok(())
 }
 
-fn check_cluster_empty(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
+fn check_cluster_empty(
+    service: &BackupService,
+    image: &Cluster,
+    catalog: &api::Catalog,
+) -> Result<(), Failure> {
     if let Some(other) = image.restoring_backup() {
         return Err(Failure::fatal(format!(
             "the restore of backup {other} into this cluster is unfinished; finish it with --backup {other}, or \
@@ -154,25 +161,25 @@ fn check_cluster_empty(broker: &Broker, image: &Cluster, catalog: &api::Catalog)
     if cluster_id(image) == catalog.cluster_id {
         return Err(Failure::fatal("the backup is of this very cluster; restore into a new one"));
     }
-    any_non_audit_topic(broker, image)
+    any_non_audit_topic(service, image)
         .map_or(Ok(()), |topic| Err(cluster_not_empty_failure(&format!("the topic {topic}"))))
 }
 
 /// Returns the name of any topic except the audit topic, which a new cluster creates by itself.
-fn any_non_audit_topic<'a>(broker: &Broker, image: &'a Cluster) -> Option<&'a str> {
-    image.topics().map(|topic| topic.name.as_str()).find(|name| broker.audit_topic() != Some(*name))
+fn any_non_audit_topic<'a>(service: &BackupService, image: &'a Cluster) -> Option<&'a str> {
+    image.topics().map(|topic| topic.name.as_str()).find(|name| service.audit.audit_topic() != Some(*name))
 }
 
 /// Rejects a resumed restore whose retention differs from the earlier run's. The topics that run created keep their retention, which may
 /// already have deleted records.
 fn check_retention_unchanged(
-    broker: &Broker,
+    service: &BackupService,
     image: &Cluster,
     catalog: &api::Catalog,
 ) -> Result<(), Failure> {
     for topic in &catalog.topics {
         let Some(existing) = image.topic(topic_id(&topic.id)?) else { continue };
-        let effective = retention_configs(&broker.tunables().log.with(&existing.configs));
+        let effective = retention_configs(&service.configs.tunables().log.with(&existing.configs));
         if let Some((key, value)) =
             topic.retention.iter().find(|(key, value)| effective.get(*key) != Some(value))
         {
@@ -192,12 +199,12 @@ fn cluster_not_empty_failure(what: &str) -> Failure {
 
 /// Returns the commands that restore the dynamic configurations that are valid in this cluster, and a note for each skipped one.
 fn dynamic_config_commands(
-    broker: &Broker,
+    service: &BackupService,
     image: &Cluster,
     catalog: &api::Catalog,
 ) -> (Vec<Command>, Vec<String>) {
     let brokers = image.brokers().count().max(1);
-    let rejected = broker.rejected_overrides(&catalog.broker_configs, &Configs::new());
+    let rejected = service.configs.rejected_overrides(&catalog.broker_configs, &Configs::new());
     let check = |owner: &ConfigOwner, name: &str, value: &str| -> Result<(), String> {
         if *owner != ConfigOwner::Brokers {
             return telemetry::check(name, value).map_err(|(_, reason)| reason);
@@ -206,7 +213,7 @@ fn dynamic_config_commands(
         {
             return Err("this cluster has too few brokers".to_owned());
         }
-        (broker.config.check_change)(name, value)?;
+        (service.config.check_change)(name, value)?;
         rejected
             .iter()
             .find(|other| other.name == name)
@@ -232,7 +239,7 @@ fn dynamic_config_commands(
         // The check would reject the dead-letter owner key, which clients may not set. So it is removed here, and added back afterwards.
         let mut configs = configs.clone();
         let dead_letter_owner = configs.remove_entry(DEAD_LETTER_OWNER_KEY);
-        match broker.check_group_config_change(group, ConfigsChange::Replace(configs)) {
+        match service.configs.check_group_config_change(group, ConfigsChange::Replace(configs)) {
             Ok(mut change) => {
                 if let (ConfigsChange::Replace(configs), Some((key, owner))) =
                     (&mut change, dead_letter_owner)
@@ -250,12 +257,12 @@ fn dynamic_config_commands(
 }
 
 /// Advances the cluster's next producer id to at least `next`.
-async fn advance_next_producer_id(broker: &Broker, next: ProducerId) -> Result<(), Failure> {
+async fn advance_next_producer_id(service: &BackupService, next: ProducerId) -> Result<(), Failure> {
     // A new cluster's first producer id is known only after a reservation.
-    submit(broker, vec![Command::ReserveProducerIds { count: 1 }]).await?;
-    let count = next.saturating_sub(broker.local_shards.image.load().next_producer_id());
+    submit(service, vec![Command::ReserveProducerIds { count: 1 }]).await?;
+    let count = next.saturating_sub(service.local_shards.image.load().next_producer_id());
     if count > 0 {
-        submit(broker, vec![Command::ReserveProducerIds { count }]).await?;
+        submit(service, vec![Command::ReserveProducerIds { count }]).await?;
     }
     Ok(())
 }
@@ -266,26 +273,30 @@ pub(super) async fn create_topic(
 ) -> Result<api::RestoreWarnings, Failure> {
     caller.require_restoring(&request.backup)?;
     caller.require(Operation::Create, Resource::Cluster)?;
-    let broker = &caller.broker;
-    let (new, notes) = plan_restored_topic(broker, &request.topic)?;
+    let service = &caller.service;
+    let (new, notes) = plan_restored_topic(service, &request.topic)?;
     let (id, name) = (new.id, new.name.clone());
-    if broker.local_shards.image.load().topic(id).is_some_and(|existing| existing.name != name) {
+    if service.local_shards.image.load().topic(id).is_some_and(|existing| existing.name != name) {
         return Err(Failure::fatal(format!("another topic has the id of {name}")));
     }
-    match broker.create_topic(new).await {
+    match service.controller.create_topic(new).await {
         Ok(()) => caller.audit("topic restored", name.as_str()),
-        Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)) if broker.local_shards.image.load().topic(id).is_some() => {
-        }
+        Err((ErrorCode::TOPIC_ALREADY_EXISTS, _))
+            if service.local_shards.image.load().topic(id).is_some() => {}
         Err((ErrorCode::REQUEST_TIMED_OUT, reason)) => return Err(Failure::retriable(reason)),
         Err((_, reason)) => return Err(Failure::fatal(reason)),
     }
-    reserve_offsets(broker, id, &request.ends).await?;
+    reserve_offsets(service, id, &request.ends).await?;
     Ok(api::RestoreWarnings { notes })
 }
 
 /// Reserves offsets so that the partitions can reach these end offsets. Only in-memory partitions have a limit on their offsets.
-pub(super) async fn reserve_offsets(broker: &Broker, id: TopicId, ends: &[i64]) -> Result<(), Failure> {
-    let (image, mut reserve) = (broker.local_shards.image.load(), Vec::new());
+pub(super) async fn reserve_offsets(
+    service: &BackupService,
+    id: TopicId,
+    ends: &[i64],
+) -> Result<(), Failure> {
+    let (image, mut reserve) = (service.local_shards.image.load(), Vec::new());
     for (index, end) in (0..).zip(ends) {
         let (partition, end) =
             (PartitionId { topic: id, index }, end.saturating_add(OFFSETS_PER_RESERVATION));
@@ -294,19 +305,19 @@ pub(super) async fn reserve_offsets(broker: &Broker, id: TopicId, ends: &[i64]) 
         }
     }
     if !reserve.is_empty() {
-        submit(broker, reserve).await?;
+        submit(service, reserve).await?;
     }
     Ok(())
 }
 
 /// Adapts a backed-up topic to this cluster. Returns the topic to create, and a note for each difference.
 pub(super) fn plan_restored_topic(
-    broker: &Broker,
+    service: &BackupService,
     topic: &api::Topic,
 ) -> Result<(NewTopic, Vec<String>), Failure> {
-    let (name, default) = (&topic.name, broker.config.storage_class);
+    let (name, default) = (&topic.name, service.config.storage_class);
     let (image, mut configs, mut notes) =
-        (broker.local_shards.image.load(), topic.configs.clone(), Vec::new());
+        (service.local_shards.image.load(), topic.configs.clone(), Vec::new());
     // A restored fork shares no records.
     configs.retain(|key, _| ![FORK_OWNER, FORK_ROOT].contains(&key.as_str()));
     if image.format_level() < FormatLevel::OWNERS && configs.remove(EXPORT_OWNER).is_some() {
@@ -320,14 +331,14 @@ pub(super) fn plan_restored_topic(
         configs.remove(STORAGE_CLASS);
     }
     // Pin the source cluster's retention, so that different defaults here don't delete records that it retained.
-    let effective = retention_configs(&broker.tunables().log.with(&configs));
+    let effective = retention_configs(&service.configs.tunables().log.with(&configs));
     for (key, value) in &topic.retention {
         if effective.get(key) != Some(value) {
             notes.push(format!("topic {name} now sets {key}={value}: this cluster has another default"));
             configs.insert(key.clone(), value.clone());
         }
     }
-    let new = broker.plan_topic(name, topic.partitions, configs, default);
+    let new = service.controller.plan_topic(name, topic.partitions, configs, default);
     let new =
         new.map_err(|(_, reason)| Failure::fatal(format!("topic {name} can't be restored: {reason}")))?;
     Ok((NewTopic { id: topic_id(&topic.id)?, ..new }, notes))
@@ -337,8 +348,8 @@ pub(super) async fn finish(
     caller: &Caller,
     request: api::FinishRestore,
 ) -> Result<api::RestoreWarnings, Failure> {
-    let broker = &caller.broker;
-    let image = broker.local_shards.image.load();
+    let service = &caller.service;
+    let image = service.local_shards.image.load();
     if image.restoring_backup().is_none() && image.restored_backup() == Some(request.backup.as_str()) {
         return Ok(api::RestoreWarnings::default());
     }
@@ -361,14 +372,14 @@ pub(super) async fn finish(
         .map(|chunk| Command::AlterSecurity(chunk.to_vec()))
         .collect();
     commands.push(Command::set_restored(&request.backup));
-    submit(broker, commands).await?;
+    submit(service, commands).await?;
     caller.audit("restore finished, with users, ACLs and quotas", &request.backup);
 
     let mut notes: Vec<_> = existing_users
         .iter()
         .map(|user| format!("user {user} keeps the password that it has in this cluster"))
         .collect();
-    if has_acls && !broker.authorizer.has_acls() {
+    if has_acls && !service.access.authorizer.has_acls() {
         notes.push("the restored ACLs have no effect: this cluster does not authorize clients".to_owned());
     }
     if !caller.may(Operation::Alter, Resource::Cluster) {
@@ -397,8 +408,8 @@ fn decode_security_changes(encoded: &[Vec<u8>]) -> Result<Vec<SecurityChange>, F
 }
 
 /// Submits commands to shard 0, and waits until the other brokers have the changes.
-pub(super) async fn submit(broker: &Broker, commands: Vec<Command>) -> Result<(), Failure> {
-    let cluster = broker.local_shards.cluster().map_err(Failure::retriable)?;
+pub(super) async fn submit(service: &BackupService, commands: Vec<Command>) -> Result<(), Failure> {
+    let cluster = service.local_shards.cluster().map_err(Failure::retriable)?;
     for reply in cluster.submit(commands, Ack::Durable).await.map_err(Failure::retriable)? {
         match reply {
             Reply::Done | Reply::ProducerIds(_) | Reply::Configured(Ok(())) => {}
@@ -406,6 +417,6 @@ pub(super) async fn submit(broker: &Broker, commands: Vec<Command>) -> Result<()
             other => return Err(Failure::fatal(format!("the controller refused a change: {other:?}"))),
         }
     }
-    broker.followers.await_propagation(cluster.durable()).await;
+    service.metadata.followers.await_propagation(cluster.durable()).await;
     Ok(())
 }

@@ -9,7 +9,7 @@ use klamm_model::{FormatLevel, Offset, PartitionId, TopicId};
 use klamm_protocol::ErrorCode;
 
 use super::topic_id;
-use crate::Broker;
+use crate::BackupService;
 
 /// A record in the group shard's journal is full once its partitions and ranges together reach this number.
 const RANGES_PER_RECORD_MAX: usize = 16_384;
@@ -35,17 +35,21 @@ fn export_share_partition(index: i32, window: &DeliveryWindow) -> api::SharePart
 }
 
 /// Rejects a cluster whose format level does not support share groups. Without its offsets, a group would skip its unconsumed records.
-pub(super) fn check_level(broker: &Broker) -> Result<(), Failure> {
-    let level = broker.local_shards.image.load().format_level();
+pub(super) fn check_level(service: &BackupService) -> Result<(), Failure> {
+    let level = service.local_shards.image.load().format_level();
     level.require(FormatLevel::SHARE_GROUPS, "a backup with share groups").map_err(Failure::fatal)
 }
 
-pub(super) async fn import(broker: &Broker, group: &str, topics: &[api::ShareTopic]) -> Result<(), Failure> {
-    check_level(broker)?;
-    let all = positions(broker, group, topics)?;
+pub(super) async fn import(
+    service: &BackupService,
+    group: &str,
+    topics: &[api::ShareTopic],
+) -> Result<(), Failure> {
+    check_level(service)?;
+    let all = positions(service, group, topics)?;
     for batch in split_into_journal_records(all) {
         if let Err((code, reason)) =
-            broker.call_share_coordinator(group, ShareOperation::SetOffsets(batch)).await
+            service.shares.call_share_coordinator(group, ShareOperation::SetOffsets(batch)).await
         {
             // A member that joined just before the restore is removed once its session expires, so a retry can succeed.
             let retriable = [
@@ -61,11 +65,11 @@ pub(super) async fn import(broker: &Broker, group: &str, topics: &[api::ShareTop
 }
 
 fn positions(
-    broker: &Broker,
+    service: &BackupService,
     group: &str,
     topics: &[api::ShareTopic],
 ) -> Result<Vec<PartitionProgress>, Failure> {
-    let (image, mut all) = (broker.local_shards.image.load(), Vec::new());
+    let (image, mut all) = (service.local_shards.image.load(), Vec::new());
     for topic in topics {
         for partition in &topic.partitions {
             let id = PartitionId { topic: topic_id(&topic.topic_id)?, index: partition.index };

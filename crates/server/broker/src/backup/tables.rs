@@ -8,7 +8,7 @@ use bytes::Bytes;
 use klamm_backup_api::{self as api, Failure};
 
 use super::Caller;
-use crate::{Broker, Operation, Resource};
+use crate::{BackupService, Operation, Resource};
 
 /// The folder that holds the catalog's entries.
 pub(super) const CATALOG_FOLDER: &str = "_catalog";
@@ -29,19 +29,14 @@ pub trait TableStore: Send + Sync {
     async fn write(&self, path: &str, chunk: u32, chunks: u32, bytes: Bytes) -> Result<(), TableStoreError>;
 }
 
-impl Broker {
-    /// Sets the store of SQL's tables, or None if there is none. Backups and restores fail with a retriable error until this is called.
-    pub fn set_table_store(&self, store: Option<Arc<dyn TableStore>>) {
-        let _ = self.table_store.set(store);
-    }
-
+impl BackupService {
     pub(super) fn table_store(&self) -> Result<Option<Arc<dyn TableStore>>, Failure> {
-        self.table_store.get().cloned().ok_or_else(|| Failure::retriable("the broker is starting"))
+        self.process.table_store().map_err(|error| Failure::retriable(error.to_string()))
     }
 }
 
-pub(super) fn store(broker: &Broker) -> Result<Arc<dyn TableStore>, Failure> {
-    broker.table_store()?.ok_or_else(|| {
+pub(super) fn store(service: &BackupService) -> Result<Arc<dyn TableStore>, Failure> {
+    service.table_store()?.ok_or_else(|| {
         Failure::fatal(
             "the backup has SQL tables or views, and this cluster has no store for them: start it with SQL and \
              sql.store, or pass --without-sql",
@@ -59,8 +54,8 @@ pub(super) fn table_name_in_path(path: &str) -> Result<&str, Failure> {
     name.ok_or_else(|| Failure::fatal(format!("{} is no file of a SQL table", path.escape_debug())))
 }
 
-pub(super) async fn list(broker: &Broker, request: api::ListFiles) -> Result<api::Files, Failure> {
-    let store = store(broker)?;
+pub(super) async fn list(service: &BackupService, request: api::ListFiles) -> Result<api::Files, Failure> {
+    let store = store(service)?;
     let listed = store.list(&request.folder).await.map_err(Failure::fatal)?;
     let files = listed.into_iter().map(|(path, bytes, modified_ms)| api::File { path, bytes, modified_ms });
     Ok(api::Files { files: files.collect() })
@@ -68,7 +63,7 @@ pub(super) async fn list(broker: &Broker, request: api::ListFiles) -> Result<api
 
 pub(super) async fn read(caller: &Caller, request: api::ReadFile) -> Result<Option<Bytes>, Failure> {
     caller.require(Operation::Read, Resource::Topic(table_name_in_path(&request.path)?))?;
-    let store = store(&caller.broker)?;
+    let store = store(&caller.service)?;
     let end = request.position.saturating_add(request.bytes.min(api::PAYLOAD_BYTES_MAX as u64));
     store.read(&request.path, request.position..end).await.map_err(Failure::fatal)
 }
@@ -84,7 +79,7 @@ pub(super) async fn write(
     if request.chunk >= request.chunks {
         return Err(Failure::fatal("a chunk lies beyond the end of its file"));
     }
-    let store = store(&caller.broker)?;
+    let store = store(&caller.service)?;
     store.write(&request.path, request.chunk, request.chunks, bytes).await.map_err(Failure::fatal)?;
     if request.path.split('/').next() == Some(CATALOG_FOLDER) {
         caller.audit("SQL catalog entry restored", table);

@@ -13,7 +13,7 @@ use super::{
     restore::{check_part_size, plan_restored_topic, reserve_offsets, submit},
     topic_id,
 };
-use crate::{Broker, Operation, Resource, request::restoring};
+use crate::{BackupService, Operation, Resource, request::restoring};
 
 /// The maximum length of a restore's name, in bytes.
 const RESTORE_NAME_BYTES_MAX: usize = 512;
@@ -22,14 +22,14 @@ pub(super) async fn create_closed_topic(
     caller: &Caller,
     request: api::CreateClosedTopic,
 ) -> Result<api::ClosedTopic, Failure> {
-    let (broker, name) = (&caller.broker, &request.topic.name);
+    let (service, name) = (&caller.service, &request.topic.name);
     caller.require(Operation::Alter, Resource::Cluster)?;
     caller.require(Operation::Write, Resource::Topic(name))?;
     if !caller.may(Operation::Create, Resource::Cluster) {
         caller.require(Operation::Create, Resource::Topic(name))?;
     }
-    require_controller(broker).await?;
-    if let Some(reason) = restoring::unfinished_restore_message(broker) {
+    require_controller(service).await?;
+    if let Some(reason) = restoring::unfinished_restore_message(&service.requests) {
         return Err(Failure::fatal(reason));
     }
     if !(1..=RESTORE_NAME_BYTES_MAX).contains(&request.restore.len())
@@ -37,15 +37,16 @@ pub(super) async fn create_closed_topic(
     {
         return Err(Failure::fatal("the backup's id is malformed"));
     }
-    check_part_size(broker, request.part_bytes_max)?;
-    let (new, notes) = plan_restored_topic(broker, &request.topic)?;
-    let id = match topic_from_earlier_run(broker, &request)? {
+    check_part_size(service, request.part_bytes_max)?;
+    let (new, notes) = plan_restored_topic(service, &request.topic)?;
+    let id = match topic_from_earlier_run(service, &request)? {
         Some(id) => id,
         None => {
-            let id = TopicId(broker.env.entropy.bytes16());
-            broker
+            let id = TopicId(service.env.entropy.bytes16());
+            service
+                .controller
                 .check_name_not_reserved(&new.name)
-                .and(broker.check_name_available(&new.name))
+                .and(service.controller.check_name_available(&new.name))
                 .map_err(|(_, reason)| Failure::fatal(reason))?;
             if !request.validate_only {
                 submit_closed_topic(caller, NewTopic { id, ..new }, &request.restore).await?;
@@ -54,14 +55,14 @@ pub(super) async fn create_closed_topic(
         }
     };
     if !request.validate_only {
-        reserve_offsets(broker, id, &request.ends).await?;
+        reserve_offsets(service, id, &request.ends).await?;
     }
     Ok(api::ClosedTopic { id: id.0.to_vec(), notes })
 }
 
 /// Confirms that this broker is still the controller, so that its metadata is current.
-async fn require_controller(broker: &Broker) -> Result<(), Failure> {
-    broker
+async fn require_controller(service: &BackupService) -> Result<(), Failure> {
+    service
         .local_shards
         .cluster()
         .map_err(Failure::retriable)?
@@ -73,10 +74,10 @@ async fn require_controller(broker: &Broker) -> Result<(), Failure> {
 
 /// Returns the id of the topic if an earlier run of this restore created it. Any other topic with that name is an error.
 fn topic_from_earlier_run(
-    broker: &Broker,
+    service: &BackupService,
     request: &api::CreateClosedTopic,
 ) -> Result<Option<TopicId>, Failure> {
-    let (image, name) = (broker.local_shards.image.load(), &request.topic.name);
+    let (image, name) = (service.local_shards.image.load(), &request.topic.name);
     let Some(topic) = image.topic_named(name) else { return Ok(None) };
     match image.restoring_topic(topic.id) {
         Some(restore) if restore == request.restore => Ok(Some(topic.id)),
@@ -90,9 +91,9 @@ fn topic_from_earlier_run(
 }
 
 async fn submit_closed_topic(caller: &Caller, new: NewTopic, restore: &str) -> Result<(), Failure> {
-    let (broker, name) = (&caller.broker, new.name.clone());
-    submit(broker, vec![Command::mark_topic_restoring(new.id, restore)]).await?;
-    match broker.create_topic(new).await {
+    let (service, name) = (&caller.service, new.name.clone());
+    submit(service, vec![Command::mark_topic_restoring(new.id, restore)]).await?;
+    match service.controller.create_topic(new).await {
         Ok(()) => {
             caller.audit("topic restore begun", name.as_str());
             Ok(())
@@ -109,10 +110,10 @@ pub(super) async fn open_restored_topics(
     caller: &Caller,
     request: api::OpenTopics,
 ) -> Result<api::RestoreWarnings, Failure> {
-    let broker = &caller.broker;
+    let service = &caller.service;
     caller.require(Operation::Alter, Resource::Cluster)?;
-    require_controller(broker).await?;
-    let (image, mut ids, mut names) = (broker.local_shards.image.load(), Vec::new(), Vec::new());
+    require_controller(service).await?;
+    let (image, mut ids, mut names) = (service.local_shards.image.load(), Vec::new(), Vec::new());
     for id in &request.ids {
         let topic = image
             .topic(topic_id(id)?)
@@ -121,7 +122,7 @@ pub(super) async fn open_restored_topics(
         ids.push(topic.id);
         names.push(topic.name.as_str());
     }
-    submit(broker, vec![image.unmark_restoring_topics(&ids)]).await?;
+    submit(service, vec![image.unmark_restoring_topics(&ids)]).await?;
     names.into_iter().for_each(|name| caller.audit("topic restored", name));
     Ok(api::RestoreWarnings::default())
 }

@@ -14,7 +14,7 @@ use klamm_shard::{Ack, ShardError};
 use tokio::time::timeout;
 
 use crate::{
-    Broker,
+    ControllerService,
     cluster::topics::{MAY_BE_CREATED, TopicError, create_reply_to_result},
     request::errors,
 };
@@ -33,7 +33,7 @@ pub(crate) struct ManualAssignment {
     pub(crate) pins: BTreeMap<ShardId, BrokerId>,
 }
 
-impl Broker {
+impl ControllerService {
     /// Chooses a shard for each validated replica list. For storage on the brokers' own disks, it adds a shard for each leader that has no
     /// eligible one.
     pub(crate) async fn choose_shards_for_replicas(
@@ -92,7 +92,7 @@ impl Broker {
         );
         if cluster.submit(commands, Ack::Durable).await.is_ok() {
             self.await_pinned_leaders(&pins).await;
-            self.followers.await_propagation(cluster.durable()).await;
+            self.metadata.followers.await_propagation(cluster.durable()).await;
         }
     }
 

@@ -16,10 +16,11 @@ use klamm_protocol::{ErrorCode, alter_partition_reassignments::ReassignableTopic
 use klamm_shard::Ack;
 
 use crate::{
+    AdminService,
     cluster::{mover, topics::TopicError},
     observability::audit,
     request::client_id::is_klamm_client,
-    request::{context::Incoming, errors},
+    request::{context::Routed, errors},
 };
 
 /// A validated change of a topic's replication factor.
@@ -35,13 +36,13 @@ impl<'a> FactorChange<'a> {
     /// Returns the change of the factor that a reassignment implies, or None if the factor stays. Such a change affects the whole topic, so
     /// an error applies to all of its requested partitions.
     pub(crate) fn plan(
-        incoming: &Incoming,
+        incoming: &Routed<'_, AdminService>,
         image: &Cluster,
         topic: &'a Topic,
         requested: &ReassignableTopic<'_>,
         is_allowed: bool,
     ) -> Result<Option<Self>, TopicError> {
-        if !incoming.broker.supports_replication_factor(topic.class) {
+        if !incoming.service.controller.supports_replication_factor(topic.class) {
             return Ok(None);
         }
         let (name, current) = (&topic.name, topic.pool().replicas);
@@ -49,7 +50,7 @@ impl<'a> FactorChange<'a> {
         for partition in &requested.partitions {
             let (index, list) = (partition.partition_index, partition.replicas.as_deref());
             let checked = match topic.has_partition(index) {
-                true => list.map_or(Ok(()), |list| incoming.broker.check_assignment(list)),
+                true => list.map_or(Ok(()), |list| incoming.service.controller.check_assignment(list)),
                 false => Err((
                     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                     format!("Unable to find partition {name}:{index}."),
@@ -88,13 +89,14 @@ impl<'a> FactorChange<'a> {
 
     /// Stores the new factor, and starts moving each partition to a shard of its requested leader. The controller chooses the shards of the
     /// partitions without a list, and of all others if this broker fails in between.
-    pub(crate) async fn apply(self, incoming: &Incoming) -> Result<(), TopicError> {
-        let (broker, Self { topic, replicas, lists }) = (&incoming.broker, self);
+    pub(crate) async fn apply(self, incoming: &Routed<'_, AdminService>) -> Result<(), TopicError> {
+        let (service, Self { topic, replicas, lists }) = (&incoming.service, self);
         let failed =
             |error| (errors::shard_error_code(&error), "it may have been reassigned; try again".to_owned());
-        let cluster = broker.local_shards.cluster().map_err(failed)?;
+        let cluster = service.local_shards.cluster().map_err(failed)?;
         let pool = Pool { class: topic.class, replicas };
-        let assignment = broker
+        let assignment = service
+            .controller
             .choose_shards_for_replicas(pool, lists.values().cloned().collect())
             .await
             .map_err(failed)?;
@@ -130,9 +132,9 @@ impl<'a> FactorChange<'a> {
         audit::topic_configs_changed(incoming, topic);
         audit::partitions_reassigned(incoming, topic, topic.partitions.len());
         // If placing the other partitions fails here, the mover does it later.
-        let _ = mover::choose_move_targets(&cluster, &broker.local_shards.image).await;
-        broker.wake_controller_tasks();
-        broker.followers.await_propagation(cluster.durable()).await;
+        let _ = mover::choose_move_targets(&cluster, &service.local_shards.image).await;
+        service.controller.wake_controller_tasks();
+        service.metadata.followers.await_propagation(cluster.durable()).await;
         Ok(())
     }
 }
@@ -140,7 +142,7 @@ impl<'a> FactorChange<'a> {
 /// Returns the factor that one partition's replica list asks for, or None if that is the topic's factor. A missing list cancels the
 /// partition's move, and so asks for the factor of the shard that the partition is still in.
 fn requested_factor(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     image: &Cluster,
     topic: &Topic,
     index: usize,

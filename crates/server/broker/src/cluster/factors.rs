@@ -10,7 +10,7 @@ use klamm_protocol::ErrorCode;
 use klamm_shard::{Ack, ShardError};
 
 use crate::{
-    Broker,
+    ControllerService,
     cluster::topics::{TopicError, inconsistent_replica_list},
     request::client_id::{ClientId, is_klamm_client},
 };
@@ -23,7 +23,7 @@ fn matches_factor(image: &Cluster, topic: &Topic, index: usize, length: usize) -
         || (image.pool_of(shard) == Some(pool) && image.replicas(shard).len() == length)
 }
 
-impl Broker {
+impl ControllerService {
     /// Whether topics of this storage class can choose their replication factor.
     pub(crate) fn supports_replication_factor(&self, class: StorageClass) -> bool {
         class.has_replicas()
@@ -38,7 +38,7 @@ impl Broker {
         {
             return;
         }
-        let default = usize::try_from(self.tunables().replication_factor_default).unwrap_or_default();
+        let default = usize::try_from(self.configs.tunables().replication_factor_default).unwrap_or_default();
         match Pool::replicas_for(requested.unwrap_or(default.max(ShardId::REPLICAS_DEFAULT))) {
             ShardId::REPLICAS_DEFAULT => new.configs.remove(REPLICATION_FACTOR),
             replicas => new.configs.insert(REPLICATION_FACTOR.to_owned(), replicas.to_string()),

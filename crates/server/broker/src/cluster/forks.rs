@@ -18,7 +18,7 @@ use klamm_model::{PartitionId, StorageClass};
 use klamm_protocol::ErrorCode;
 
 use crate::{
-    Broker,
+    AdminService,
     auth::authorizer::Operation,
     cluster::{
         calls::ForkPoint,
@@ -93,14 +93,20 @@ impl Fork {
     }
 }
 
-impl Broker {
+impl AdminService {
     /// Creates a topic that starts with the records of another one.
     pub(crate) async fn fork_topic(self: &Arc<Self>, fork: &Fork, new: NewTopic) -> Result<(), TopicError> {
-        self.check_name_available(&new.name)?;
-        self.admit_fork(&fork.source, new.name.as_str()).await.map_err(|error| self.refuse_state(&error))?;
+        self.controller.check_name_available(&new.name)?;
+        self.limits
+            .admit_fork(&fork.source, new.name.as_str())
+            .await
+            .map_err(|error| self.limits.refuse_state(&error))?;
         let mut cuts = Vec::with_capacity(fork.source.partitions.len());
         for index in 0..fork.source.partitions.len() as i32 {
-            let cut = self.find_fork_boundary(PartitionId { topic: fork.source.id, index }, fork.until).await;
+            let cut = self
+                .metadata
+                .find_fork_boundary(PartitionId { topic: fork.source.id, index }, fork.until)
+                .await;
             cuts.push(cut.map_err(|code| {
                 (code, format!("partition {index} of topic '{}' can't be read", fork.source.name))
             })?);
@@ -109,19 +115,21 @@ impl Broker {
         let end_offsets = cuts.iter().map(|cut| cut.end).collect();
         let failed = || errors::timed_out(MAY_BE_CREATED);
         let reply = self
+            .controller
             .change_topic(id, Command::ForkTopic { source, new, end_offsets })
             .await
             .map_err(|error| error.or_timed_out(MAY_BE_CREATED))?;
         create_reply_to_result(&name, reply)?;
         for (index, cut) in (0..).zip(cuts) {
             if let Some(batch) = cut.partial_batch {
-                self.append_internal_batch(PartitionId { topic: id, index }, batch)
+                self.produce
+                    .append_internal_batch(PartitionId { topic: id, index }, batch)
                     .await
                     .map_err(|_| failed())?;
             }
         }
         // The fork's storage class may differ from its source's, so the mover may have to move its partitions.
-        self.wake_controller_tasks();
+        self.controller.wake_controller_tasks();
         Ok(())
     }
 }

@@ -65,7 +65,7 @@ pub(crate) async fn send(incoming: &Incoming, requests: Vec<(BrokerId, Bytes)>) 
 }
 
 async fn send_one(incoming: &Incoming, leader: BrokerId, frame: Bytes) -> Option<Vec<u8>> {
-    let local_shards = &incoming.broker.local_shards;
+    let local_shards = &incoming.requests.local_shards;
     let request = ForwardedRequest {
         principal: incoming.principal.clone(),
         listener: incoming.endpoint.listener.name.clone(),

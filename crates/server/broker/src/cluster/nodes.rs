@@ -9,7 +9,7 @@ use klamm_shard::ShardState;
 use tokio::time::timeout;
 
 use crate::{
-    Broker,
+    MetadataService,
     request::{
         client_id::{ClientId, is_klamm_client},
         context::Incoming,
@@ -91,12 +91,12 @@ impl<'a> LeaderHints<'a> {
     /// Waits briefly if a partition failed with `NOT_LEADER_OR_FOLLOWER` and its shard is being transferred between brokers. A client that
     /// gets the new leader in the response switches at once. Otherwise it would poll for metadata, with a growing backoff.
     pub(crate) async fn await_leaders(&self, errors: impl Iterator<Item = (ErrorCode, &str, Uuid, i32)>) {
-        let broker = &self.incoming.broker;
-        if broker.local_shards.peers().is_none() {
+        let service = &self.incoming.requests.metadata;
+        if service.local_shards.peers().is_none() {
             return;
         }
         let shard = |(_, name, id, index): (_, &str, _, i32)| {
-            Some(broker.topic(name, id).ok()?.partitions.get(usize::try_from(index).ok()?)?.shard)
+            Some(service.topic(name, id).ok()?.partitions.get(usize::try_from(index).ok()?)?.shard)
         };
         let not_leader = errors.filter(|(error, ..)| *error == ErrorCode::NOT_LEADER_OR_FOLLOWER);
         let shards: BTreeSet<ShardId> = not_leader.filter_map(shard).collect();
@@ -104,10 +104,10 @@ impl<'a> LeaderHints<'a> {
             return;
         }
         let has_leader = |shard: &ShardId| {
-            let owner = broker.local_shards.image.load().owner(*shard);
-            broker.local_shards.serves(*shard) || owner.is_some_and(|(owner, _)| owner != broker.config.id)
+            let owner = service.local_shards.image.load().owner(*shard);
+            service.local_shards.serves(*shard) || owner.is_some_and(|(owner, _)| owner != service.config.id)
         };
-        let mut changes = broker.local_shards.image.changes();
+        let mut changes = service.local_shards.image.changes();
         let settled = async { while !shards.iter().all(has_leader) && changes.changed().await.is_ok() {} };
         let _ = self.incoming.wait_for(timeout(LEADER_WAIT_MAX, settled)).await;
     }
@@ -120,15 +120,15 @@ impl<'a> LeaderHints<'a> {
         topic: Uuid,
         index: i32,
     ) -> Option<(i32, i32)> {
-        let broker = &self.incoming.broker;
-        if !LEADER_CHANGED_ERRORS.contains(&error) || broker.local_shards.peers().is_none() {
+        let service = &self.incoming.requests.metadata;
+        if !LEADER_CHANGED_ERRORS.contains(&error) || service.local_shards.peers().is_none() {
             return None;
         }
-        let topic = broker.topic(name, topic).ok()?;
+        let topic = service.topic(name, topic).ok()?;
         let location = topic.partitions.get(usize::try_from(index).ok()?)?;
         let (leader, epoch) =
             self.incoming.leadership(PartitionId { topic: topic.id, index }, location).leader?;
-        (leader != broker.config.id).then(|| {
+        (leader != service.config.id).then(|| {
             self.leaders.insert(leader);
             (leader, epoch.leader_epoch())
         })
@@ -139,13 +139,13 @@ impl<'a> LeaderHints<'a> {
         let nodes = if self.leaders.is_empty() {
             Vec::new()
         } else {
-            self.incoming.broker.nodes(&self.incoming.endpoint)
+            self.incoming.requests.metadata.nodes(&self.incoming.endpoint)
         };
         nodes.into_iter().filter(move |node| self.leaders.contains(&node.id))
     }
 }
 
-impl Broker {
+impl MetadataService {
     /// Returns all live brokers. If this broker is the only one, it is listed with the address that the client connected to.
     pub(crate) fn nodes(&self, endpoint: &Endpoint) -> Vec<Node> {
         let image = self.local_shards.image.load();
@@ -205,7 +205,8 @@ impl Broker {
     /// listing them all would make Metadata grow with brokers times partitions. With read replicas, all are listed, because Java's consumer
     /// fetches only from listed followers.
     fn shared_store_replicas(&self, image: &Cluster, leader: Option<BrokerId>) -> Vec<BrokerId> {
-        let limit = if self.read_replicas.is_enabled() { usize::MAX } else { LARGE_CLUSTER_BROKERS_MIN };
+        let limit =
+            if self.replicas.read_replicas.is_enabled() { usize::MAX } else { LARGE_CLUSTER_BROKERS_MIN };
         let mut live: Vec<BrokerId> = image.live_brokers_from(leader.unwrap_or(0)).take(limit).collect();
         if live.len() == limit {
             return live[..LARGE_CLUSTER_LISTED_REPLICAS].to_vec();

@@ -19,7 +19,7 @@ use klamm_shard::{Ack, ShardError, ShardState};
 use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
-    Broker, LocalShards,
+    ControllerService, LocalShards,
     cluster::effects::{EffectError, check_not_full, create_partition_commands},
     produce::producer_ids::ProducerIds,
     request::errors,
@@ -47,7 +47,7 @@ fn is_deferrable_cleanup(image: &Cluster, effect: &Effect) -> bool {
     frees_space && effect.shard.is_homed() && image.lacks_quorum(effect.shard)
 }
 
-/// The reason why [`Broker::change_topic`] has no reply.
+/// The reason why [`ControllerService::change_topic`] has no reply.
 #[derive(Debug, PartialEq)]
 pub(crate) enum TopicChangeError {
     /// A limit has refused the change, with this error for the client.
@@ -389,7 +389,7 @@ impl OutboxWorker {
     }
 }
 
-impl Broker {
+impl ControllerService {
     /// Submits a command that changes a topic, and waits until its effects are delivered and the other brokers have the change. The work
     /// continues even if the caller is canceled.
     pub(crate) async fn change_topic(
@@ -398,12 +398,13 @@ impl Broker {
         command: Command,
     ) -> Result<Reply, TopicChangeError> {
         let claim = self
+            .limits
             .admit_topic_change(&command)
-            .map_err(|error| TopicChangeError::Refused(self.refuse_state(&error)))?;
-        let broker = Arc::clone(self);
+            .map_err(|error| TopicChangeError::Refused(self.limits.refuse_state(&error)))?;
+        let service = Arc::clone(self);
         let change = tokio::spawn(async move {
             let _claim = claim;
-            let (cluster, tasks) = (broker.local_shards.cluster()?, broker.controller_tasks()?);
+            let (cluster, tasks) = (service.local_shards.cluster()?, service.controller_tasks()?);
             let reply = match cluster.submit_one(command).await {
                 Ok(reply) => reply,
                 Err(error) => {
@@ -415,8 +416,8 @@ impl Broker {
                     return Err(error);
                 }
             };
-            tasks.outbox.await_delivery(&broker.local_shards.image.load(), topic).await?;
-            broker.followers.await_propagation(cluster.durable()).await;
+            tasks.outbox.await_delivery(&service.local_shards.image.load(), topic).await?;
+            service.metadata.followers.await_propagation(cluster.durable()).await;
             Ok(reply)
         });
         change.await.unwrap_or(Err(ShardError::NotServing)).map_err(TopicChangeError::Shard)

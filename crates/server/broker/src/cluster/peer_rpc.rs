@@ -203,16 +203,20 @@ impl Broker {
                 serve(calls::ReadBatches, input, |request| local_shards.handle_read_batches(request)).await
             }
             Kind::FindForkCut => {
-                serve(calls::FindForkCut, input, |request| self.handle_find_fork_boundary(request)).await
+                serve(calls::FindForkCut, input, |request| self.metadata.handle_find_fork_boundary(request))
+                    .await
             }
             Kind::AppendBatch => {
-                serve(calls::AppendBatch, input, |request| self.handle_append_batch(request)).await
+                serve(calls::AppendBatch, input, |request| self.produce.handle_append_batch(request)).await
             }
             Kind::ReserveOffsets => {
                 serve(calls::ReserveOffsets, input, |id| self.handle_reserve_offsets(id)).await
             }
             Kind::JoinTransaction => {
-                serve(calls::JoinTransaction, input, |request| self.serve_join_transaction(request)).await
+                serve(calls::JoinTransaction, input, |request| {
+                    self.coordinators.serve_join_transaction(request)
+                })
+                .await
             }
             Kind::EndTransaction => {
                 serve(calls::EndTransaction, input, |endings| local_shards.serve_end_transaction(endings))
@@ -232,64 +236,78 @@ impl Broker {
                 .await
             }
             Kind::StartReadReplica => {
-                serve(calls::StartReadReplica, input, |follow| ready(self.handle_start_read_replica(follow)))
-                    .await
+                serve(calls::StartReadReplica, input, |follow| {
+                    ready(self.replicas.handle_start_read_replica(follow))
+                })
+                .await
             }
             Kind::PollDurable => {
-                serve(calls::PollDurable, input, |poll| self.handle_replica_poll(poll)).await
+                serve(calls::PollDurable, input, |poll| self.fetch.handle_replica_poll(poll)).await
             }
             Kind::DeliverShares => {
-                serve(calls::DeliverShares, input, |delivery| self.handle_deliver_shares(delivery)).await
+                serve(calls::DeliverShares, input, |delivery| self.shares.handle_deliver_shares(delivery))
+                    .await
             }
             Kind::GetLogRanges => {
-                serve(calls::GetLogRanges, input, |ids| ready(Ok(self.handle_log_ranges(ids)))).await
+                serve(calls::GetLogRanges, input, |ids| ready(Ok(self.shares.handle_log_ranges(ids)))).await
             }
             Kind::SubmitToRegistry => {
                 serve(calls::SubmitToRegistry, input, |command| {
-                    Box::pin(self.handle_registry_submit(command))
+                    Box::pin(self.registry.handle_registry_submit(command))
                 })
                 .await
             }
             Kind::GetRegistryRevision => {
-                serve(calls::GetRegistryRevision, input, |()| Box::pin(self.handle_registry_revision())).await
+                serve(calls::GetRegistryRevision, input, |()| {
+                    Box::pin(self.registry.handle_registry_revision())
+                })
+                .await
             }
             Kind::EndSession => {
-                serve(calls::EndSession, input, |change| Box::pin(self.handle_end_session(change))).await
+                serve(calls::EndSession, input, |change| Box::pin(self.access.handle_end_session(change)))
+                    .await
             }
             Kind::ReadCounters => {
                 serve(calls::ReadCounters, input, |()| {
-                    Box::pin(async { Ok(self.handle_read_counters().await) })
+                    Box::pin(async { Ok(self.monitoring.handle_read_counters().await) })
                 })
                 .await
             }
             Kind::AppendStaged => {
-                serve(calls::AppendStaged, input, |reference| Box::pin(self.handle_append_staged(reference)))
-                    .await
+                serve(calls::AppendStaged, input, |reference| {
+                    Box::pin(self.produce.handle_append_staged(reference))
+                })
+                .await
             }
             Kind::CopyDeadLetters => {
                 serve(calls::CopyDeadLetters, input, |request| {
-                    Box::pin(self.handle_copy_dead_letters(request))
+                    Box::pin(self.shares.handle_copy_dead_letters(request))
                 })
                 .await
             }
             Kind::DescribeShareLogs => {
                 serve(calls::DescribeShareLogs, input, |request| {
-                    Box::pin(self.handle_describe_share_logs(request))
+                    Box::pin(self.shares.handle_describe_share_logs(request))
                 })
                 .await
             }
             Kind::ReadShareOffer => {
-                serve(calls::ReadShareOffer, input, |request| Box::pin(self.handle_read_share_offer(request)))
-                    .await
+                serve(calls::ReadShareOffer, input, |request| {
+                    Box::pin(self.shares.handle_read_share_offer(request))
+                })
+                .await
             }
             Kind::MeasureNames => {
                 serve(calls::MeasureNames, input, |names| {
-                    ready(Ok(klamm_peer::Repeated(self.measure_names(&names.0))))
+                    ready(Ok(klamm_peer::Repeated(self.limits.measure_names(&names.0))))
                 })
                 .await
             }
             Kind::CopyHistory => {
-                serve(calls::CopyHistory, input, |age_ms| ready(Ok(self.handle_copy_history(age_ms)))).await
+                serve(calls::CopyHistory, input, |age_ms| {
+                    ready(Ok(self.monitoring.handle_copy_history(age_ms)))
+                })
+                .await
             }
         }
     }
@@ -310,7 +328,7 @@ impl Broker {
     }
 
     async fn handle_reserve_producer_ids(&self) -> Result<ProducerId, Refusal> {
-        self.reserve_producer_ids().await.map_err(|code| Refusal::new(code.text()))
+        self.controller.reserve_producer_ids().await.map_err(|code| Refusal::new(code.text()))
     }
 
     async fn handle_reserve_offsets(&self, id: PartitionId) -> Result<Offset, Refusal> {

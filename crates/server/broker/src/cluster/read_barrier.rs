@@ -12,7 +12,7 @@ use klamm_cluster::Command;
 use klamm_shard::ShardError;
 use tokio::{sync::Mutex, time::timeout};
 
-use crate::Broker;
+use crate::MetadataService;
 
 /// How long a write to shard 0 confirms ownership. Another broker watches shard 0 for longer than this before it takes shards over.
 const OWNERSHIP_LEASE: Duration = Duration::from_millis(1500);
@@ -31,17 +31,17 @@ impl ReadBarrier {
     ///
     /// # Errors
     /// If another broker may own them.
-    pub(crate) async fn confirm_shard_ownership(&self, broker: &Broker) -> Result<(), ShardError> {
-        let local_shards = &broker.local_shards;
-        let Ok(cluster) = local_shards.cluster() else { return confirm_by_writing_each_shard(broker).await };
+    pub(crate) async fn confirm_shard_ownership(&self, service: &MetadataService) -> Result<(), ShardError> {
+        let local_shards = &service.local_shards;
+        let Ok(cluster) = local_shards.cluster() else { return confirm_by_writing_each_shard(service).await };
         if local_shards.peers().is_none() {
             return Ok(());
         }
-        if !is_only_live_broker(broker) {
-            return confirm_by_writing_each_shard(broker).await;
+        if !is_only_live_broker(service) {
+            return confirm_by_writing_each_shard(service).await;
         }
         let mut proven_at = self.0.lock().await;
-        let now = broker.env.clock.monotonic();
+        let now = service.env.clock.monotonic();
         if proven_at.is_none_or(|proven_at| now > proven_at + OWNERSHIP_LEASE) {
             timeout(WRITE_TIMEOUT, cluster.submit_one(Command::ControllerHeartbeat))
                 .await
@@ -55,11 +55,14 @@ impl ReadBarrier {
     ///
     /// # Errors
     /// If another broker may own shard 0.
-    pub(crate) async fn confirm_metadata_ownership(&self, broker: &Broker) -> Result<(), ShardError> {
-        let (cluster, clock) = (broker.local_shards.cluster()?, &broker.env.clock);
+    pub(crate) async fn confirm_metadata_ownership(
+        &self,
+        service: &MetadataService,
+    ) -> Result<(), ShardError> {
+        let (cluster, clock) = (service.local_shards.cluster()?, &service.env.clock);
         let called_at = clock.monotonic();
         let valid_for =
-            if is_only_live_broker(broker) { OWNERSHIP_LEASE } else { OWNERSHIP_LEASE_WITH_PEERS };
+            if is_only_live_broker(service) { OWNERSHIP_LEASE } else { OWNERSHIP_LEASE_WITH_PEERS };
         let mut proven_at = self.0.lock().await;
         if proven_at.is_none_or(|proven_at| called_at > proven_at + valid_for) {
             let started_at = clock.monotonic();
@@ -70,15 +73,15 @@ impl ReadBarrier {
     }
 }
 
-fn is_only_live_broker(broker: &Broker) -> bool {
-    broker.local_shards.image.load().brokers().filter(|broker| broker.is_live()).count() < 2
+fn is_only_live_broker(service: &MetadataService) -> bool {
+    service.local_shards.image.load().brokers().filter(|broker| broker.is_live()).count() < 2
 }
 
 /// Confirms ownership with a write to each local shard, if the broker may have been fenced. A broker that is cut off skips this, because
 /// the handlers reject its requests anyway.
-async fn confirm_by_writing_each_shard(broker: &Broker) -> Result<(), ShardError> {
-    let local_shards = &broker.local_shards;
-    if local_shards.is_cut_off() || !local_shards.may_be_fenced(broker.env.clock.monotonic()) {
+async fn confirm_by_writing_each_shard(service: &MetadataService) -> Result<(), ShardError> {
+    let local_shards = &service.local_shards;
+    if local_shards.is_cut_off() || !local_shards.may_be_fenced(service.env.clock.monotonic()) {
         return Ok(());
     }
     let (partitions, groups) = (local_shards.shards(), local_shards.groups());

@@ -9,7 +9,7 @@ use klamm_cluster::{
 use klamm_model::{BrokerId, StorageClass, TopicId, TopicName};
 use klamm_protocol::ErrorCode;
 
-use crate::{Broker, config::topic_configs, offsets_topic, request::errors};
+use crate::{ControllerService, MetadataService, config::topic_configs, offsets_topic, request::errors};
 
 /// The reason why a topic was not created or deleted: Kafka's error code and a message for the user.
 pub(crate) type TopicError = (ErrorCode, String);
@@ -55,7 +55,7 @@ pub(crate) fn create_reply_to_result(name: &TopicName, reply: Reply) -> Result<(
     }
 }
 
-impl Broker {
+impl ControllerService {
     /// Validates a new topic's name, partition count and configurations, and assigns its id. Does not check for conflicts with existing
     /// topics. `class` is the default storage class.
     pub(crate) fn plan_topic(
@@ -68,7 +68,8 @@ impl Broker {
         let name = TopicName::parse(name).map_err(|error| {
             (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::invalid_name_message(name, &error))
         })?;
-        let partitions = if partitions == -1 { self.tunables().partitions_default } else { partitions };
+        let partitions =
+            if partitions == -1 { self.configs.tunables().partitions_default } else { partitions };
         if partitions < 1 {
             let reason = "Number of partitions was set to an invalid non-positive value.".to_owned();
             return Err((ErrorCode::INVALID_PARTITIONS, reason));
@@ -89,8 +90,8 @@ impl Broker {
     /// Checks that enough brokers are registered for this replication factor. -1 means the default factor.
     pub(crate) fn check_replication_factor(&self, factor: i16) -> Result<(), TopicError> {
         let refuse = |reason: String| Err((ErrorCode::INVALID_REPLICATION_FACTOR, reason));
-        let registered = self.registered_brokers();
-        match if factor == -1 { self.tunables().replication_factor_default } else { factor } {
+        let registered = self.metadata.registered_brokers();
+        match if factor == -1 { self.configs.tunables().replication_factor_default } else { factor } {
             factor if factor >= 1 && factor as usize <= registered.len() => Ok(()),
             factor if factor < 1 => {
                 refuse("Replication factor must be larger than 0, or -1 to use the default value.".to_owned())
@@ -101,13 +102,6 @@ impl Broker {
                 registered.len()
             )),
         }
-    }
-
-    /// Returns the ids of all registered brokers. As in Kafka, fenced ones count, so that topics can be created during a rolling restart.
-    pub(crate) fn registered_brokers(&self) -> Vec<BrokerId> {
-        let ids: Vec<_> =
-            self.local_shards.image.load().brokers().map(|broker| broker.registration.id).collect();
-        if ids.is_empty() { vec![self.config.id] } else { ids }
     }
 
     /// Checks the manual replica lists of new partitions, each with its partition's index: each must be valid and name a live broker, and
@@ -142,7 +136,7 @@ impl Broker {
             let reason = format!("The manual partition assignment includes {reason}");
             Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason))
         };
-        let registered = self.registered_brokers();
+        let registered = self.metadata.registered_brokers();
         if let Some(unknown) = brokers.iter().find(|broker| !registered.contains(broker)) {
             return refuse(format!("broker {unknown}, but no such broker is registered."));
         }
@@ -158,7 +152,7 @@ impl Broker {
     /// Rejects the names of Kafka's internal topics and of the audit topic. A restore of a whole cluster skips this check, because its
     /// archive may have a stored topic with such a name.
     pub(crate) fn check_name_not_reserved(&self, name: &TopicName) -> Result<(), TopicError> {
-        if !offsets_topic::is_reserved(name.as_str()) && self.audit.topic() != Some(name) {
+        if !offsets_topic::is_reserved(name.as_str()) && self.audit.queue.topic() != Some(name) {
             return Ok(());
         }
         Err(match offsets_topic::topic_named(&self.local_shards.image.load(), name.as_str()) {
@@ -190,5 +184,14 @@ impl Broker {
             // Another client deleted the topic first. Kafka returns this error even if the request identified the topic by name.
             _ => Err((ErrorCode::UNKNOWN_TOPIC_ID, errors::UNKNOWN_TOPIC_ID_MESSAGE.to_owned())),
         }
+    }
+}
+
+impl MetadataService {
+    /// Returns the ids of all registered brokers. As in Kafka, fenced ones count, so that topics can be created during a rolling restart.
+    pub(crate) fn registered_brokers(&self) -> Vec<BrokerId> {
+        let ids: Vec<_> =
+            self.local_shards.image.load().brokers().map(|broker| broker.registration.id).collect();
+        if ids.is_empty() { vec![self.config.id] } else { ids }
     }
 }

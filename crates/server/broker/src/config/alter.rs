@@ -14,12 +14,13 @@ use klamm_model::{BrokerId, TopicName};
 use klamm_protocol::{ErrorCode, Str, Uuid};
 
 use crate::{
+    AdminService,
     auth::authorizer::{Operation, Resource},
     cluster::mover,
     config::entries::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC},
     config::{dead_letter_owner, export_owner, topic_configs::reject_internal_keys},
     observability::{audit, loggers, telemetry},
-    request::{context::Incoming, errors, occurrences::Occurrences},
+    request::{context::Routed, errors, occurrences::Occurrences},
 };
 
 /// The change that a request specifies for one resource.
@@ -61,7 +62,7 @@ pub(crate) fn changes<R>(
 
 /// Applies the changes in order. Returns the error code and message of each.
 pub(crate) async fn apply_all(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     changes: Vec<Result<Change, Refusal>>,
     validate_only: bool,
 ) -> Vec<(ErrorCode, Option<Str<'static>>)> {
@@ -73,7 +74,7 @@ pub(crate) async fn apply_all(
             Ok(Change::Owner(owner, change)) => alter_owner_configs(incoming, owner, change).await,
             Ok(Change::Loggers(changes)) => {
                 audit::log_levels_changed(incoming, &changes);
-                incoming.broker.loggers.change(changes);
+                incoming.service.configs.loggers.change(changes);
                 Ok(())
             }
             Ok(Change::Drain(broker, drains)) => set_broker_draining(incoming, broker, drains).await,
@@ -101,9 +102,13 @@ pub(crate) fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)> + Clone
 }
 
 /// Resolves a request's resource type and name, and checks that the principal may alter the resource's configuration.
-pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<ConfigResource, Refusal> {
+pub(crate) fn target(
+    incoming: &Routed<'_, AdminService>,
+    kind: i8,
+    name: &str,
+) -> Result<ConfigResource, Refusal> {
     let error_for = |code: ErrorCode| Err((code, code.text().to_owned()));
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     match kind {
         TOPIC if !incoming.authorize(Operation::AlterConfigs, Resource::Topic(name)) => {
             error_for(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
@@ -116,7 +121,7 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Config
                 (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::invalid_name_message(name, &error))
             })?;
             let unknown = |code| (code, format!("The topic '{name}' does not exist."));
-            broker.topic(name, Uuid::ZERO).map(ConfigResource::Topic).map_err(unknown)
+            service.metadata.topic(name, Uuid::ZERO).map(ConfigResource::Topic).map_err(unknown)
         }
         BROKER | BROKER_LOGGER if !incoming.authorize(Operation::AlterConfigs, Resource::Cluster) => {
             error_for(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
@@ -124,12 +129,12 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Config
         BROKER if name.is_empty() => Ok(ConfigResource::Owner(ConfigOwner::Brokers)),
         BROKER => {
             let registered =
-                name.parse().ok().filter(|id| broker.local_shards.image.load().broker(*id).is_some());
+                name.parse().ok().filter(|id| service.local_shards.image.load().broker(*id).is_some());
             match registered {
                 Some(id) => Ok(ConfigResource::Owner(ConfigOwner::Broker(id))),
-                None => broker
+                None => service
                     .require_own_broker_id("Node", name, "")
-                    .map(|()| ConfigResource::Owner(ConfigOwner::Broker(broker.config.id))),
+                    .map(|()| ConfigResource::Owner(ConfigOwner::Broker(service.config.id))),
             }
         }
         CLIENT_METRICS if !incoming.authorize(Operation::AlterConfigs, Resource::Cluster) => {
@@ -143,14 +148,14 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Config
             error_for(ErrorCode::GROUP_AUTHORIZATION_FAILED)
         }
         GROUP => Ok(ConfigResource::Group),
-        BROKER_LOGGER => broker.require_own_broker_id("Node", name, "").map(|()| ConfigResource::Loggers),
+        BROKER_LOGGER => service.require_own_broker_id("Node", name, "").map(|()| ConfigResource::Loggers),
         other => Err((ErrorCode::INVALID_REQUEST, format!("Unknown resource type {other}"))),
     }
 }
 
 /// Validates the value of a key for brokers, or for a client metrics subscription.
 pub(crate) fn check_value(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     owner: &ConfigOwner,
     name: &str,
     value: &str,
@@ -158,25 +163,25 @@ pub(crate) fn check_value(
     if let ConfigOwner::ClientMetrics(_) = owner {
         return telemetry::check(name, value);
     }
-    (incoming.broker.config.check_change)(name, value).map_err(|reason| (ErrorCode::INVALID_REQUEST, reason))
+    (incoming.service.config.check_change)(name, value).map_err(|reason| (ErrorCode::INVALID_REQUEST, reason))
 }
 
 /// Builds the change of a client metrics subscription or of brokers. It refuses a change after which an override of brokers would newly
 /// conflict with another key. The static configuration of other brokers is not known here, so this broker's is used in its place.
 pub(crate) fn validated_owner_change(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     owner: ConfigOwner,
     change: ConfigsChange,
 ) -> Result<Change, Refusal> {
-    let broker = &incoming.broker;
-    let image = broker.local_shards.image.load();
+    let service = &incoming.service;
+    let image = service.local_shards.image.load();
     let after = image
         .configs_after(&owner, &change)
         .map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
     // An override that is rejected already, for example since a restart with other settings, must not block unrelated changes.
     let check = |before: (&Configs, &Configs), after: (&Configs, &Configs)| -> Result<(), Refusal> {
-        let known = broker.rejected_overrides(before.0, before.1);
-        let mut rejected = broker.rejected_overrides(after.0, after.1);
+        let known = service.configs.rejected_overrides(before.0, before.1);
+        let mut rejected = service.configs.rejected_overrides(after.0, after.1);
         rejected.retain(|new| !known.iter().any(|old| old.name == new.name && old.value == new.value));
         rejected.into_iter().next().map_or(Ok(()), |new| Err((ErrorCode::INVALID_REQUEST, new.reason)))
     };
@@ -197,13 +202,13 @@ pub(crate) fn validated_owner_change(
 
 /// Builds the change of a group's configuration, after validating the configuration that would result.
 pub(crate) fn validated_group_change(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     group: &str,
     change: ConfigsChange,
 ) -> Result<Change, Refusal> {
-    let change = incoming.broker.check_group_config_change(group, change)?;
+    let change = incoming.service.configs.check_group_config_change(group, change)?;
     let owner = ConfigOwner::Group(group.to_owned());
-    let image = incoming.broker.local_shards.image.load();
+    let image = incoming.service.local_shards.image.load();
     let after = image
         .configs_after(&owner, &change)
         .map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
@@ -219,12 +224,12 @@ pub(crate) fn validated_group_change(
 
 /// Parses a request to start or stop draining a broker. Returns None if the resource is not a broker, or if this broker is standalone.
 pub(crate) fn parse_drain(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     kind: i8,
     name: &str,
     value: Option<&str>,
 ) -> Option<Result<Change, Refusal>> {
-    if kind != BROKER || incoming.broker.local_shards.peers().is_none() {
+    if kind != BROKER || incoming.service.local_shards.peers().is_none() {
         return None;
     }
     if !incoming.authorize(Operation::AlterConfigs, Resource::Cluster) {
@@ -238,8 +243,12 @@ pub(crate) fn parse_drain(
     })
 }
 
-async fn set_broker_draining(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Refusal> {
-    let local_shards = &incoming.broker.local_shards;
+async fn set_broker_draining(
+    incoming: &Routed<'_, AdminService>,
+    id: BrokerId,
+    drains: bool,
+) -> Result<(), Refusal> {
+    let local_shards = &incoming.service.local_shards;
     let image = local_shards.image.load();
     let Some(broker) = image.broker(id).filter(|broker| broker.is_live()) else {
         return Err((ErrorCode::BROKER_NOT_AVAILABLE, format!("broker {id} is not live")));
@@ -258,18 +267,21 @@ async fn set_broker_draining(incoming: &Incoming, id: BrokerId, drains: bool) ->
 }
 
 async fn alter_owner_configs(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     owner: ConfigOwner,
     change: ConfigsChange,
 ) -> Result<(), Refusal> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     let failed = |error| (errors::shard_error_code(&error), "it may have been changed; try again".to_owned());
-    let cluster = broker.local_shards.cluster().map_err(failed)?;
-    let before = broker.local_shards.image.load().configs_of(&owner);
+    let cluster = service.local_shards.cluster().map_err(failed)?;
+    let before = service.local_shards.image.load().configs_of(&owner);
     if let (ConfigOwner::Group(_), Ok(after)) =
-        (&owner, broker.local_shards.image.load().configs_after(&owner, &change))
+        (&owner, service.local_shards.image.load().configs_after(&owner, &change))
     {
-        broker.admit_group_configs(&owner, &after).map_err(|error| broker.refuse_state(&error))?;
+        service
+            .limits
+            .admit_group_configs(&owner, &after)
+            .map_err(|error| service.limits.refuse_state(&error))?;
     }
     match cluster.submit_one(Command::Configure { owner: owner.clone(), change }).await.map_err(failed)? {
         Reply::Configured(Ok(())) => {
@@ -277,7 +289,7 @@ async fn alter_owner_configs(
                 ConfigOwner::Group(group) => audit::group_configs_changed(incoming, group, &before),
                 _ => audit::broker_configs_changed(incoming, &owner),
             }
-            broker.followers.await_propagation(cluster.durable()).await;
+            service.metadata.followers.await_propagation(cluster.durable()).await;
             Ok(())
         }
         Reply::Configured(Err(ConfigError::Invalid(error))) => {
@@ -289,7 +301,7 @@ async fn alter_owner_configs(
 
 /// Checks what a change of a topic's configuration starts or costs. Returns the change with the owner of a new export.
 fn admit_topic_change(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     topic: &Topic,
     mut change: ConfigsChange,
 ) -> Result<ConfigsChange, Refusal> {
@@ -298,15 +310,18 @@ fn admit_topic_change(
         ConfigsChange::Incremental(changes) => changes.iter().map(|(name, _)| name).collect(),
     };
     reject_internal_keys(names.iter().copied())?;
-    let (broker, names_mode) = (&incoming.broker, names.iter().any(|name| *name == ICEBERG_MODE));
+    let (service, names_mode) = (&incoming.service, names.iter().any(|name| *name == ICEBERG_MODE));
     // The state machine reports an invalid change.
-    let Ok((after, class)) = broker.local_shards.image.load().topic_configs_after(topic.id, &change) else {
+    let Ok((after, class)) = service.local_shards.image.load().topic_configs_after(topic.id, &change) else {
         return Ok(change);
     };
     if !crate::iceberg::is_exported(&topic.configs) {
-        broker.require_export_support(&after)?;
+        service.metadata.require_export_support(&after)?;
     }
-    broker.admit_topic_configs(topic, &after, class).map_err(|error| broker.refuse_state(&error))?;
+    service
+        .limits
+        .admit_topic_configs(topic, &after, class)
+        .map_err(|error| service.limits.refuse_state(&error))?;
     if let Some(owner) =
         export_owner::after_change(incoming, topic.name.as_str(), &topic.configs, &after, names_mode)?
     {
@@ -321,15 +336,15 @@ fn admit_topic_change(
 }
 
 async fn alter_topic(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     topic: &Topic,
     change: ConfigsChange,
     validate_only: bool,
 ) -> Result<(), Refusal> {
     crate::offsets_topic::require_stored_topic(topic.id, "configured")?;
-    let broker = &incoming.broker;
-    if let Err(refusal) = broker.require_not_mirrored(topic)
-        && let Ok((after, _)) = broker.local_shards.image.load().topic_configs_after(topic.id, &change)
+    let service = &incoming.service;
+    if let Err(refusal) = service.metadata.require_not_mirrored(topic)
+        && let Ok((after, _)) = service.local_shards.image.load().topic_configs_after(topic.id, &change)
     {
         // Reject changes to Kafka's keys on a mirrored topic, because the mirror would undo them.
         let is_kafka_key = |(name, _): &(&String, &String)| !name.starts_with("klamm.");
@@ -339,19 +354,19 @@ async fn alter_topic(
     }
     let change = admit_topic_change(incoming, topic, change)?;
     let result = if validate_only {
-        broker.local_shards.image.load().topic_configs_after(topic.id, &change).map(drop)
+        service.local_shards.image.load().topic_configs_after(topic.id, &change).map(drop)
     } else {
         let failed =
             |error| (errors::shard_error_code(&error), "it may have been changed; try again".to_owned());
-        let cluster = broker.local_shards.cluster().map_err(failed)?;
+        let cluster = service.local_shards.cluster().map_err(failed)?;
         match cluster.submit_one(Command::AlterConfigs { topic: topic.id, change }).await.map_err(failed)? {
             Reply::Configured(result) => {
                 if result.is_ok() {
                     audit::topic_configs_changed(incoming, topic);
                     // The storage class may have changed. If placing the partitions fails here, the mover does it later.
-                    let _ = mover::choose_move_targets(&cluster, &broker.local_shards.image).await;
-                    broker.wake_controller_tasks();
-                    broker.followers.await_propagation(cluster.durable()).await;
+                    let _ = mover::choose_move_targets(&cluster, &service.local_shards.image).await;
+                    service.controller.wake_controller_tasks();
+                    service.metadata.followers.await_propagation(cluster.durable()).await;
                 }
                 result
             }

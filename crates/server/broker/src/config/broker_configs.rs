@@ -5,7 +5,7 @@ use klamm_model::ShardId;
 use klamm_protocol::ErrorCode;
 
 use crate::{
-    Broker,
+    AdminService,
     config::{
         entries::{
             BROKER_HASH_MAP_BUCKETS, ConfigRow, ConfigSource, ConfigType, Refusal, SOURCE_DEFAULT, Setting,
@@ -36,10 +36,10 @@ impl Setting {
     }
 }
 
-impl Broker {
+impl AdminService {
     /// Returns the broker's configuration, including the read-only topic defaults. `endpoint` is the endpoint that the client connected to.
     pub(crate) fn config_rows(&self, endpoint: &Endpoint) -> Vec<ConfigRow> {
-        let settings = &self.tunables().settings;
+        let settings = &self.configs.tunables().settings;
         let mut rows: Vec<_> = settings.iter().map(|setting| setting.row(settings)).collect();
         rows.extend(topic_configs::defaults_without_broker_key(settings));
         if let Some(row) = rows.iter_mut().find(|row| row.name == ADVERTISED_LISTENERS_KEY) {
@@ -82,8 +82,10 @@ impl Broker {
             false => format!("{name}://{host}:{port}"),
         };
         // The host has no listeners to report while the broker starts.
-        let Some(host) = self.host.get() else { return entry(&endpoint.listener.name, endpoint.address()) };
-        let entries = host().endpoints.into_iter().map(|one| match one.listener == endpoint.listener.name {
+        let Some(host) = self.process.host_info() else {
+            return entry(&endpoint.listener.name, endpoint.address());
+        };
+        let entries = host.endpoints.into_iter().map(|one| match one.listener == endpoint.listener.name {
             true => entry(&one.listener, endpoint.address()),
             false => entry(&one.listener, (one.host, one.port.into())),
         });
@@ -93,7 +95,7 @@ impl Broker {
     /// Returns the dynamic cluster-wide defaults that clients have set for all brokers.
     pub(crate) fn cluster_default_rows(&self) -> Vec<ConfigRow> {
         let cluster_defaults = self.local_shards.image.load().configs_of(&ConfigOwner::Brokers);
-        let tunables = self.tunables();
+        let tunables = self.configs.tunables();
         let row = |(name, value): (&String, &String)| {
             let setting = tunables.settings.iter().find(|setting| setting.name == *name)?;
             let (value, source) = (Some(value.clone()), ConfigSource::DynamicDefault as i8);

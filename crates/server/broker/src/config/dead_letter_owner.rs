@@ -64,7 +64,7 @@ fn owner_after_change(
     let copies_records =
         |configs: &Configs| configs.get(DEAD_LETTER_COPY_RECORD.name).is_some_and(|value| value == "true");
     let is_stuck = |text: &String| {
-        !incoming.broker.owner_may(&Owner::parse(text), Operation::Write, Resource::Topic(topic))
+        !incoming.requests.access.owner_may(&Owner::parse(text), Operation::Write, Resource::Topic(topic))
     };
     let takes_over = names_topic
         && before.get(DEAD_LETTER_OWNER_KEY).is_some_and(is_stuck)
@@ -83,7 +83,7 @@ fn owner_after_change(
         let reason = "Copying records into dead letters needs the right Read on the group.".to_owned();
         return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, reason));
     }
-    Ok(incoming.broker.new_owner_since(
+    Ok(incoming.requests.access.new_owner_since(
         FormatLevel::DEAD_LETTER_OWNERS,
         &incoming.principal,
         incoming.peer.ip(),

@@ -8,7 +8,7 @@ use klamm_cluster::{
 };
 use klamm_model::BrokerId;
 
-use crate::{Broker, LogConfig, Setting};
+use crate::{ConfigService, LogConfig, Setting};
 
 /// A snapshot of the configuration values that can change at runtime.
 #[derive(Debug, Clone)]
@@ -128,7 +128,7 @@ impl Default for CopyRate {
     }
 }
 
-impl Broker {
+impl ConfigService {
     /// Returns the current dynamic configuration.
     pub fn tunables(&self) -> Arc<Tunables> {
         self.local_shards.tunables().unwrap_or_default()

@@ -18,7 +18,7 @@ pub(crate) fn after_change(
     let Some(owner) = incoming.owner().filter(|_| is_exported(after) && names_mode) else { return Ok(None) };
     if before.get(ICEBERG_MODE) == after.get(ICEBERG_MODE) {
         let works = |text: &String| {
-            incoming.broker.owner_may(&Owner::parse(text), Operation::Read, Resource::Topic(topic))
+            incoming.requests.access.owner_may(&Owner::parse(text), Operation::Read, Resource::Topic(topic))
         };
         let takes_over = !before.get(EXPORT_OWNER).is_some_and(works)
             && incoming.may(Operation::Read, Resource::Topic(topic));

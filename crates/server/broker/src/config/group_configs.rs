@@ -21,7 +21,7 @@ use super::{
     },
     share_settings::OffsetReset,
 };
-use crate::Broker;
+use crate::ConfigService;
 
 /// The maximum length of a group id in Kafka's protocol.
 const GROUP_ID_BYTES_MAX: usize = i16::MAX as usize;
@@ -89,7 +89,7 @@ impl GroupConfigValues {
     }
 }
 
-impl Broker {
+impl ConfigService {
     /// Returns a consumer group's own session timeout and heartbeat interval, in milliseconds. Each is None if the broker's default
     /// applies.
     pub(crate) fn group_session_overrides(&self, group: &str) -> (Option<i32>, Option<i32>) {

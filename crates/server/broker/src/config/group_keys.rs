@@ -8,7 +8,7 @@ use klamm_cluster::{
     topic_config::{Configs, ValueType},
 };
 
-use crate::{Broker, ConfigType, Setting, Tunables};
+use crate::{ConfigService, ConfigType, Setting, Tunables};
 
 /// A numeric key of the broker's configuration.
 pub(crate) struct NumericBrokerKey {
@@ -267,7 +267,7 @@ impl GroupConfigValues {
     }
 }
 
-impl Broker {
+impl ConfigService {
     pub(crate) fn group_config_values(&self, group: &str) -> GroupConfigValues {
         let overrides = self.local_shards.image.load().configs_of(&ConfigOwner::Group(group.to_owned()));
         GroupConfigValues { overrides, tunables: self.tunables() }

@@ -11,7 +11,7 @@ use super::group_keys::{
     SHARE_OFFSET_RESET, SHARE_RECORD_LOCKS_MAX, SHARE_RENEW_ENABLE, SHARE_SESSION_TIMEOUT,
     SHARE_SESSIONS_MAX, setting,
 };
-use crate::{Broker, Operation, Owner, Resource};
+use crate::{AccessService, ConfigService, Operation, Owner, Resource};
 
 /// The first level of `share.version` that supports dead-letter topics.
 const DEAD_LETTERS_SHARE_VERSION_MIN: i16 = 2;
@@ -39,10 +39,10 @@ pub(crate) struct DeadLetterTopic {
 impl DeadLetterTopic {
     /// Whether the owner of the dead letters currently may perform the operation on a topic. True if there is no owner. A denial is written
     /// to the audit log.
-    pub(crate) fn authorize_owner(&self, broker: &Broker, operation: Operation, topic: &str) -> bool {
+    pub(crate) fn authorize_owner(&self, service: &AccessService, operation: Operation, topic: &str) -> bool {
         let owner = self.group_configs.get(DEAD_LETTER_OWNER_KEY);
         owner.is_none_or(|owner| {
-            broker.authorize_owner(&Owner::parse(owner), operation, Resource::Topic(topic)).is_ok()
+            service.authorize_owner(&Owner::parse(owner), operation, Resource::Topic(topic)).is_ok()
         })
     }
 }
@@ -94,7 +94,7 @@ fn parse_iso_duration_ms(text: &str) -> Option<i64> {
     (rest == ["", ""]).then_some(ms)
 }
 
-impl Broker {
+impl ConfigService {
     pub(crate) fn share_settings(&self, group: &str) -> ShareSettings {
         let values = self.group_config_values(group);
         let name = values.text(&DEAD_LETTER_TOPIC);

@@ -7,9 +7,9 @@ use super::group_keys::{
     STREAMS_RACK_AWARE_TAGS, STREAMS_RECOVERY_LAG, STREAMS_SESSION_TIMEOUT, STREAMS_STANDBY_REPLICAS,
     STREAMS_TASK_OFFSET_INTERVAL, list_items, setting,
 };
-use crate::Broker;
+use crate::ConfigService;
 
-impl Broker {
+impl ConfigService {
     /// Returns a streams group's settings. The group's own values may predate a change of the broker's defaults, so a heartbeat interval
     /// that is not below the session timeout is replaced with a third of that timeout.
     pub(crate) fn streams_config(&self, group: &str) -> StreamsConfig {

@@ -2,31 +2,33 @@
 //!
 //! The read authorizes and locates these partitions again, so records are never returned on the strength of a cached lookup.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{future::ready, pin::pin, sync::Arc, time::Duration};
 
 use klamm_protocol::ErrorCode;
 use klamm_shard::{PartitionView, ReadLimits};
 
 use crate::{
+    FetchService,
     auth::authorizer::Operation,
     fetch::{
         batches::without_empty_batches,
         derived,
-        long_poll::apply_quota,
+        local::apply_quota,
+        long_poll::{self, AvailableData, Polled},
         lookup_context::LookupInputs,
         partition_set::PartitionSet,
         proxied,
-        racks::{ConsumerRack, PreferredReplicas},
+        racks::{self, ConsumerRack, PreferredReplicas},
         read::{ReadOutput, StateBeforeRead},
         requested::{FetchParams, PartitionKey, RequestedPartition},
         result::PartitionResult,
     },
-    request::context::Incoming,
+    request::context::Routed,
 };
 
 /// Returns the results of the listed partitions that are not idle, in the order in which they are served. Positions refer to `partitions`.
 pub(crate) async fn fetch(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     rack: &str,
     partitions: &mut PartitionSet,
     params: &FetchParams,
@@ -38,7 +40,8 @@ pub(crate) async fn fetch(
     let is_tracked = matches!(incoming.client.selection(), Ok(None)) && !partitions.may_have_derived();
     let (positions, wait) = if is_tracked {
         let rack = ConsumerRack::of(incoming, rack);
-        wait_for_data(incoming, rack, partitions, params).await;
+        let timer = pin!(tokio::time::sleep(params.wait));
+        long_poll::wait(incoming, &mut TrackedPartitions { incoming, rack, partitions }, params, timer).await;
         let positions = partitions.take_pending();
         let recipient = incoming.recipient();
         let shrunk = FetchParams { bytes_max: params.bytes_max.min(recipient.allowance()), ..*params };
@@ -59,45 +62,50 @@ pub(crate) async fn fetch(
         (partitions.take_listed(), params.wait)
     };
     let (requested, params) = (partitions.requested(&positions), FetchParams { wait, ..*params });
-    let (mut results, preferred) = Box::pin(derived::fetch(incoming, rack, &requested, &params)).await;
+    let (mut results, preferred) =
+        if partitions.may_have_derived() && derived::is_requested(incoming, &requested) {
+            Box::pin(derived::fetch(incoming, rack, &requested, &params)).await
+        } else {
+            Box::pin(racks::fetch(incoming, rack, &requested, &params)).await
+        };
     for result in &mut results {
         result.position = positions[result.position];
     }
     (results, preferred.into_iter().map(|(index, broker)| (positions[index], broker)).collect())
 }
 
-/// Waits until the partitions have `min_bytes`, one of them has an error, or the time is up.
-async fn wait_for_data(
-    incoming: &Incoming,
-    rack: ConsumerRack<'_>,
-    partitions: &mut PartitionSet,
-    params: &FetchParams,
-) {
-    let inputs = || LookupInputs {
-        local_shards: &incoming.broker.local_shards,
-        principal: &incoming.principal,
-        address: incoming.peer.ip(),
-        read_committed: params.read_committed,
-        rack: rack.state(&incoming.broker),
-    };
-    let find_view =
-        |key: &PartitionKey, requested: &RequestedPartition| find_view(incoming, rack, key, requested);
-    let mut timer = pin!(tokio::time::sleep(params.wait));
-    let mut timed_out = params.wait.is_zero();
-    while !partitions.refresh(&inputs(), &find_view, params).ends_wait(params) && !timed_out {
-        let change_or_timeout = async {
-            tokio::select! { biased;
-                () = &mut timer => true,
-                () = partitions.changed() => false,
-            }
+/// A consumer's partitions, of which only the changed ones are looked up.
+struct TrackedPartitions<'a> {
+    incoming: &'a Routed<'a, FetchService>,
+    rack: ConsumerRack<'a>,
+    partitions: &'a mut PartitionSet,
+}
+
+impl Polled for TrackedPartitions<'_> {
+    fn refresh(&mut self, params: &FetchParams) -> impl Future<Output = AvailableData> + Send {
+        let (incoming, rack) = (self.incoming, self.rack);
+        let inputs = LookupInputs {
+            local_shards: &incoming.service.local_shards,
+            principal: &incoming.principal,
+            address: incoming.peer.ip(),
+            read_committed: params.read_committed,
+            rack: rack.state(incoming.service),
         };
-        timed_out = incoming.wait_for(change_or_timeout).await;
+        ready(self.partitions.refresh(
+            &inputs,
+            &|key, requested| find_view(incoming, rack, key, requested),
+            params,
+        ))
+    }
+
+    fn changed(&mut self) -> impl Future<Output = ()> + Send {
+        self.partitions.changed()
     }
 }
 
 /// Serves a consumer at the end of its partitions, which needs no read plan. Returns None if a partition needs the store or has an error.
 fn read_in_memory(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     rack: ConsumerRack<'_>,
     partitions: &PartitionSet,
     positions: &[usize],
@@ -121,7 +129,7 @@ fn read_in_memory(
 
 /// Whether this broker can serve a partition at the requested offset.
 fn is_servable(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     rack: ConsumerRack<'_>,
     partitions: &PartitionSet,
     position: usize,
@@ -135,11 +143,11 @@ fn is_servable(
 
 /// Authorizes and locates a partition that this broker serves to the consumer.
 fn find_view(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     rack: ConsumerRack<'_>,
     key: &PartitionKey,
     requested: &RequestedPartition,
 ) -> Result<Arc<PartitionView>, ErrorCode> {
     let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
-    rack.locate_view(&incoming.broker, &topic, key.index, requested.leader_epoch)
+    rack.locate_view(&incoming.service, &topic, key.index, requested.leader_epoch)
 }

@@ -1,4 +1,4 @@
-//! Serves a fetch that may name partitions of the derived `__consumer_offsets` topic. These are read from their derived logs, and only from
+//! Serves a fetch that names partitions of the derived `__consumer_offsets` topic. These are read from their derived logs, and only from
 //! the leader.
 //!
 //! Stored partitions in the same fetch take the normal path, with half of the byte limit so that they can't starve the derived ones. The
@@ -13,7 +13,7 @@ use klamm_protocol::ErrorCode;
 use tokio::time::timeout;
 
 use crate::{
-    GroupShard,
+    FetchService, GroupShard,
     auth::authorizer::Operation,
     fetch::{
         filtered::RequestFilter,
@@ -22,7 +22,7 @@ use crate::{
         result::PartitionResult,
     },
     offsets_topic::{self, partitions::DerivedLog},
-    request::{context::Incoming, errors},
+    request::{context::Routed, errors},
 };
 
 /// A derived partition, with its fetch position and limit.
@@ -34,28 +34,19 @@ struct DerivedPartitionReader {
     bytes_max: u32,
 }
 
-/// Like [`racks::fetch`], but serves derived partitions as well as stored ones.
-pub(crate) async fn fetch(
-    incoming: &Incoming,
-    rack: &str,
-    requested: &RequestedPartitions,
-    params: &FetchParams,
-) -> (Vec<PartitionResult>, PreferredReplicas) {
-    // If the client's filter is invalid, the path for stored partitions fails all partitions, including the derived ones.
-    if requested.iter().any(|(key, _)| is_derived(incoming, key)) && incoming.client.selection().is_ok() {
-        Box::pin(fetch_stored_and_derived(incoming, rack, requested, params)).await
-    } else {
-        racks::fetch(incoming, rack, requested, params).await
-    }
+/// Returns whether a fetch reads a derived partition. If the client's filter is invalid, the path for stored partitions fails them all.
+pub(super) fn is_requested(incoming: &Routed<'_, FetchService>, requested: &RequestedPartitions) -> bool {
+    requested.iter().any(|(key, _)| is_derived(incoming, key)) && incoming.client.selection().is_ok()
 }
 
-fn is_derived(incoming: &Incoming, key: &PartitionKey) -> bool {
+fn is_derived(incoming: &Routed<'_, FetchService>, key: &PartitionKey) -> bool {
     key.may_be_derived()
-        && incoming.broker.topic(&key.name, key.id).is_ok_and(|topic| topic.id == offsets_topic::ID)
+        && incoming.service.metadata.topic(&key.name, key.id).is_ok_and(|topic| topic.id == offsets_topic::ID)
 }
 
-async fn fetch_stored_and_derived(
-    incoming: &Incoming,
+/// Like [`racks::fetch`], but serves derived partitions as well as stored ones.
+pub(super) async fn fetch(
+    incoming: &Routed<'_, FetchService>,
     rack: &str,
     requested: &RequestedPartitions,
     params: &FetchParams,
@@ -97,14 +88,14 @@ async fn fetch_stored_and_derived(
 }
 
 async fn open(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     position: usize,
     key: &PartitionKey,
     requested: &RequestedPartition,
 ) -> Result<DerivedPartitionReader, ErrorCode> {
     let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
-    let partition = incoming.broker.locate_derived_partition(&topic, key.index, requested.leader_epoch)?;
-    let log = incoming.broker.derived_log(&partition).await?;
+    let partition = incoming.service.locate_derived_partition(&topic, key.index, requested.leader_epoch)?;
+    let log = incoming.service.derived_log(&partition).await?;
     if !(0..=log.end()).contains(&requested.offset) {
         // The offset may come from a newer owner, and this error makes the client reset its position. So confirm ownership first.
         partition.shard.shard.prove_ownership().await.map_err(|error| errors::shard_error_code(&error))?;
@@ -139,7 +130,7 @@ async fn await_records(readers: &[DerivedPartitionReader], bytes_min: u64) {
 
 /// Reads the derived partitions into a response of at most `bytes_max` bytes, of which stored partitions already use `stored_bytes`.
 async fn read(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     readers: &[DerivedPartitionReader],
     bytes_max: usize,
     stored_bytes: usize,

@@ -16,13 +16,14 @@ use klamm_records::{
 use klamm_shard::{Fetched, PartitionView, Partitions, ReadError, ReadLimits};
 
 use crate::{
+    FetchService,
     fetch::{
         batches::{StoredBatch, batches, gap_batch},
         client_filter::FetchFilter,
         filter_pools::FilterMemoryPools,
         schema_decoder::{SchemaDecoder, SchemaFailure},
     },
-    request::context::Incoming,
+    request::context::Routed,
 };
 
 /// The number of bytes that are read at a time. The task yields between two reads.
@@ -81,11 +82,11 @@ pub(crate) struct ScanRange {
 }
 
 impl<'a> RequestFilter<'a> {
-    pub(super) fn new(client_filter: &'a FetchFilter, incoming: &'a Incoming) -> Self {
+    pub(super) fn new(client_filter: &'a FetchFilter, incoming: &'a Routed<'a, FetchService>) -> Self {
         Self {
             filter: &client_filter.filter,
             whole_batches: client_filter.whole_batches,
-            pools: &incoming.broker.filter_pools,
+            pools: &incoming.service.filter_pools,
             decoder: SchemaDecoder::new(client_filter, incoming),
         }
     }

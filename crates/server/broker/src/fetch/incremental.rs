@@ -3,7 +3,7 @@
 use klamm_model::{Bug, planted};
 
 use crate::{
-    Broker,
+    FetchService,
     fetch::{
         partition_set::{PartitionSet, ReportedOffsets},
         racks::PreferredReplicas,
@@ -14,14 +14,14 @@ use crate::{
 
 /// A session that a fetch is using. Dropping the guard returns the session to the broker, also if the fetch is cancelled while it waits.
 pub(crate) struct SessionGuard<'a> {
-    broker: &'a Broker,
+    service: &'a FetchService,
     /// None only while the guard is dropped.
     session: Option<FetchSession>,
 }
 
 impl<'a> SessionGuard<'a> {
-    pub(crate) fn new(broker: &'a Broker, session: FetchSession) -> Self {
-        Self { broker, session: Some(session) }
+    pub(crate) fn new(service: &'a FetchService, session: FetchSession) -> Self {
+        Self { service, session: Some(session) }
     }
 
     pub(crate) fn partitions(&mut self) -> &mut PartitionSet {
@@ -32,7 +32,7 @@ impl<'a> SessionGuard<'a> {
 impl Drop for SessionGuard<'_> {
     fn drop(&mut self) {
         if let Some(session) = self.session.take() {
-            self.broker.fetch_sessions.put_back(session, self.broker.env.clock.monotonic());
+            self.service.fetch_sessions.put_back(session, self.service.env.clock.monotonic());
         }
     }
 }

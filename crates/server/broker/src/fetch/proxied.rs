@@ -17,6 +17,7 @@ use klamm_protocol::{
 use tokio::time::{sleep, timeout};
 
 use crate::{
+    FetchService,
     auth::authorizer::Operation,
     cluster::leader_query::{self, LENGTH_BYTES},
     fetch::{
@@ -24,7 +25,7 @@ use crate::{
         requested::{FetchParams, RequestedPartitions},
         result::PartitionResult,
     },
-    request::context::Incoming,
+    request::context::Routed,
     zones::forward,
 };
 
@@ -36,7 +37,7 @@ const REPLICA_ERRORS: [ErrorCode; 2] = [ErrorCode::NOT_LEADER_OR_FOLLOWER, Error
 
 /// Lets the read replicas catch up for the partitions whose offsets this connection or session has not received yet. Otherwise, a consumer
 /// that stops at the end could miss records that were acknowledged before it started.
-pub(super) async fn catch_up_new_partitions(incoming: &Incoming, partitions: &PartitionSet) {
+pub(super) async fn catch_up_new_partitions(incoming: &Routed<'_, FetchService>, partitions: &PartitionSet) {
     let mut owners = BTreeMap::new();
     for position in partitions.unknown_to_consumer() {
         let key = partitions.key(position);
@@ -48,14 +49,14 @@ pub(super) async fn catch_up_new_partitions(incoming: &Incoming, partitions: &Pa
     }
     let mut waits = Vec::new();
     for (shard, owner) in owners {
-        waits.push(Box::pin(incoming.broker.catch_up_read_replica(shard, owner)));
+        waits.push(Box::pin(incoming.service.replicas.catch_up_read_replica(shard, owner)));
     }
     incoming.wait_for(join_all(waits)).await;
 }
 
 /// Starts the read replicas that a fetch needs. Returns the owner of each proxied partition, by its position.
 pub(super) async fn start_replicas(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     requested: &RequestedPartitions,
 ) -> BTreeMap<usize, BrokerId> {
     let (mut owners, mut shards) = (BTreeMap::new(), BTreeSet::new());
@@ -67,13 +68,13 @@ pub(super) async fn start_replicas(
             shards.insert(shard);
         }
     }
-    incoming.wait_for(incoming.broker.load_read_replicas(&shards)).await;
+    incoming.wait_for(incoming.service.replicas.load_read_replicas(&shards)).await;
     owners
 }
 
 /// Replaces the errors of read replicas with the owners' results. `results` has one for each requested partition.
 pub(super) async fn complete_from_owners(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     owners: &BTreeMap<usize, BrokerId>,
     (requested, params): (&RequestedPartitions, &FetchParams),
     results: &mut [PartitionResult],
@@ -124,7 +125,7 @@ pub(super) async fn complete_from_owners(
 }
 
 async fn fetch_from_owner(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     owner: BrokerId,
     positions: Vec<usize>,
     requested: &RequestedPartitions,
@@ -140,7 +141,7 @@ async fn fetch_from_owner(
 }
 
 fn encode_fetch(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     positions: &[usize],
     requested: &RequestedPartitions,
     params: &FetchParams,

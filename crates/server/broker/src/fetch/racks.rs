@@ -18,18 +18,18 @@ use klamm_shard::{PartitionView, Waiter};
 use tokio::time::timeout;
 
 use crate::{
-    Broker,
+    FetchService, MetadataService,
     auth::authorizer::Operation,
-    broker::LocatedPartition,
+    cluster::metadata::LocatedPartition,
     fetch::{
-        long_poll,
+        local,
         lookup_context::RackState,
         proxied,
         read_replicas::IDLE_TIMEOUT,
         requested::{FetchParams, PartitionKey, RequestedPartition, RequestedPartitions},
         result::PartitionResult,
     },
-    request::context::Incoming,
+    request::context::Routed,
 };
 
 /// How long a fetch waits for a read replica to catch up with an offset that the consumer already reached at the leader.
@@ -57,12 +57,12 @@ pub(super) enum ConsumerRack<'a> {
 
 impl<'a> ConsumerRack<'a> {
     /// `rack` is empty if the request has no rack id.
-    pub(super) fn of(incoming: &Incoming, rack: &'a str) -> Self {
+    pub(super) fn of(incoming: &Routed<'_, FetchService>, rack: &'a str) -> Self {
         if incoming.may_proxy() {
             Self::Same
-        } else if rack.is_empty() || !incoming.broker.read_replicas.is_enabled() {
+        } else if rack.is_empty() || !incoming.service.replicas.read_replicas.is_enabled() {
             Self::None
-        } else if incoming.broker.config.rack.as_deref() == Some(rack) {
+        } else if incoming.service.config.rack.as_deref() == Some(rack) {
             Self::Same
         } else {
             Self::Other(rack)
@@ -70,14 +70,15 @@ impl<'a> ConsumerRack<'a> {
     }
 
     /// Returns the state, besides the metadata and the broker's shards, on which [`Self::locate_view`] depends.
-    pub(super) fn state(self, broker: &Broker) -> RackState {
+    pub(super) fn state(self, service: &FetchService) -> RackState {
         match self {
             Self::None => RackState::None,
             Self::Other(rack) => RackState::Other(rack.to_owned()),
             Self::Same => {
-                let now = broker.env.clock.monotonic();
-                let is_cut_off = broker.local_shards.is_cut_off();
-                let replicas = if is_cut_off { Vec::new() } else { broker.read_replicas.all_serving(now) };
+                let now = service.env.clock.monotonic();
+                let is_cut_off = service.local_shards.is_cut_off();
+                let replicas =
+                    if is_cut_off { Vec::new() } else { service.replicas.read_replicas.all_serving(now) };
                 RackState::Same { replicas, period: now.as_secs() / KEEP_ALIVE_INTERVAL.as_secs() }
             }
         }
@@ -87,35 +88,37 @@ impl<'a> ConsumerRack<'a> {
     /// redirect.
     pub(super) fn locate_view(
         self,
-        broker: &Broker,
+        service: &FetchService,
         topic: &Topic,
         index: i32,
         client_epoch: i32,
     ) -> Result<Arc<PartitionView>, ErrorCode> {
         match (self, shard_of(topic, index)) {
-            (Self::Same, Some(shard)) if !broker.local_shards.serves(shard) => {
-                broker.read_replicas.touch(shard, broker.env.clock.monotonic());
-                Ok(broker.locate_in_read_replica(topic, index)?.view(client_epoch)?.0)
+            (Self::Same, Some(shard)) if !service.local_shards.serves(shard) => {
+                service.replicas.read_replicas.touch(shard, service.env.clock.monotonic());
+                Ok(service.metadata.locate_in_read_replica(topic, index)?.view(client_epoch)?.0)
             }
             (Self::Other(rack), Some(shard))
-                if !broker.possible_followers(&broker.local_shards.image.load(), shard, rack).is_empty() =>
+                if !service
+                    .possible_followers(&service.local_shards.image.load(), shard, rack)
+                    .is_empty() =>
             {
                 Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
             }
-            _ => broker.locate_view(topic, index, client_epoch),
+            _ => service.metadata.locate_view(topic, index, client_epoch),
         }
     }
 }
 
 /// Reads each partition from the leader or a read replica, or redirects the consumer. `rack` is empty if the request has no rack id.
 pub(crate) async fn fetch(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     rack: &str,
     requested: &RequestedPartitions,
     params: &FetchParams,
 ) -> (Vec<PartitionResult>, PreferredReplicas) {
     match ConsumerRack::of(incoming, rack) {
-        ConsumerRack::None => (long_poll::fetch(incoming, requested, params).await, PreferredReplicas::new()),
+        ConsumerRack::None => (local::fetch(incoming, requested, params).await, PreferredReplicas::new()),
         ConsumerRack::Same if incoming.may_proxy() => {
             let owners = proxied::start_replicas(incoming, requested).await;
             let (mut results, mut preferred) = fetch_in_rack(incoming, requested, params).await;
@@ -130,7 +133,7 @@ pub(crate) async fn fetch(
 
 /// Redirects the partitions that a broker in the consumer's rack serves, and reads the remaining partitions locally.
 async fn fetch_across_racks(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     rack: &str,
     requested: &RequestedPartitions,
     params: &FetchParams,
@@ -139,14 +142,14 @@ async fn fetch_across_racks(
     for (position, (key, requested)) in requested.iter().enumerate() {
         let Some((shard, result)) = redirect_candidate(incoming, position, key, requested) else { continue };
         let follower =
-            *by_shard.entry(shard).or_insert_with(|| incoming.broker.preferred_replica(shard, rack));
+            *by_shard.entry(shard).or_insert_with(|| incoming.service.preferred_replica(shard, rack));
         if let Some(follower) = follower {
             preferred.insert(position, follower);
             results.push(result);
         }
     }
     if preferred.is_empty() {
-        return (long_poll::fetch(incoming, requested, params).await, preferred);
+        return (local::fetch(incoming, requested, params).await, preferred);
     }
     let (mut positions, mut remaining) = (Vec::new(), RequestedPartitions::new());
     for (position, (key, requested)) in requested.iter().enumerate() {
@@ -156,7 +159,7 @@ async fn fetch_across_racks(
         }
     }
     let no_wait = FetchParams { wait: Duration::ZERO, ..*params };
-    for result in long_poll::fetch(incoming, &remaining, &no_wait).await {
+    for result in local::fetch(incoming, &remaining, &no_wait).await {
         results.push(PartitionResult { position: positions[result.position], ..result });
     }
     results.sort_unstable_by_key(|result| result.position);
@@ -165,13 +168,13 @@ async fn fetch_across_racks(
 
 /// Returns the partition's shard and a result without records, if this broker leads the partition and a follower could serve the fetch.
 fn redirect_candidate(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     position: usize,
     key: &PartitionKey,
     requested: &RequestedPartition,
 ) -> Option<(ShardId, PartitionResult)> {
     let topic = incoming.topic(Operation::Read, &key.name, key.id).ok()?;
-    let located = incoming.broker.locate(topic, key.index).ok()?;
+    let located = incoming.service.metadata.locate(topic, key.index).ok()?;
     let (view, _) = located.view(requested.leader_epoch).ok()?;
     let marks = view.watermarks();
     let result = PartitionResult {
@@ -189,31 +192,31 @@ fn redirect_candidate(
 
 /// Serves a consumer in this broker's rack. Partitions that this broker does not lead are read from its read replicas.
 async fn fetch_in_rack(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     requested: &RequestedPartitions,
     params: &FetchParams,
 ) -> (Vec<PartitionResult>, PreferredReplicas) {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     let (mut requested, mut followed, mut behind) = (requested.clone(), BTreeMap::new(), Vec::new());
     for (position, (key, requested)) in requested.iter_mut().enumerate() {
         let Ok(topic) = incoming.topic(Operation::Read, &key.name, key.id) else { continue };
-        let Some(shard) = shard_of(&topic, key.index).filter(|shard| !broker.local_shards.serves(*shard))
+        let Some(shard) = shard_of(&topic, key.index).filter(|shard| !service.local_shards.serves(*shard))
         else {
             continue;
         };
         requested.from_replica = true;
         followed.insert(position, (PartitionId { topic: topic.id, index: key.index }, shard));
-        if let Ok(located) = broker.locate_in_read_replica(&topic, key.index)
+        if let Ok(located) = service.metadata.locate_in_read_replica(&topic, key.index)
             && let Some(view) = located.shard.view.get(located.id)
             && view.watermarks().high_watermark < requested.offset
         {
             behind.push((view, requested.offset));
         }
     }
-    let now = broker.env.clock.monotonic();
+    let now = service.env.clock.monotonic();
     let shards: BTreeSet<ShardId> = followed.values().map(|(_, shard)| *shard).collect();
     for shard in shards {
-        broker.read_replicas.touch(shard, now);
+        service.replicas.read_replicas.touch(shard, now);
     }
     if !behind.is_empty() {
         let caught_up = async move {
@@ -228,17 +231,17 @@ async fn fetch_in_rack(
         let _ = incoming.wait_for(timeout(REPLICA_CATCH_UP_TIMEOUT, caught_up)).await;
     }
     let (mut results, mut preferred) =
-        (long_poll::fetch(incoming, &requested, params).await, PreferredReplicas::new());
+        (local::fetch(incoming, &requested, params).await, PreferredReplicas::new());
     for result in &mut results {
         let Some(&(partition, shard)) = followed.get(&result.position) else { continue };
         if result.error == ErrorCode::KAFKA_STORAGE_ERROR {
-            broker.read_replicas.fail(shard);
+            service.replicas.read_replicas.fail(shard);
         }
         if LEADER_ONLY_ERRORS.contains(&result.error) {
             result.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
         }
         if result.error == ErrorCode::NOT_LEADER_OR_FOLLOWER
-            && let Some(leader) = remote_leader_id(broker, partition)
+            && let Some(leader) = remote_leader_id(service, partition)
         {
             preferred.insert(result.position, leader);
         }
@@ -251,13 +254,13 @@ fn shard_of(topic: &Topic, index: i32) -> Option<ShardId> {
 }
 
 /// Returns the leader of a partition, unless it has none or this broker is the leader.
-fn remote_leader_id(broker: &Broker, partition: PartitionId) -> Option<BrokerId> {
-    let metadata = broker.local_shards.image.load().partition(partition)?;
-    let (leader, _) = broker.leadership(partition, &metadata).leader?;
-    (leader != broker.config.id).then_some(leader)
+fn remote_leader_id(service: &FetchService, partition: PartitionId) -> Option<BrokerId> {
+    let metadata = service.local_shards.image.load().partition(partition)?;
+    let (leader, _) = service.metadata.leadership(partition, &metadata).leader?;
+    (leader != service.config.id).then_some(leader)
 }
 
-impl Broker {
+impl MetadataService {
     /// Locates a partition in one of this broker's read replicas. Fails while the broker is cut off from the cluster, because its ACLs may
     /// be stale.
     pub(crate) fn locate_in_read_replica(
@@ -266,7 +269,7 @@ impl Broker {
         index: i32,
     ) -> Result<LocatedPartition, ErrorCode> {
         let shard_id = self.shard_of_partition(topic, index)?;
-        let shard = self.read_replicas.serving(shard_id, self.env.clock.monotonic());
+        let shard = self.replicas.read_replicas.serving(shard_id, self.env.clock.monotonic());
         let shard =
             shard.filter(|_| !self.local_shards.is_cut_off()).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         Ok(LocatedPartition { id: PartitionId { topic: topic.id, index }, shard_id, shard })

@@ -12,7 +12,7 @@ use klamm_shard::{
 };
 
 use crate::{
-    PartitionShard,
+    FetchService, PartitionShard,
     fetch::{
         batches::without_empty_batches,
         client_filter::FetchFilter,
@@ -20,7 +20,7 @@ use crate::{
         requested::{FetchParams, RequestedPartitions},
         result::PartitionResult,
     },
-    request::{context::Incoming, errors, response_memory::ResponseLease},
+    request::{context::Routed, errors, response_memory::ResponseLease},
 };
 
 /// The limit on the bytes of a response that come from storage, as opposed to batches that are already in memory. The response pins these
@@ -64,7 +64,7 @@ pub(super) struct FetchReader<'a> {
     pub(super) params: &'a FetchParams,
     /// The client's filter, if it has one.
     pub(super) selection: Option<&'a FetchFilter>,
-    pub(super) incoming: &'a Incoming,
+    pub(super) incoming: &'a Routed<'a, FetchService>,
 }
 
 /// The outputs of one read.
@@ -229,8 +229,8 @@ impl<'a> FetchReader<'a> {
         {
             return results;
         }
-        let broker = &self.incoming.broker;
-        let (waits, clock) = (broker.local_shards.read_waits(), &*broker.env.clock);
+        let service = &self.incoming.service;
+        let (waits, clock) = (service.local_shards.read_waits(), &*service.env.clock);
         let mut wait = waits.all.start(clock);
         let mut replicas_wait = self.reads_only_replicas().then(|| waits.replicas.start(clock));
         loop {
@@ -240,7 +240,7 @@ impl<'a> FetchReader<'a> {
                 replicas_wait.iter_mut().for_each(|wait| wait.has_succeeded = true);
                 return results;
             }
-            if broker.local_shards.condition().unreliable.contains(&broker.config.id) {
+            if service.local_shards.condition().unreliable.contains(&service.config.id) {
                 return Some(vec![Err(ReadError::Dropped); reads.len()]);
             }
         }
@@ -248,7 +248,7 @@ impl<'a> FetchReader<'a> {
 
     /// Returns whether only this broker's own disk or links can make the fetch wait.
     fn reads_only_replicas(&self) -> bool {
-        let image = self.incoming.broker.local_shards.image.load();
+        let image = self.incoming.service.local_shards.image.load();
         self.found.iter().flatten().all(|partition| {
             let id = partition.shard_id;
             image.class_of(id) == Some(StorageClass::Replicated)

@@ -21,7 +21,7 @@ use tokio::{
 };
 
 use crate::{
-    Broker, PartitionShard,
+    PartitionShard, ReadReplicaService,
     cluster::calls::{PollDurable, ReplicaPollRequest, StartReadReplicaRequest},
     fetch::{
         lookup_context::ServingReplica,
@@ -171,7 +171,7 @@ impl ReadReplicas {
     }
 }
 
-impl Broker {
+impl ReadReplicaService {
     /// Enables fetching from followers, and runs the read replicas until the future is dropped. Each replica caches `tail_bytes` of its
     /// newest batches in memory. A second call returns at once.
     #[klamm_env::boxed]
@@ -183,8 +183,12 @@ impl Broker {
         let mut tasks = JoinSet::new();
         while let Some(shard) = starts.recv().await {
             while tasks.try_join_next().is_some() {}
-            let task =
-                ReadReplicaTask { broker: Arc::clone(&self), stores: Arc::clone(&stores), shard, tail_bytes };
+            let task = ReadReplicaTask {
+                service: Arc::clone(&self),
+                stores: Arc::clone(&stores),
+                shard,
+                tail_bytes,
+            };
             tasks.spawn(task.run());
         }
     }
@@ -267,7 +271,7 @@ enum StartError {
 
 /// The task that keeps one read replica up to date.
 struct ReadReplicaTask {
-    broker: Arc<Broker>,
+    service: Arc<ReadReplicaService>,
     stores: Arc<dyn ReplicaStores>,
     shard: ShardId,
     tail_bytes: usize,
@@ -275,7 +279,7 @@ struct ReadReplicaTask {
 
 impl ReadReplicaTask {
     async fn run(self) {
-        let (replicas, shard) = (&self.broker.read_replicas, self.shard);
+        let (replicas, shard) = (&self.service.read_replicas, self.shard);
         let result = Box::pin(self.follow()).await;
         let has_failed = result.is_err();
         replicas
@@ -296,18 +300,18 @@ impl ReadReplicaTask {
     }
 
     fn now(&self) -> Duration {
-        self.broker.env.clock.monotonic()
+        self.service.env.clock.monotonic()
     }
 
     fn can_follow(&self) -> bool {
-        let local_shards = &self.broker.local_shards;
+        let local_shards = &self.service.local_shards;
         !local_shards.serves(self.shard)
-            && can_follow(&local_shards.image.load(), self.shard, self.broker.config.id)
+            && can_follow(&local_shards.image.load(), self.shard, self.service.config.id)
     }
 
     /// Follows the shard for as long as consumers use it.
     async fn follow(&self) -> Result<(), ReadReplicaError> {
-        let (replicas, shard) = (&self.broker.read_replicas, self.shard);
+        let (replicas, shard) = (&self.service.read_replicas, self.shard);
         if !self.can_follow() {
             return Ok(());
         }
@@ -315,7 +319,7 @@ impl ReadReplicaTask {
         tracing::info!(shard = shard.0, "read replica started");
         while replicas.is_in_use(shard, self.now())? && self.can_follow() {
             let is_serving =
-                !self.broker.local_shards.is_cut_off() && replicas.serving(shard, self.now()).is_some();
+                !self.service.local_shards.is_cut_off() && replicas.serving(shard, self.now()).is_some();
             let Some(end) = self.poll(replica.next(), is_serving).await else {
                 sleep(POLL_BACKOFF.initial()).await;
                 continue;
@@ -331,7 +335,7 @@ impl ReadReplicaTask {
             replicas.publish(shard, &replica, lease_end);
             // Drop the old replica only after the new one is published, so that the fetches that the drop wakes find the new one.
             drop(old_replica);
-            if self.broker.local_shards.is_cut_off() {
+            if self.service.local_shards.is_cut_off() {
                 sleep(POLL_BACKOFF.initial()).await;
             }
         }
@@ -340,7 +344,7 @@ impl ReadReplicaTask {
 
     async fn load(&self) -> Result<ReadReplica, ReadReplicaError> {
         let class =
-            self.broker.local_shards.image.load().class_of(self.shard).ok_or(ReadReplicaError::NoStore)?;
+            self.service.local_shards.image.load().class_of(self.shard).ok_or(ReadReplicaError::NoStore)?;
         let mut tries = 1;
         loop {
             let store = self.stores.open(self.shard, class).ok_or(ReadReplicaError::NoStore)?;
@@ -354,10 +358,10 @@ impl ReadReplicaTask {
 
     /// Polls the shard's owner, and returns the end of the journal's durable entries. Returns None if no owner responds.
     async fn poll(&self, next: Slot, is_serving: bool) -> Option<Slot> {
-        let (image, peers) = (self.broker.local_shards.image.load(), self.broker.local_shards.peers()?);
+        let (image, peers) = (self.service.local_shards.image.load(), self.service.local_shards.peers()?);
         let (owner, _) = image.owner(self.shard)?;
         let poll =
-            ReplicaPollRequest { shard: self.shard, follower: self.broker.config.id, next, is_serving };
+            ReplicaPollRequest { shard: self.shard, follower: self.service.config.id, next, is_serving };
         peers
             .call_or_relay(PollDurable, &image, owner, &poll, CALL_TIMEOUT)
             .await

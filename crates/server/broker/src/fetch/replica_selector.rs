@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::{
-    Broker,
+    FetchService,
     cluster::calls::{DurableSlot, ReplicaPollRequest, StartReadReplica, StartReadReplicaRequest},
     fetch::replica_calls::{CALL_TIMEOUT, LONG_POLL_WAIT_MAX, can_follow},
 };
@@ -92,7 +92,7 @@ impl ReplicaSelector {
     }
 }
 
-impl Broker {
+impl FetchService {
     /// Returns the other brokers in `rack` that could serve a read replica of `shard`.
     pub(super) fn possible_followers(&self, image: &Cluster, shard: ShardId, rack: &str) -> Vec<BrokerId> {
         let in_rack = image.brokers().filter(|broker| broker.registration.rack.as_deref() == Some(rack));
@@ -120,14 +120,14 @@ impl Broker {
             return Some(follower);
         }
         let follower = selector.next_broker_to_start(shard, rack, &candidates, now)?;
-        let (broker, rack) = (Arc::clone(self), rack.to_owned());
+        let (service, rack) = (Arc::clone(self), rack.to_owned());
         tokio::spawn(async move {
             if let Err(error) = peers
                 .call(StartReadReplica, &image, follower, &StartReadReplicaRequest(shard), CALL_TIMEOUT)
                 .await
             {
-                broker.replica_selector.count_failure(shard, &rack);
-                if broker.replica_selector.warnings.allows(now) {
+                service.replica_selector.count_failure(shard, &rack);
+                if service.replica_selector.warnings.allows(now) {
                     tracing::warn!(shard = shard.0, follower, %rack, %error, "a read replica does not start; the leader serves its consumers");
                 }
             }

@@ -5,17 +5,18 @@ use std::time::Duration;
 use klamm_protocol::CompactFetchRequest;
 
 use crate::{
+    FetchService,
     auth::authorizer::Operation,
     fetch::requested::FetchParams,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         response_budget::{UNKNOWN_PARTITIONS_MAX, UnknownPartitionCounter},
     },
 };
 
 /// Fails if the request lists too many unknown partitions.
 pub(crate) fn check_unknown_partitions(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     request: &CompactFetchRequest<'_>,
 ) -> Result<(), NoResponse> {
     if request.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() <= UNKNOWN_PARTITIONS_MAX {
@@ -35,7 +36,7 @@ pub(crate) fn check_unknown_partitions(
 
 /// Returns the request's limits, capped by the broker's configuration and the client's quota.
 pub(crate) fn fetch_params(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     request: &CompactFetchRequest<'_>,
     read_committed: bool,
 ) -> FetchParams {
@@ -44,7 +45,7 @@ pub(crate) fn fetch_params(
         wait: Duration::from_millis(request.max_wait_ms.max(0).unsigned_abs().into()),
         bytes_min: u64::from(request.min_bytes.max(0).unsigned_abs()).min(quota_bytes as u64),
         bytes_max: (request.max_bytes.max(0).unsigned_abs() as usize)
-            .min(incoming.broker.tunables().fetch_bytes_max)
+            .min(incoming.service.configs.tunables().fetch_bytes_max)
             .min(quota_bytes),
         read_committed,
     }

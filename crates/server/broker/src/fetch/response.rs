@@ -6,6 +6,7 @@ use klamm_protocol::{
 };
 
 use crate::{
+    FetchService,
     cluster::nodes::{LeaderHints, Node},
     fetch::{
         partition_set::PartitionSet,
@@ -13,7 +14,7 @@ use crate::{
         requested::{FetchParams, PartitionKey},
         result::PartitionResult,
     },
-    request::context::{Incoming, TOPIC_IDS_VERSION_MIN},
+    request::context::{Routed, TOPIC_IDS_VERSION_MIN},
 };
 
 /// The first version whose errors include the partition's current leader (KIP-951).
@@ -50,7 +51,7 @@ pub(crate) fn error_response<'a>(
 /// Builds the response for the partitions at `positions`. `results` is in the same order, but lacks the idle ones. The caller sets the
 /// session id.
 pub(crate) fn build_response<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     params: &FetchParams,
     partitions: &PartitionSet,
     positions: &[usize],

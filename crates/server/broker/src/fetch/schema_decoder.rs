@@ -15,10 +15,10 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::{
-    Operation,
+    FetchService, Operation,
     fetch::client_filter::FetchFilter,
     registry::external::{ExternalRegistry, SchemaLookupError, acl_resource_of_subject},
-    request::context::Incoming,
+    request::context::{Incoming, Routed},
 };
 
 /// An offloaded job decodes no further record after this time. A record's size says little about its cost.
@@ -53,7 +53,7 @@ impl SchemaFailure {
 
 /// Decodes the payloads of one fetch.
 pub(super) struct SchemaDecoder<'a> {
-    incoming: &'a Incoming,
+    incoming: &'a Routed<'a, FetchService>,
     /// The prefix of the context that the filter names, such as `:.east:`.
     context: Option<String>,
     filter: &'a FetchFilter,
@@ -82,7 +82,7 @@ enum Obstacle {
 }
 
 impl<'a> SchemaDecoder<'a> {
-    pub(super) fn new(filter: &'a FetchFilter, incoming: &'a Incoming) -> Self {
+    pub(super) fn new(filter: &'a FetchFilter, incoming: &'a Routed<'a, FetchService>) -> Self {
         let prefix = |name: &str| if name.is_empty() { String::new() } else { format!(":.{name}:") };
         Self {
             incoming,
@@ -94,7 +94,7 @@ impl<'a> SchemaDecoder<'a> {
 
     /// Prepares for records of `topic` that were just read. Their schemas may be newer than all earlier lookups.
     pub(super) fn start_records(&self, topic: TopicId) {
-        let topic = self.incoming.broker.topic("", Uuid(topic.0));
+        let topic = self.incoming.service.metadata.topic("", Uuid(topic.0));
         let name = topic.as_ref().map_or("", |topic| topic.name.as_str());
         let state = &mut *self.state.lock();
         state.lookups.retain(|(.., lookup)| lookup.is_ok() && state.topic == name);
@@ -136,14 +136,14 @@ impl<'a> SchemaDecoder<'a> {
             Err(_) => format!("no response within {LOOKUP_TIMEOUT:?}"),
         };
         self.state.lock().is_unavailable = true;
-        self.incoming.broker.request_log.log_unavailable_registry(self.incoming, &reason);
+        self.incoming.service.requests.request_log.log_unavailable_registry(self.incoming, &reason);
         Err(SchemaFailure::Unavailable)
     }
 
     /// Fetches a schema from the external registry, or else catches up with the cluster's own.
     async fn query_registry(&self, side: Side, id: SchemaId, subject: &str) -> Result<(), SchemaLookupError> {
         let Some(external) = self.external_registry() else {
-            let caught_up = self.incoming.broker.catch_up_with_registry().await;
+            let caught_up = self.incoming.service.registry.catch_up_with_registry().await;
             caught_up.map_err(|error| SchemaLookupError::Unavailable(error.to_string()))?;
             self.state.lock().is_current = true;
             return Ok(());
@@ -157,11 +157,11 @@ impl<'a> SchemaDecoder<'a> {
     }
 
     fn external_registry(&self) -> Option<Arc<dyn ExternalRegistry>> {
-        let Incoming { broker, principal, peer, .. } = self.incoming;
+        let (service, Incoming { principal, peer, .. }) = (self.incoming.service, &**self.incoming);
         let (shared, mut view, now) =
-            (broker.external_registry.get()?, self.filter.external_registry.lock(), self.now());
+            (service.process.external_registry()?, self.filter.external_registry.lock(), self.now());
         view.take_if(|(_, expires)| *expires <= now);
-        let restrict = || match broker.subject_read_check(principal.clone(), *peer) {
+        let restrict = || match service.registry.subject_read_check(principal.clone(), *peer) {
             Some(may_read) => shared.restricted_to(Box::new(may_read)),
             None => Arc::clone(shared),
         };
@@ -181,7 +181,7 @@ impl<'a> SchemaDecoder<'a> {
         }
         // Small binary integers look like payloads with the id 0, which registries don't assign. They need not wait for a registry.
         let is_final = state.is_current || matches!(id, SchemaId::Id(..=0));
-        let found = match self.incoming.broker.external_registry.get() {
+        let found = match self.incoming.service.process.external_registry() {
             Some(_) => None,
             None => self.find_in_image(&side.subject(&state.topic), id, audits_denial),
         };
@@ -193,7 +193,7 @@ impl<'a> SchemaDecoder<'a> {
 
     /// Finds a schema in this broker's image of the cluster's registry, with the registry's rules for reading it.
     fn find_in_image(&self, subject: &str, id: SchemaId, audits_denial: bool) -> Option<Lookup> {
-        let (incoming, image) = (self.incoming, self.incoming.broker.local_shards.image.load());
+        let (incoming, image) = (self.incoming, self.incoming.service.local_shards.image.load());
         let registry = image.registry();
         let (context, guid) = match id {
             SchemaId::Guid(guid) => ("", registry.resolve_guid(guid.0)),
@@ -219,12 +219,12 @@ impl<'a> SchemaDecoder<'a> {
         if !is_readable || !may_read_references(registry, context, id, &may_read) {
             return Some(Err(SchemaLookupError::Denied));
         }
-        let schema = incoming.broker.schemas.get(registry, &subject, id);
+        let schema = incoming.service.registry.schemas.get(registry, &subject, id);
         Some(schema.map_err(|error| SchemaLookupError::Unusable(error.to_string())))
     }
 
     fn now(&self) -> Duration {
-        self.incoming.broker.env.clock.monotonic()
+        self.incoming.service.env.clock.monotonic()
     }
 }
 
@@ -287,7 +287,11 @@ impl PayloadDecoder for SchemaDecoder<'_> {
             },
         };
         if payload.needs_fields {
-            self.incoming.broker.request_log.log_undecodable_record(self.incoming, &state.topic, &reason);
+            self.incoming.service.requests.request_log.log_undecodable_record(
+                self.incoming,
+                &state.topic,
+                &reason,
+            );
         }
         Ok(stored)
     }

@@ -6,20 +6,21 @@ use klamm_model::ShardId;
 use klamm_protocol::ErrorCode;
 use tokio::time::timeout;
 
-use crate::Broker;
+use crate::CoordinatorService;
 
 /// How long a listing waits for a shard's next owner. Some clients don't retry after an error.
 const OWNER_WAIT_MAX: Duration = Duration::from_secs(10);
 
-impl Broker {
+impl CoordinatorService {
     /// Waits until each shard of groups that can have an owner is served.
     pub(crate) async fn await_complete_listing(&self) -> Result<(), ErrorCode> {
         let shards = &self.local_shards;
         let is_released = |id: ShardId| {
-            shards.image.load().owner(id).is_some_and(|(owner, _)| owner == self.id()) && !shards.serves(id)
+            shards.image.load().owner(id).is_some_and(|(owner, _)| owner == self.config.id)
+                && !shards.serves(id)
         };
         // The other brokers may have responded already, so a retry at this one would not make the sum complete.
-        if shards.condition().unreliable.contains(&self.id())
+        if shards.condition().unreliable.contains(&self.config.id)
             && shards.image.load().group_shards().any(is_released)
         {
             return Err(ErrorCode::NOT_COORDINATOR);

@@ -14,9 +14,10 @@ use parking_lot::Mutex;
 use regex::bytes::Regex;
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     offsets_topic,
-    request::{context::Incoming, matching},
+    request::{context::Routed, matching},
 };
 
 /// The memory limit of a compiled expression. It also bounds the time to match a name, which is at most proportional to that size.
@@ -39,11 +40,11 @@ impl PatternResolver {
     /// Returns the subscription pattern for the request's client, and the matching topics that this client may describe.
     pub(crate) async fn resolve(
         &self,
-        incoming: &Incoming,
+        incoming: &Routed<'_, CoordinatorService>,
         regex: &Arc<str>,
     ) -> Result<(Pattern, TopicNames), regex::Error> {
         let all = self
-            .matching_topics(&*incoming.broker.env.clock, incoming.broker.local_shards.image.load(), regex)
+            .matching_topics(&*incoming.service.env.clock, incoming.service.local_shards.image.load(), regex)
             .await?;
         let may_describe = |name: &&Arc<str>| incoming.may(Operation::Describe, Resource::Topic(name));
         let regex = Arc::clone(regex);

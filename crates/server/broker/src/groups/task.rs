@@ -19,7 +19,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{CoordinatorRequest, notices::NoticeLog};
 use crate::{
-    groups::coordinators::{Coordinators, submit_group_command},
+    Coordinators,
+    groups::coordinators::submit_group_command,
     limits::{error::LimitError, groups::GroupAdmission},
     offsets_topic,
 };

@@ -12,20 +12,21 @@ use klamm_records::single;
 use klamm_security::Quota;
 
 use crate::{
+    ProduceService,
     auth::authorizer::{Operation, Resource},
     produce::{
         admission::BatchAdmission, append::append, loading::wait_for_loading_shards,
         relay::wait_if_routes_changed, response::with_leader_hints,
     },
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ProduceService>,
     request: ProduceRequest<'a>,
 ) -> Result<ProduceResponse<'a>, NoResponse> {
     // Wait for the connection's earlier requests. No await may precede this one, or a later request could overtake this one.
-    let arrived = incoming.broker.env.clock.monotonic();
+    let arrived = incoming.service.env.clock.monotonic();
     let mut enqueue_guard = incoming.produce_order.lock_enqueue().await;
     wait_for_loading_shards(incoming, &request, arrived).await;
     wait_if_routes_changed(incoming, &mut enqueue_guard).await;
@@ -41,7 +42,7 @@ pub(crate) async fn handle<'a>(
     plan.record_failed_batches(incoming, arrived);
 
     // Thousands of requests can wait for one put to an object store, so the quota must throttle them before they complete.
-    let charges_first = incoming.broker.has_object_store();
+    let charges_first = incoming.service.process.has_object_store();
     if charges_first {
         incoming.charge(Quota::Produce, incoming.frame.len() as f64);
     }
@@ -50,7 +51,7 @@ pub(crate) async fn handle<'a>(
     let responses = append(incoming, plan, enqueue_guard, request.acks, request.timeout_ms).await;
 
     // Log the errors, charge the quota, and respond.
-    incoming.broker.request_log.log_refused_batches(incoming, &responses);
+    incoming.service.requests.request_log.log_refused_batches(incoming, &responses);
     if !charges_first {
         incoming.charge(Quota::Produce, incoming.frame.len() as f64);
     }
@@ -62,13 +63,20 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Returns the request's transactional id if the principal may write to it.
-fn authorized_transactional_id<'id>(incoming: &Incoming, id: Option<&'id str>) -> Option<&'id str> {
+fn authorized_transactional_id<'id>(
+    incoming: &Routed<'_, ProduceService>,
+    id: Option<&'id str>,
+) -> Option<&'id str> {
     let id = id?;
     incoming.authorize(Operation::Write, Resource::TransactionalId(id)).then_some(id)
 }
 
 /// Returns the error that fails every partition of the request, if there is one.
-fn request_error(incoming: &Incoming, request: &ProduceRequest<'_>, may_transact: bool) -> Option<ErrorCode> {
+fn request_error(
+    incoming: &Routed<'_, ProduceService>,
+    request: &ProduceRequest<'_>,
+    may_transact: bool,
+) -> Option<ErrorCode> {
     if !(-1..=1).contains(&request.acks) {
         Some(ErrorCode::INVALID_REQUIRED_ACKS)
     } else if !may_transact && has_transactional_batch(incoming, request) {
@@ -79,7 +87,7 @@ fn request_error(incoming: &Incoming, request: &ProduceRequest<'_>, may_transact
     }
 }
 
-fn has_transactional_batch(incoming: &Incoming, request: &ProduceRequest<'_>) -> bool {
+fn has_transactional_batch(incoming: &Routed<'_, ProduceService>, request: &ProduceRequest<'_>) -> bool {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     let mut records = partitions.filter_map(|partition| partition.records.as_ref());
     records.any(|records| {

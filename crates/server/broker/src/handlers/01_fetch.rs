@@ -8,6 +8,7 @@
 use klamm_protocol::{CompactFetchRequest, CompactFetchResponse, ErrorCode};
 
 use crate::{
+    FetchService,
     auth::authorizer::{Operation, Resource},
     fetch::{
         changed,
@@ -18,7 +19,7 @@ use crate::{
         result::PartitionResult,
         sessions::{FetchSession, FetchSessions, NO_SESSION},
     },
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 /// The isolation level of consumers that must not see records of open or aborted transactions.
@@ -29,7 +30,7 @@ const INITIAL_SESSION_EPOCH: i32 = 0;
 const FINAL_SESSION_EPOCH: i32 = -1;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     request: CompactFetchRequest<'a>,
 ) -> Result<CompactFetchResponse<'a>, NoResponse> {
     // Check and authorize the request, and find its session.
@@ -38,7 +39,7 @@ pub(crate) async fn handle<'a>(
         return Ok(error_response(incoming.version, &request, code));
     }
     let params = fetch_params(incoming, &request, request.isolation_level == READ_COMMITTED);
-    let session = match take_session(&incoming.broker.fetch_sessions, &request) {
+    let session = match take_session(&incoming.service.fetch_sessions, &request) {
         Ok(session) => session,
         Err(code) => return Ok(error_response(incoming.version, &request, code)),
     };
@@ -51,7 +52,10 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Authorizes a request with a replica id. Such a request claims to come from a broker, so it requires ClusterAction on the cluster.
-fn authorize_replica_fetch(incoming: &Incoming, request: &CompactFetchRequest<'_>) -> Result<(), ErrorCode> {
+fn authorize_replica_fetch(
+    incoming: &Routed<'_, FetchService>,
+    request: &CompactFetchRequest<'_>,
+) -> Result<(), ErrorCode> {
     if request.replica_id >= 0 && !incoming.authorize(Operation::ClusterAction, Resource::Cluster) {
         return Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     }
@@ -74,12 +78,12 @@ fn take_session(
 
 /// Responds for every requested partition, and creates a session if the client requests one and the cache has capacity.
 async fn full_fetch<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     mut request: CompactFetchRequest<'a>,
     params: &FetchParams,
 ) -> CompactFetchResponse<'a> {
-    let broker = &incoming.broker;
-    let mut cached = incoming.fetch_cache.take(&broker.fetch_cache_memory);
+    let service = &incoming.service;
+    let mut cached = incoming.fetch_cache.take(&service.fetch_cache_memory);
     let partitions = &mut cached.partitions;
     let positions = partitions.replace(&request);
     // A fetch of many partitions needs this memory for its response.
@@ -92,22 +96,22 @@ async fn full_fetch<'a>(
     if request.session_epoch == INITIAL_SESSION_EPOCH && !positions.is_empty() {
         partitions.shrink();
         partitions.forget_unlisted();
-        let (now, random) = (broker.env.clock.monotonic(), || broker.env.entropy.u64());
-        response.session_id = broker.fetch_sessions.create(partitions, now, random).unwrap_or(NO_SESSION);
+        let (now, random) = (service.env.clock.monotonic(), || service.env.entropy.u64());
+        response.session_id = service.fetch_sessions.create(partitions, now, random).unwrap_or(NO_SESSION);
     }
-    incoming.fetch_cache.put_back(cached, &broker.fetch_cache_memory);
+    incoming.fetch_cache.put_back(cached, &service.fetch_cache_memory);
     response
 }
 
 /// Applies the request to its session, and responds for the session's partitions that have changed.
 async fn incremental_fetch<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     mut request: CompactFetchRequest<'a>,
     params: &FetchParams,
     session: FetchSession,
 ) -> CompactFetchResponse<'a> {
     let session_id = session.id;
-    let mut guard = SessionGuard::new(&incoming.broker, session);
+    let mut guard = SessionGuard::new(&incoming.service, session);
     let partitions = guard.partitions();
     partitions.update(&request);
     request.topics = Vec::new();

@@ -25,11 +25,12 @@ use klamm_records::DecompressCap;
 use klamm_shard::TimestampQuery;
 
 use crate::{
+    FetchService,
     auth::authorizer::{Operation, Resource},
     handlers::fetch::READ_COMMITTED,
     offsets_topic,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         errors,
         occurrences::{Occurrence, Occurrences},
     },
@@ -49,14 +50,14 @@ const SPECIAL_TIMESTAMPS_SINCE: [(i64, i16); 4] =
     [(MAX_TIMESTAMP, 7), (EARLIEST_LOCAL, 8), (LATEST_TIERED, 9), (EARLIEST_PENDING_UPLOAD, 11)];
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     request: ListOffsetsRequest<'a>,
 ) -> Result<ListOffsetsResponse<'a>, NoResponse> {
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut settled_shards = settle_shards_together(incoming, &request.topics).await;
     for requested in merge_duplicate_topics(request.topics) {
         let is_authorized = incoming.authorize(Operation::Describe, Resource::Topic(&requested.name));
-        let topic = match incoming.broker.topic(&requested.name, Uuid::ZERO) {
+        let topic = match incoming.service.metadata.topic(&requested.name, Uuid::ZERO) {
             _ if !is_authorized => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
             found => found,
         };
@@ -91,19 +92,22 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Under a put budget, waits for the pending writes of all requested shards at once. Returns the shards for which that succeeded.
-async fn settle_shards_together(incoming: &Incoming, topics: &[ListOffsetsTopic<'_>]) -> BTreeSet<ShardId> {
-    let (broker, mut shards) = (&incoming.broker, BTreeMap::new());
-    if broker.put_interval().is_zero() || broker.local_shards.is_cut_off() {
+async fn settle_shards_together(
+    incoming: &Routed<'_, FetchService>,
+    topics: &[ListOffsetsTopic<'_>],
+) -> BTreeSet<ShardId> {
+    let (service, mut shards) = (&incoming.service, BTreeMap::new());
+    if service.process.put_interval().is_zero() || service.local_shards.is_cut_off() {
         return BTreeSet::new();
     }
     for requested in
         topics.iter().filter(|topic| incoming.may(Operation::Describe, Resource::Topic(&topic.name)))
     {
-        let Ok(topic) = broker.topic(&requested.name, Uuid::ZERO) else { continue };
+        let Ok(topic) = service.metadata.topic(&requested.name, Uuid::ZERO) else { continue };
         let located = requested
             .partitions
             .iter()
-            .flat_map(|each| broker.locate(Arc::clone(&topic), each.partition_index));
+            .flat_map(|each| service.metadata.locate(Arc::clone(&topic), each.partition_index));
         shards.extend(located.map(|located| (located.shard_id, located.shard.shard)));
     }
     let waits: Vec<_> = shards.values().map(|shard| shard.wait_until_durable()).collect();
@@ -134,7 +138,10 @@ fn empty_response(partition_index: i32) -> ListOffsetsPartitionResponse {
     }
 }
 
-fn check_timestamp_supported(incoming: &Incoming, requested: &ListOffsetsPartition) -> Result<(), ErrorCode> {
+fn check_timestamp_supported(
+    incoming: &Routed<'_, FetchService>,
+    requested: &ListOffsetsPartition,
+) -> Result<(), ErrorCode> {
     let is_too_old = SPECIAL_TIMESTAMPS_SINCE
         .iter()
         .any(|&(time, first)| requested.timestamp == time && incoming.version < first);
@@ -143,20 +150,20 @@ fn check_timestamp_supported(incoming: &Incoming, requested: &ListOffsetsPartiti
 
 /// Looks up an offset in `__consumer_offsets`, whose derived log starts at offset 0 and has no open transactions.
 async fn find_derived_offset(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     topic: &Topic,
     requested: &ListOffsetsPartition,
 ) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     let partition =
-        broker.locate_derived_partition(topic, requested.partition_index, requested.current_leader_epoch)?;
+        service.locate_derived_partition(topic, requested.partition_index, requested.current_leader_epoch)?;
     check_timestamp_supported(incoming, requested)?;
     let found = match requested.timestamp {
         EARLIEST | EARLIEST_LOCAL => Some((0, -1)),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => None,
-        LATEST => Some((broker.derived_log(&partition).await?.end(), -1)),
-        MAX_TIMESTAMP => broker.derived_log(&partition).await?.find_by_time(None),
-        time if time >= 0 => broker.derived_log(&partition).await?.find_by_time(Some(time)),
+        LATEST => Some((service.derived_log(&partition).await?.end(), -1)),
+        MAX_TIMESTAMP => service.derived_log(&partition).await?.find_by_time(None),
+        time if time >= 0 => service.derived_log(&partition).await?.find_by_time(Some(time)),
         _ => return Err(ErrorCode::UNSUPPORTED_VERSION),
     };
     let response = empty_response(requested.partition_index);
@@ -170,7 +177,7 @@ async fn find_derived_offset(
 }
 
 async fn find_offset(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     topic: &Arc<Topic>,
     requested: &ListOffsetsPartition,
     read_committed: bool,
@@ -179,9 +186,9 @@ async fn find_offset(
     if topic.id == offsets_topic::ID {
         return find_derived_offset(incoming, topic, requested).await;
     }
-    let located = incoming.broker.locate(Arc::clone(topic), requested.partition_index)?;
+    let located = incoming.service.metadata.locate(Arc::clone(topic), requested.partition_index)?;
     check_timestamp_supported(incoming, requested)?;
-    if incoming.broker.local_shards.is_cut_off() {
+    if incoming.service.local_shards.is_cut_off() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let (view, epoch) = located.view_for_end_offset(requested.current_leader_epoch)?;

@@ -14,11 +14,12 @@ use klamm_protocol::{
 use klamm_security::Quota;
 
 use crate::{
+    AdminService,
     auth::authorizer::{Operation, Resource},
     cluster::nodes::Node,
     observability::audit,
     offsets_topic,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 /// The first version that may request topics by id. Versions 10 and 11 have an id field, but their responses must contain a name.
@@ -27,10 +28,10 @@ const TOPIC_IDS_SINCE: i16 = 12;
 pub(crate) const AUTHORIZED_OPERATIONS_OMITTED: i32 = i32::MIN;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     request: MetadataRequest<'a>,
 ) -> Result<MetadataResponse<'a>, NoResponse> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     let operations = |name: &str| match request.include_topic_authorized_operations {
         true => incoming.authorized_operations(Resource::Topic(name)),
         false => AUTHORIZED_OPERATIONS_OMITTED,
@@ -39,7 +40,7 @@ pub(crate) async fn handle<'a>(
     let requested = request.topics.filter(|topics| incoming.version > 0 || !topics.is_empty());
     let topics = match requested {
         None => {
-            let image = broker.local_shards.image.load();
+            let image = service.local_shards.image.load();
             let may_describe =
                 |topic: &&Arc<Topic>| incoming.may(Operation::Describe, Resource::Topic(topic.name.as_str()));
             let derived = offsets_topic::derived(&image);
@@ -82,12 +83,12 @@ pub(crate) async fn handle<'a>(
         port: node.port,
         rack: node.rack.map(Into::into),
     };
-    let brokers = broker.recent_nodes(&incoming.endpoint);
-    let cluster_id = broker.local_shards.image.load().id().map(|id| Uuid(id).to_string().into());
+    let brokers = service.metadata.recent_nodes(&incoming.endpoint);
+    let cluster_id = service.local_shards.image.load().id().map(|id| Uuid(id).to_string().into());
     Ok(MetadataResponse {
         brokers: brokers.into_iter().map(node).collect(),
         cluster_id,
-        controller_id: broker.advertised_controller(&incoming.client),
+        controller_id: service.metadata.advertised_controller(&incoming.client),
         topics,
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
             true => incoming.authorized_operations(Resource::Cluster),
@@ -98,26 +99,26 @@ pub(crate) async fn handle<'a>(
 }
 
 async fn find_or_create_topic(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     requested: &MetadataRequestTopic<'_>,
     may_create: bool,
 ) -> Result<Arc<Topic>, ErrorCode> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     if incoming.version < TOPIC_IDS_SINCE && (requested.name.is_none() || requested.topic_id != Uuid::ZERO) {
         return Err(ErrorCode::INVALID_REQUEST);
     }
     let Some(name) = requested.name.as_deref().filter(|_| requested.topic_id == Uuid::ZERO) else {
-        let topic = broker.topic("", requested.topic_id)?;
+        let topic = service.metadata.topic("", requested.topic_id)?;
         let is_authorized = incoming.authorize(Operation::Describe, Resource::Topic(topic.name.as_str()));
         return if is_authorized { Ok(topic) } else { Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) };
     };
     if !incoming.authorize(Operation::Describe, Resource::Topic(name)) {
         return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     }
-    match broker.topic(name, Uuid::ZERO) {
+    match service.metadata.topic(name, Uuid::ZERO) {
         Ok(topic) => return Ok(topic),
         Err(error) if offsets_topic::is_reserved(name) => return Err(error),
-        Err(error) if !(may_create && broker.tunables().auto_create_topics) => {
+        Err(error) if !(may_create && service.configs.tunables().auto_create_topics) => {
             // An invalid topic name gets its own error, so that clients do not wait for the topic to appear.
             return Err(
                 klamm_model::TopicName::parse(name).map_or(ErrorCode::INVALID_TOPIC_EXCEPTION, |_| error)
@@ -128,24 +129,30 @@ async fn find_or_create_topic(
     if !incoming.may_create(name) {
         return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     }
-    let mut plan =
-        broker.plan_topic(name, -1, Configs::new(), broker.config.storage_class).map_err(|(code, _)| code)?;
-    broker.check_replication_factor(-1).map_err(|(code, _)| code)?;
-    broker.set_replication_factor(&mut plan, None);
-    let created = broker.create_topic(plan.clone()).await.map(|()| {
+    let mut plan = service
+        .controller
+        .plan_topic(name, -1, Configs::new(), service.config.storage_class)
+        .map_err(|(code, _)| code)?;
+    service.controller.check_replication_factor(-1).map_err(|(code, _)| code)?;
+    service.controller.set_replication_factor(&mut plan, None);
+    let created = service.controller.create_topic(plan.clone()).await.map(|()| {
         audit::topic_created(incoming, &plan);
         incoming.charge(Quota::Mutations, plan.partitions.into());
     });
     match created {
         // If another request created the topic first, that counts as success.
-        Ok(()) | Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)) => broker.topic(name, Uuid::ZERO),
+        Ok(()) | Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)) => service.metadata.topic(name, Uuid::ZERO),
         // The creation is still in progress. Clients retry on this error.
         Err((ErrorCode::REQUEST_TIMED_OUT, _)) => Err(ErrorCode::LEADER_NOT_AVAILABLE),
         Err((code, _)) => Err(code),
     }
 }
 
-fn describe<'a>(incoming: &Incoming, topic: &Arc<Topic>, operations: i32) -> MetadataResponseTopic<'a> {
+fn describe<'a>(
+    incoming: &Routed<'_, AdminService>,
+    topic: &Arc<Topic>,
+    operations: i32,
+) -> MetadataResponseTopic<'a> {
     let partition = |(index, partition): (i32, &klamm_cluster::TopicPartition)| {
         let led = incoming.leadership(PartitionId { topic: topic.id, index }, partition);
         MetadataResponsePartition {

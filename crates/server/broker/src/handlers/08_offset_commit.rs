@@ -9,17 +9,18 @@ use klamm_protocol::{
 };
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     groups,
     observability::audit,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 /// The first version whose clients understand GROUP_ID_NOT_FOUND and member epochs.
 const GROUP_NOT_FOUND_ERROR_SINCE: i16 = 9;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: OffsetCommitRequest<'a>,
 ) -> Result<OffsetCommitResponse<'a>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::Read, Resource::Group(&request.group_id));
@@ -89,7 +90,10 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Commits the offsets through the group coordinator, and returns an error code for each of them, in order.
-pub(crate) async fn commit_offsets(incoming: &Incoming, commit: Commit) -> Vec<ErrorCode> {
+pub(crate) async fn commit_offsets(
+    incoming: &Routed<'_, CoordinatorService>,
+    commit: Commit,
+) -> Vec<ErrorCode> {
     let count = commit.offsets.len();
     let group = commit.group.as_str().to_owned();
     // Commits can overlap. Each waits here, with no earlier await, until the coordinator has received the previous one.
@@ -98,7 +102,7 @@ pub(crate) async fn commit_offsets(incoming: &Incoming, commit: Commit) -> Vec<E
         drop(turn);
         Event::Commit(token, commit)
     };
-    match incoming.broker.send_group_event(&group, event).await {
+    match incoming.service.send_group_event(&group, event).await {
         Ok(GroupResponse::Offsets(Ok(results))) => results
             .into_iter()
             .map(|result| result.err().map_or(ErrorCode::NONE, groups::wire_code))

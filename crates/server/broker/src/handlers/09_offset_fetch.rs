@@ -16,11 +16,11 @@ use klamm_protocol::{
 };
 
 use crate::{
-    Coordinators,
+    CoordinatorService, Coordinators,
     auth::authorizer::{Operation, Resource},
     groups,
     request::{
-        context::{Incoming, NoResponse, OFFSET_APIS_TOPIC_IDS_VERSION_MIN},
+        context::{NoResponse, OFFSET_APIS_TOPIC_IDS_VERSION_MIN, Routed},
         response_budget::{RepeatedNameBudget, UnknownPartitionCounter},
     },
 };
@@ -31,7 +31,7 @@ const GROUP_ERROR_SINCE: i16 = 2;
 const MULTIPLE_GROUPS_SINCE: i16 = 8;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: OffsetFetchRequest<'a>,
 ) -> Result<OffsetFetchResponse<'a>, NoResponse> {
     let mut state = ResponseState {
@@ -106,7 +106,7 @@ impl ResponseState {
 }
 
 fn fetch_group<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     state: &mut ResponseState,
     requested: OffsetFetchRequestGroup<'a>,
 ) -> Result<OffsetFetchResponseGroup<'a>, NoResponse> {
@@ -114,7 +114,7 @@ fn fetch_group<'a>(
         let error_code = ErrorCode::GROUP_AUTHORIZATION_FAILED;
         return Ok(OffsetFetchResponseGroup { group_id: requested.group_id, topics: Vec::new(), error_code });
     }
-    let image = match incoming.broker.coordinator_shard(&requested.group_id) {
+    let image = match incoming.service.coordinator_shard(&requested.group_id) {
         Ok(groups) => &groups.image(),
         Err(error_code) => {
             return Ok(OffsetFetchResponseGroup {
@@ -184,7 +184,7 @@ fn partition_response<'a>(index: i32, offset: Option<&CommittedOffset>) -> Offse
 
 /// Returns the group's committed offsets for the requested partitions of one topic.
 fn requested_offsets<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     image: &Coordinators,
     state: &mut ResponseState,
     group: &str,
@@ -197,7 +197,7 @@ fn requested_offsets<'a>(
             Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
         }
         // A topic that this broker does not know may still have offsets. Offsets of an earlier topic with the same name are ignored.
-        false => Ok(incoming.broker.topic(&requested.name, Uuid::ZERO).ok()),
+        false => Ok(incoming.service.metadata.topic(&requested.name, Uuid::ZERO).ok()),
     };
     let partition = |index: &i32| {
         let known = topic.as_ref().ok().and_then(Option::as_ref);
@@ -223,7 +223,7 @@ fn requested_offsets<'a>(
 
 /// Returns all committed offsets of a group, for the topics that the principal may describe.
 fn all_offsets<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     image: &Coordinators,
     state: &mut ResponseState,
     group: &str,
@@ -234,7 +234,11 @@ fn all_offsets<'a>(
         if !incoming.may(Operation::Describe, Resource::Topic(name.as_str())) {
             continue;
         }
-        let known = incoming.broker.topic(name.as_str(), Uuid::ZERO).map_or(TopicId::ZERO, |topic| topic.id);
+        let known = incoming
+            .service
+            .metadata
+            .topic(name.as_str(), Uuid::ZERO)
+            .map_or(TopicId::ZERO, |topic| topic.id);
         if (by_id && known.is_zero()) || !offset.is_of(known) {
             continue;
         }

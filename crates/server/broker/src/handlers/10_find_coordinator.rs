@@ -6,10 +6,11 @@ use klamm_protocol::{
 };
 
 use crate::{
+    MetadataService,
     auth::authorizer::{Operation, Resource},
     cluster::nodes::Node,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         errors,
     },
 };
@@ -21,7 +22,7 @@ const KEY_TYPE_SHARE: i8 = 2;
 const MULTIPLE_KEYS_SINCE: i16 = 4;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: FindCoordinatorRequest<'a>,
 ) -> Result<FindCoordinatorResponse<'a>, NoResponse> {
     if incoming.version >= MULTIPLE_KEYS_SINCE {
@@ -53,7 +54,11 @@ fn kafka_error_message(error_code: ErrorCode) -> &'static str {
     }
 }
 
-fn find_coordinator<'a>(incoming: &Incoming, key: Str<'a>, key_type: i8) -> Coordinator<'a> {
+fn find_coordinator<'a>(
+    incoming: &Routed<'_, MetadataService>,
+    key: Str<'a>,
+    key_type: i8,
+) -> Coordinator<'a> {
     let error_code = match key_type {
         KEY_TYPE_GROUP if !incoming.authorize(Operation::Describe, Resource::Group(&key)) => {
             ErrorCode::GROUP_AUTHORIZATION_FAILED
@@ -70,9 +75,9 @@ fn find_coordinator<'a>(incoming: &Incoming, key: Str<'a>, key_type: i8) -> Coor
             Some(if key_type == KEY_TYPE_SHARE { "" } else { kafka_error_message(error_code) }.into());
         return Coordinator { key, node_id: -1, port: -1, error_code, error_message, ..Default::default() };
     }
-    let broker = &incoming.broker;
-    let owner = broker.local_shards.shard_of_group(&key).and_then(|shard| broker.coordinator(shard));
-    let node = owner.and_then(|id| broker.nodes(&incoming.endpoint).into_iter().find(|node| node.id == id));
+    let service = &incoming.service;
+    let owner = service.local_shards.shard_of_group(&key).and_then(|shard| service.coordinator(shard));
+    let node = owner.and_then(|id| service.nodes(&incoming.endpoint).into_iter().find(|node| node.id == id));
     match node {
         Some(Node { id, host, port, .. }) => {
             Coordinator { key, node_id: id, host: host.into(), port, ..Default::default() }

@@ -8,13 +8,14 @@ use klamm_protocol::{
 };
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     groups,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: JoinGroupRequest<'a>,
 ) -> Result<JoinGroupResponse<'a>, NoResponse> {
     let version = incoming.version;
@@ -49,11 +50,11 @@ pub(crate) async fn handle<'a>(
         },
         protocol_type: (&*request.protocol_type).into(),
         protocols: request.protocols.iter().map(protocol).collect(),
-        suffix: format_uuid(incoming.broker.env.entropy.bytes16()),
+        suffix: format_uuid(incoming.service.env.entropy.bytes16()),
         needs_member_id: version >= 4,
         can_skip_assignment: version >= 9,
     };
-    let pending = incoming.broker.send_group_event(&request.group_id, move |token| Event::Join(token, join));
+    let pending = incoming.service.send_group_event(&request.group_id, move |token| Event::Join(token, join));
     match incoming.wait_for(pending).await {
         Ok(GroupResponse::Join(Ok(joined))) => Ok(success_response(version, joined)),
         Ok(GroupResponse::Join(Err(refused))) => {

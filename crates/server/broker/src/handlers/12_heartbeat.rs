@@ -4,13 +4,14 @@ use klamm_group::{Event, GroupResponse, Heartbeat};
 use klamm_protocol::{ErrorCode, HeartbeatRequest, HeartbeatResponse};
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     groups,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: HeartbeatRequest<'_>,
 ) -> Result<HeartbeatResponse, NoResponse> {
     let respond = |error_code| Ok(HeartbeatResponse { error_code, ..Default::default() });
@@ -24,7 +25,7 @@ pub(crate) async fn handle(
         generation: request.generation_id,
     };
     match incoming
-        .broker
+        .service
         .send_group_event(&request.group_id, move |token| Event::Heartbeat(token, heartbeat))
         .await
     {

@@ -7,16 +7,17 @@ use klamm_protocol::{
 };
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     groups,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 /// The first version in which several members can leave in one request.
 const MULTIPLE_MEMBERS_SINCE: i16 = 3;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: LeaveGroupRequest<'a>,
 ) -> Result<LeaveGroupResponse<'a>, NoResponse> {
     let respond = |error_code| Ok(LeaveGroupResponse { error_code, ..Default::default() });
@@ -36,7 +37,7 @@ pub(crate) async fn handle<'a>(
     let leave =
         Leave { group: (&*request.group_id).into(), members: leaving.iter().map(to_leaving).collect() };
     let results = match incoming
-        .broker
+        .service
         .send_group_event(&request.group_id, move |token| Event::Leave(token, leave))
         .await
     {

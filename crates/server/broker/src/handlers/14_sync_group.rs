@@ -5,16 +5,17 @@ use klamm_group::{Event, GroupResponse, Sync};
 use klamm_protocol::{Blob, ErrorCode, SyncGroupRequest, SyncGroupResponse};
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     groups,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 /// The first version that must include the protocol's type and name (KIP-559).
 const PROTOCOL_NAME_REQUIRED_SINCE: i16 = 5;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: SyncGroupRequest<'a>,
 ) -> Result<SyncGroupResponse<'a>, NoResponse> {
     let refuse = |error_code| Ok(SyncGroupResponse { error_code, ..Default::default() });
@@ -38,7 +39,7 @@ pub(crate) async fn handle<'a>(
         assignments: request.assignments.iter().map(assignment).collect(),
     };
     let text = |text: std::sync::Arc<str>| text.to_string().into();
-    let pending = incoming.broker.send_group_event(&request.group_id, move |token| Event::Sync(token, sync));
+    let pending = incoming.service.send_group_event(&request.group_id, move |token| Event::Sync(token, sync));
     match incoming.wait_for(pending).await {
         Ok(GroupResponse::Sync(Ok(synced))) => Ok(SyncGroupResponse {
             protocol_type: synced.protocol_type.map(text),

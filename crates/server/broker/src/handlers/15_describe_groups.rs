@@ -10,9 +10,10 @@ use klamm_protocol::{
 
 use super::metadata::AUTHORIZED_OPERATIONS_OMITTED;
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         response_budget::RepeatedNameBudget,
     },
 };
@@ -21,13 +22,13 @@ use crate::{
 const GROUP_NOT_FOUND_ERROR_SINCE: i16 = 6;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: DescribeGroupsRequest<'a>,
 ) -> Result<DescribeGroupsResponse<'a>, NoResponse> {
     // The coordinator describes each distinct group once, but the response has an entry for every occurrence in the request.
     let mut names = IndexSet::new();
     let indexes: Vec<_> = request.groups.iter().map(|name| names.insert_full(name.to_string()).0).collect();
-    let described = incoming.broker.describe_groups(names.into_iter().collect()).await;
+    let described = incoming.service.describe_groups(names.into_iter().collect()).await;
     let mut repeats = RepeatedNameBudget::of(incoming);
     let operations = |group: &str| match request.include_authorized_operations {
         true => incoming.authorized_operations(Resource::Group(group)),
@@ -68,12 +69,12 @@ fn response_bytes(group: &ClassicGroupDescription) -> usize {
 }
 
 fn missing_group<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     group_id: Str<'a>,
     authorized_operations: i32,
 ) -> DescribedGroup<'a> {
     let is_error = incoming.version >= GROUP_NOT_FOUND_ERROR_SINCE;
-    let image = incoming.broker.coordinator_shard(&group_id).map(|groups| groups.image());
+    let image = incoming.service.coordinator_shard(&group_id).map(|groups| groups.image());
     let is_other_type = image.is_ok_and(|image| {
         image.groups.get(&group_id).is_some_and(|group| !group.is_classic())
             || image.groups.share_group(&group_id).is_some()

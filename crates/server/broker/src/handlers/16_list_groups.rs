@@ -4,12 +4,13 @@ use klamm_group::{GroupState, GroupType};
 use klamm_protocol::{ListGroupsRequest, ListGroupsResponse, Str, list_groups::ListedGroup};
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: ListGroupsRequest<'a>,
 ) -> Result<ListGroupsResponse<'a>, NoResponse> {
     /// Parses a list of state or type names. An empty list is no filter (None); a list of only unknown names matches nothing.
@@ -25,11 +26,11 @@ pub(crate) async fn handle<'a>(
     }
     let states = parse_filter(&request.states_filter, GroupState::parse);
     let types = parse_filter(&request.types_filter, GroupType::parse);
-    if let Err(error_code) = incoming.broker.await_complete_listing().await {
+    if let Err(error_code) = incoming.service.await_complete_listing().await {
         return Ok(ListGroupsResponse { error_code, ..Default::default() });
     }
     let mut listed = Vec::new();
-    for groups in incoming.broker.local_shards.groups().values() {
+    for groups in incoming.service.local_shards.groups().values() {
         match groups.list(states.clone(), types.clone()).await {
             Ok(shard_groups) => listed.extend(shard_groups),
             Err(error_code) => return Ok(ListGroupsResponse { error_code, ..Default::default() }),

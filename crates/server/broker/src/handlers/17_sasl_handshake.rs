@@ -3,10 +3,13 @@
 
 use klamm_protocol::{ErrorCode, SaslHandshakeRequest, SaslHandshakeResponse};
 
-use crate::request::context::{Incoming, NoResponse};
+use crate::{
+    AccessService,
+    request::context::{NoResponse, Routed},
+};
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: SaslHandshakeRequest<'a>,
 ) -> Result<SaslHandshakeResponse<'a>, NoResponse> {
     let enabled = &incoming.endpoint.listener.mechanisms;

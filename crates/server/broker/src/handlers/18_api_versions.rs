@@ -10,11 +10,11 @@ use klamm_protocol::{
 };
 
 use crate::{
-    Broker, iceberg, mirror,
+    ConfigService, iceberg, mirror,
     registry::wire,
     request::{
         apis::served,
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
     },
     snapshot,
 };
@@ -32,7 +32,7 @@ const PRIVATE_APIS: [(&str, (i16, i16)); 6] = [
 ];
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ConfigService>,
     request: ApiVersionsRequest<'a>,
 ) -> Result<ApiVersionsResponse<'a>, NoResponse> {
     let is_valid_name = |text: &str| {
@@ -48,7 +48,7 @@ pub(crate) async fn handle<'a>(
         return Ok(ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST, ..Default::default() });
     }
     if let Err(error_code) =
-        check_cluster_and_node_id(&incoming.broker, request.cluster_id.as_deref(), request.node_id)
+        check_cluster_and_node_id(&incoming.service, request.cluster_id.as_deref(), request.node_id)
     {
         return Ok(ApiVersionsResponse { error_code, ..Default::default() });
     }
@@ -67,14 +67,14 @@ pub(crate) async fn handle<'a>(
         api_keys,
         supported_features: supported_features(incoming),
         finalized_features_epoch: 0,
-        finalized_features: finalized_features(&incoming.broker),
+        finalized_features: finalized_features(&incoming.service),
         ..Default::default()
     })
 }
 
 /// Checks that this is the broker that the client expects. A client sends both the cluster id and the node id, or neither.
 fn check_cluster_and_node_id(
-    broker: &Broker,
+    service: &ConfigService,
     cluster_id: Option<&str>,
     node_id: i32,
 ) -> Result<(), ErrorCode> {
@@ -82,16 +82,16 @@ fn check_cluster_and_node_id(
         (None, ANY_NODE) => Ok(()),
         (None, _) | (Some(_), ANY_NODE) => Err(ErrorCode::INVALID_REQUEST),
         (Some(_), _) => {
-            let own_cluster_id = broker.local_shards.image.load().id().map(|id| Uuid(id).to_string());
-            let is_expected = own_cluster_id.as_deref() == cluster_id && node_id == broker.id();
+            let own_cluster_id = service.local_shards.image.load().id().map(|id| Uuid(id).to_string());
+            let is_expected = own_cluster_id.as_deref() == cluster_id && node_id == service.config.id;
             if is_expected { Ok(()) } else { Err(ErrorCode::REBOOTSTRAP_REQUIRED) }
         }
     }
 }
 
-fn supported_features<'a>(incoming: &Incoming) -> Vec<SupportedFeatureKey<'a>> {
-    let image = incoming.broker.local_shards.image.load();
-    let own = image.broker(incoming.broker.id()).map(|own| own.registration.format_levels());
+fn supported_features<'a>(incoming: &Routed<'_, ConfigService>) -> Vec<SupportedFeatureKey<'a>> {
+    let image = incoming.service.local_shards.image.load();
+    let own = image.broker(incoming.service.config.id).map(|own| own.registration.format_levels());
     let (min, max) = own.unwrap_or(FormatLevel::FIRST..=FormatLevel::NEWEST).into_inner();
     let mut features = vec![SupportedFeatureKey {
         name: FormatLevel::FEATURE.into(),
@@ -110,14 +110,14 @@ fn supported_features<'a>(incoming: &Incoming) -> Vec<SupportedFeatureKey<'a>> {
 }
 
 /// Returns the finalized level of each feature. As in Kafka, a feature at level 0 is omitted.
-fn finalized_features<'a>(broker: &Broker) -> Vec<FinalizedFeatureKey<'a>> {
-    let format_level = broker.local_shards.image.load().format_level();
+fn finalized_features<'a>(service: &ConfigService) -> Vec<FinalizedFeatureKey<'a>> {
+    let format_level = service.local_shards.image.load().format_level();
     let levels = [
         (FormatLevel::FEATURE, format_level.0),
-        (GROUP_VERSION.name, broker.group_version()),
-        (SHARE_VERSION.name, broker.share_version()),
-        (STREAMS_VERSION.name, broker.finalized_streams_version()),
-        (TRANSACTION_VERSION.name, broker.feature_level(TRANSACTION_VERSION)),
+        (GROUP_VERSION.name, service.group_version()),
+        (SHARE_VERSION.name, service.share_version()),
+        (STREAMS_VERSION.name, service.finalized_streams_version()),
+        (TRANSACTION_VERSION.name, service.feature_level(TRANSACTION_VERSION)),
     ];
     let features = levels.into_iter().filter(|(_, level)| *level > 0).map(|(name, level)| {
         FinalizedFeatureKey { name: name.into(), max_version_level: level, min_version_level: level }
@@ -154,7 +154,7 @@ pub(crate) const FEATURES: [Feature; 4] =
 /// The first version whose clients accept a feature with a minimum level of 0 (KIP-1022).
 const FEATURE_LEVEL_0_SINCE: i16 = 4;
 
-impl Broker {
+impl ConfigService {
     /// Returns the finalized level of a feature.
     pub(crate) fn feature_level(&self, feature: Feature) -> i16 {
         let image = self.local_shards.image.load();

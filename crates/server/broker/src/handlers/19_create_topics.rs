@@ -13,6 +13,7 @@ use klamm_protocol::{
 use klamm_security::Quota;
 
 use crate::{
+    AdminService,
     auth::authorizer::{Operation, Resource},
     cluster::{forks::Fork, topics::TopicError},
     config::{
@@ -22,14 +23,14 @@ use crate::{
     },
     observability::audit,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         errors,
         occurrences::{Occurrence, Occurrences},
     },
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     request: CreateTopicsRequest<'a>,
 ) -> Result<CreateTopicsResponse<'a>, NoResponse> {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| topic.name.to_string()));
@@ -52,11 +53,11 @@ pub(crate) async fn handle<'a>(
 }
 
 async fn create(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     topic: &CreatableTopic<'_>,
     validate_only: bool,
 ) -> Result<NewTopic, TopicError> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     if !incoming.may_create(&topic.name) {
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, "not authorized to create the topic".to_owned()));
     }
@@ -82,9 +83,9 @@ async fn create(
     if let Some(fork) = &fork {
         partitions = fork.partitions(partitions)?;
     }
-    let class = fork.as_ref().map_or(broker.config.storage_class, Fork::class);
-    let mut plan = broker.plan_topic(&topic.name, partitions, configs.clone(), class)?;
-    broker.require_export_support(&plan.configs)?;
+    let class = fork.as_ref().map_or(service.config.storage_class, Fork::class);
+    let mut plan = service.controller.plan_topic(&topic.name, partitions, configs.clone(), class)?;
+    service.metadata.require_export_support(&plan.configs)?;
     let owner = export_owner::after_change(incoming, &topic.name, &Configs::new(), &plan.configs, true)?;
     plan.configs.extend(owner.map(|owner| (EXPORT_OWNER.to_owned(), owner)));
     let assigned = topic.assignments.first().map(|assignment| assignment.broker_ids.len());
@@ -92,30 +93,33 @@ async fn create(
     if let Some(factor) = factor
         && topic.configs.iter().any(|config| &*config.name == REPLICATION_FACTOR)
     {
-        broker.check_replication_factors_agree(&plan, factor)?;
+        service.controller.check_replication_factors_agree(&plan, factor)?;
     }
     // By default, a fork has the replication factor of its source topic.
     if factor.is_some() || fork.is_none() {
-        broker.set_replication_factor(&mut plan, factor);
+        service.controller.set_replication_factor(&mut plan, factor);
     }
     configs.remove(REPLICATION_FACTOR);
     configs.extend(
         plan.configs.get(REPLICATION_FACTOR).map(|value| (REPLICATION_FACTOR.to_owned(), value.clone())),
     );
-    broker.check_name_not_reserved(&plan.name)?;
+    service.controller.check_name_not_reserved(&plan.name)?;
     if validate_only {
-        broker.check_name_available(&plan.name)?;
-        broker.admit_topic(&plan).map_err(|error| broker.refuse_state(&error))?;
+        service.controller.check_name_available(&plan.name)?;
+        service.limits.admit_topic(&plan).map_err(|error| service.limits.refuse_state(&error))?;
     } else {
         if incoming.has_quota(Quota::Mutations) {
             // Check the name first, so that a client that only ensures that a topic exists gets TOPIC_ALREADY_EXISTS and is not throttled.
-            broker.check_name_available(&plan.name)?;
+            service.controller.check_name_available(&plan.name)?;
             incoming.check_mutation_quota()?;
         }
         match &fork {
-            Some(fork) => broker.fork_topic(fork, plan.clone()).await?,
-            None if topic.assignments.is_empty() => broker.create_topic(plan.clone()).await?,
-            None => Box::pin(broker.create_topic_with_replicas(plan.clone(), replica_lists(topic))).await?,
+            Some(fork) => service.fork_topic(fork, plan.clone()).await?,
+            None if topic.assignments.is_empty() => service.controller.create_topic(plan.clone()).await?,
+            None => {
+                Box::pin(service.controller.create_topic_with_replicas(plan.clone(), replica_lists(topic)))
+                    .await?
+            }
         }
         incoming.charge(Quota::Mutations, plan.partitions.into());
         audit::topic_created(incoming, &plan);
@@ -128,9 +132,12 @@ async fn create(
 }
 
 /// Validates the replication factor or the manual assignments, and returns the requested number of partitions.
-fn partition_count(incoming: &Incoming, topic: &CreatableTopic<'_>) -> Result<i32, TopicError> {
+fn partition_count(
+    incoming: &Routed<'_, AdminService>,
+    topic: &CreatableTopic<'_>,
+) -> Result<i32, TopicError> {
     if topic.assignments.is_empty() {
-        incoming.broker.check_replication_factor(topic.replication_factor)?;
+        incoming.service.controller.check_replication_factor(topic.replication_factor)?;
         return Ok(topic.num_partitions);
     }
     let must_be_unset = |field: &str| {
@@ -152,7 +159,7 @@ fn partition_count(incoming: &Incoming, topic: &CreatableTopic<'_>) -> Result<i3
     }
     let lists =
         topic.assignments.iter().map(|assignment| (assignment.partition_index, &assignment.broker_ids[..]));
-    incoming.broker.check_assignments(lists)?;
+    incoming.service.controller.check_assignments(lists)?;
     if !indexes.iter().copied().eq(0..i32::try_from(indexes.len()).unwrap_or(i32::MAX)) {
         return refuse("partitions should be a consecutive 0-based integer sequence".to_owned());
     }
@@ -181,7 +188,7 @@ fn error_result<'a>(
 }
 
 fn success_result<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     topic: CreatableTopic<'a>,
     new: &NewTopic,
 ) -> CreatableTopicResult<'a> {
@@ -204,14 +211,14 @@ fn success_result<'a>(
             ..Default::default()
         };
     }
-    let tunables = incoming.broker.tunables();
+    let tunables = incoming.service.configs.tunables();
     let rows = topic_configs::rows(&new.configs, new.class, &tunables);
     CreatableTopicResult {
         name: topic.name,
         topic_id: Uuid(new.id.0),
         error_message: None,
         num_partitions: new.partitions,
-        replication_factor: incoming.broker.replica_count(new),
+        replication_factor: incoming.service.metadata.replica_count(new),
         configs: Some(rows.map(config).collect()),
         ..Default::default()
     }

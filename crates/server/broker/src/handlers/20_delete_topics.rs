@@ -7,10 +7,11 @@ use klamm_protocol::{
 use klamm_security::Quota;
 
 use crate::{
+    AdminService,
     auth::authorizer::{Operation, Resource},
     observability::audit,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         errors,
         occurrences::{Occurrence, Occurrences},
     },
@@ -20,7 +21,7 @@ use crate::{
 const DELETION_DISABLED_ERROR_SINCE: i16 = 3;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     request: DeleteTopicsRequest<'a>,
 ) -> Result<DeleteTopicsResponse<'a>, NoResponse> {
     let named = request
@@ -28,7 +29,7 @@ pub(crate) async fn handle<'a>(
         .into_iter()
         .map(|name| DeleteTopicState { name: Some(name), ..Default::default() });
     let mut all: Vec<_> = request.topics.into_iter().chain(named).collect();
-    if !incoming.broker.tunables().delete_topics {
+    if !incoming.service.configs.tunables().delete_topics {
         let responses =
             all.into_iter().map(|requested| deletion_disabled_result(requested, incoming.version)).collect();
         return Ok(DeleteTopicsResponse { responses, ..Default::default() });
@@ -79,11 +80,11 @@ fn deletion_disabled_result(requested: DeleteTopicState<'_>, version: i16) -> De
 }
 
 async fn delete<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     requested: DeleteTopicState<'a>,
     ids: &mut Occurrences<Uuid>,
 ) -> DeletableTopicResult<'a> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     match (&requested.name, requested.topic_id) {
         (None, Uuid::ZERO) => {
             return invalid_request_result(requested, "Neither topic name nor id were specified.".to_owned());
@@ -100,7 +101,7 @@ async fn delete<'a>(
         DeletableTopicResult { name: requested.name, topic_id: requested.topic_id, ..Default::default() };
     let may_delete_all = incoming.may(Operation::Delete, Resource::Cluster);
     let is_authorized = |operation, name: &str| {
-        may_delete_all && !broker.is_audit_topic(Resource::Topic(name))
+        may_delete_all && !service.access.is_audit_topic(Resource::Topic(name))
             || incoming.authorize(operation, Resource::Topic(name))
     };
     // Without the Describe permission, the client must not learn whether the topic exists.
@@ -108,7 +109,7 @@ async fn delete<'a>(
         result.error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
         return result;
     }
-    let topic = match broker.topic(result.name.as_deref().unwrap_or_default(), result.topic_id) {
+    let topic = match service.metadata.topic(result.name.as_deref().unwrap_or_default(), result.topic_id) {
         Ok(topic) => topic,
         Err(error_code) => {
             result.error_code = error_code;
@@ -134,7 +135,7 @@ async fn delete<'a>(
     }
     let deleted = async {
         incoming.check_mutation_quota()?;
-        broker.delete_topic(topic.id).await
+        service.controller.delete_topic(topic.id).await
     };
     if let Err((error_code, message)) = deleted.await {
         result.error_code = error_code;

@@ -11,10 +11,11 @@ use klamm_protocol::{
 };
 
 use crate::{
+    MetadataService,
     auth::authorizer::{Operation, Resource},
     observability::audit,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         errors,
     },
     zones::forward,
@@ -24,7 +25,7 @@ use crate::{
 const DELETE_ALL_OFFSET: i64 = -1;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: DeleteRecordsRequest<'a>,
 ) -> Result<DeleteRecordsResponse<'a>, NoResponse> {
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -56,13 +57,18 @@ pub(crate) async fn handle<'a>(
     Ok(forward::delete_records(incoming, DeleteRecordsResponse { topics, ..Default::default() }).await)
 }
 
-async fn delete(incoming: &Incoming, name: &str, index: i32, offset: i64) -> Result<i64, ErrorCode> {
+async fn delete(
+    incoming: &Routed<'_, MetadataService>,
+    name: &str,
+    index: i32,
+    offset: i64,
+) -> Result<i64, ErrorCode> {
     if !incoming.authorize(Operation::Delete, Resource::Topic(name)) {
         return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     }
-    let topic = incoming.broker.topic(name, Uuid::ZERO)?;
-    let is_protected = incoming.broker.protection_of(&topic).is_some();
-    let located = incoming.broker.locate(topic, index)?;
+    let topic = incoming.service.topic(name, Uuid::ZERO)?;
+    let is_protected = incoming.service.protection_of(&topic).is_some();
+    let located = incoming.service.locate(topic, index)?;
     if is_protected {
         return Err(ErrorCode::POLICY_VIOLATION);
     }

@@ -5,8 +5,9 @@ use klamm_protocol::{ErrorCode, InitProducerIdRequest, InitProducerIdResponse};
 use klamm_transaction::{Producer, Reply, Request};
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
     transactions::downgrade_error_code,
 };
 
@@ -14,7 +15,7 @@ use crate::{
 const PRODUCER_FENCED_ERROR_SINCE: i16 = 4;
 
 pub(crate) async fn handle(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: InitProducerIdRequest<'_>,
 ) -> Result<InitProducerIdResponse, NoResponse> {
     let refuse = |error_code| {
@@ -44,7 +45,7 @@ pub(crate) async fn handle(
     if !is_authorized {
         return refuse(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     }
-    match incoming.broker.producer_id().await {
+    match incoming.service.controller.producer_id().await {
         Ok(producer_id) => {
             Ok(InitProducerIdResponse { producer_id, producer_epoch: 0, ..Default::default() })
         }
@@ -54,7 +55,7 @@ pub(crate) async fn handle(
 
 /// Initializes a transactional id, and returns the producer id and epoch that own it from now on.
 async fn init_transactional_id(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     id: &str,
     request: &InitProducerIdRequest<'_>,
 ) -> Result<Producer, ErrorCode> {
@@ -62,15 +63,15 @@ async fn init_transactional_id(
         return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
     }
     let timeout_ms = request.transaction_timeout_ms;
-    if !(1..=incoming.broker.tunables().transaction_timeout_max_ms).contains(&timeout_ms) {
+    if !(1..=incoming.service.configs.tunables().transaction_timeout_max_ms).contains(&timeout_ms) {
         return Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT);
     }
-    let admitted = incoming.broker.coordinator_shard(id)?.admit_transactional_id(id);
-    admitted.map_err(|error| incoming.broker.refuse_state(&error).0)?;
+    let admitted = incoming.service.coordinator_shard(id)?.admit_transactional_id(id);
+    admitted.map_err(|error| incoming.service.limits.refuse_state(&error).0)?;
     let previous = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let previous = (previous.id >= 0).then_some(previous);
     match incoming
-        .broker
+        .service
         .call_transaction_coordinator(
             id,
             Request::InitProducer { timeout_ms, current_producer: previous, new_producer_id: None },

@@ -8,9 +8,10 @@ use klamm_protocol::{
 };
 
 use crate::{
+    FetchService,
     auth::authorizer::{Operation, Resource},
     offsets_topic::{self, partitions::epoch_start_offset},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
     zones::forward,
 };
 
@@ -18,7 +19,7 @@ use crate::{
 const UNDEFINED_EPOCH_END: (i32, i64) = (-1, -1);
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     request: OffsetForLeaderEpochRequest<'a>,
 ) -> Result<OffsetForLeaderEpochResponse<'a>, NoResponse> {
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -43,11 +44,11 @@ pub(crate) async fn handle<'a>(
 
 /// Returns the epoch and its end offset in `__consumer_offsets`, where each epoch has its own range of offsets.
 async fn find_derived_epoch_end(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     topic: &Topic,
     requested: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ErrorCode> {
-    let partition = incoming.broker.locate_derived_partition(
+    let partition = incoming.service.locate_derived_partition(
         topic,
         requested.partition,
         requested.current_leader_epoch,
@@ -57,7 +58,7 @@ async fn find_derived_epoch_end(
             epoch_start_offset(requested_epoch.next())
         }
         Ok(requested_epoch) if requested_epoch == partition.epoch => {
-            incoming.broker.derived_log(&partition).await?.end()
+            incoming.service.derived_log(&partition).await?.end()
         }
         _ => return Ok(UNDEFINED_EPOCH_END),
     };
@@ -65,7 +66,7 @@ async fn find_derived_epoch_end(
 }
 
 async fn find_epoch_end(
-    incoming: &Incoming,
+    incoming: &Routed<'_, FetchService>,
     name: &str,
     requested: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ErrorCode> {
@@ -75,11 +76,11 @@ async fn find_epoch_end(
     if !is_authorized {
         return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     }
-    let topic = incoming.broker.topic(name, Uuid::ZERO)?;
+    let topic = incoming.service.metadata.topic(name, Uuid::ZERO)?;
     if topic.id == offsets_topic::ID {
         return find_derived_epoch_end(incoming, &topic, requested).await;
     }
-    let located = incoming.broker.locate(topic, requested.partition)?;
+    let located = incoming.service.metadata.locate(topic, requested.partition)?;
     let (view, epoch) = located.view_for_end_offset(requested.current_leader_epoch)?;
     let Ok(requested_epoch) = u32::try_from(requested.leader_epoch) else { return Ok(UNDEFINED_EPOCH_END) };
     let found = view.end_of_epoch(Epoch(requested_epoch), epoch);

@@ -14,10 +14,11 @@ use klamm_protocol::{
 use klamm_transaction::Producer;
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     offsets_topic,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         response_budget::UnknownPartitionCounter,
     },
     transactions::{JoinTransactionRequest, downgrade_error_code},
@@ -31,7 +32,7 @@ const PRODUCER_FENCED_ERROR_SINCE: i16 = 2;
 const ABORTABLE_ERROR_SINCE: i16 = 5;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: AddPartitionsToTxnRequest<'a>,
 ) -> Result<AddPartitionsToTxnResponse<'a>, NoResponse> {
     if incoming.version < MULTIPLE_TRANSACTIONS_SINCE {
@@ -63,7 +64,7 @@ pub(crate) async fn handle<'a>(
 }
 
 async fn add_partitions<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     id: &str,
     producer: Producer,
     topics: Vec<AddPartitionsToTxnTopic<'a>>,
@@ -81,7 +82,9 @@ async fn add_partitions<'a>(
                 Err(code) => *code,
                 Ok(topic) if topic.id == offsets_topic::ID => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
                 Ok(topic) if !topic.has_partition(partition_index) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-                Ok(topic) if let Err((code, _)) = incoming.broker.require_not_mirrored(topic) => code,
+                Ok(topic) if let Err((code, _)) = incoming.service.metadata.require_not_mirrored(topic) => {
+                    code
+                }
                 Ok(topic) => {
                     partitions.insert(PartitionId { topic: topic.id, index: partition_index });
                     ErrorCode::NONE
@@ -104,7 +107,7 @@ async fn add_partitions<'a>(
         return Ok(results);
     } else {
         let joined = incoming
-            .broker
+            .service
             .join_transaction(id, JoinTransactionRequest::partitions(producer, partitions, should_add))
             .await;
         let (supports_fenced, supports_abortable) =

@@ -4,8 +4,9 @@ use klamm_protocol::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, ErrorCode}
 use klamm_transaction::Producer;
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
     transactions::{JoinTransactionRequest, downgrade_error_code},
 };
 
@@ -15,7 +16,7 @@ const PRODUCER_FENCED_ERROR_SINCE: i16 = 2;
 const ABORTABLE_ERROR_SINCE: i16 = 4;
 
 pub(crate) async fn handle(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: AddOffsetsToTxnRequest<'_>,
 ) -> Result<AddOffsetsToTxnResponse, NoResponse> {
     let (id, group) = (&*request.transactional_id, &*request.group_id);
@@ -28,7 +29,7 @@ pub(crate) async fn handle(
     } else {
         let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
         let joined =
-            incoming.broker.join_transaction(id, JoinTransactionRequest::group(producer, group, true)).await;
+            incoming.service.join_transaction(id, JoinTransactionRequest::group(producer, group, true)).await;
         joined.err().unwrap_or(ErrorCode::NONE)
     };
     let (supports_fenced, supports_abortable) =

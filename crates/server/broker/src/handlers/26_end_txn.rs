@@ -5,8 +5,9 @@ use klamm_protocol::{EndTxnRequest, EndTxnResponse, ErrorCode};
 use klamm_transaction::{Producer, Reply, Request};
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
     transactions::{downgrade_error_code, log_refused_end_txn},
 };
 
@@ -18,7 +19,7 @@ const ABORTABLE_ERROR_SINCE: i16 = 4;
 const EPOCH_BUMP_SINCE: i16 = 5;
 
 pub(crate) async fn handle(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: EndTxnRequest<'_>,
 ) -> Result<EndTxnResponse, NoResponse> {
     let (supports_fenced, supports_abortable) =
@@ -39,7 +40,10 @@ pub(crate) async fn handle(
     }
 }
 
-async fn end_transaction(incoming: &Incoming, request: &EndTxnRequest<'_>) -> Result<Producer, ErrorCode> {
+async fn end_transaction(
+    incoming: &Routed<'_, CoordinatorService>,
+    request: &EndTxnRequest<'_>,
+) -> Result<Producer, ErrorCode> {
     let id = &*request.transactional_id;
     if !incoming.authorize(Operation::Write, Resource::TransactionalId(id)) {
         return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
@@ -53,7 +57,7 @@ async fn end_transaction(incoming: &Incoming, request: &EndTxnRequest<'_>) -> Re
         raises_epoch: incoming.version >= EPOCH_BUMP_SINCE,
         new_producer_id: None,
     };
-    match incoming.broker.call_transaction_coordinator(id, end).await? {
+    match incoming.service.call_transaction_coordinator(id, end).await? {
         Reply::Producer(producer) => Ok(producer),
         _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
     }

@@ -10,10 +10,11 @@ use klamm_protocol::{
 };
 
 use crate::{
+    AccessService,
     auth::authorizer::{Operation, Resource},
     observability::audit,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         errors,
         response_budget::UnknownPartitionCounter,
     },
@@ -21,7 +22,7 @@ use crate::{
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: WriteTxnMarkersRequest<'a>,
 ) -> Result<WriteTxnMarkersResponse<'a>, NoResponse> {
     let is_authorized = incoming.may(Operation::ClusterAction, Resource::Cluster)
@@ -59,19 +60,24 @@ pub(crate) async fn handle<'a>(
     Ok(forward::write_markers(incoming, WriteTxnMarkersResponse { markers }).await)
 }
 
-async fn write_marker(incoming: &Incoming, topic: &str, index: i32, ending: TransactionEnd) -> ErrorCode {
+async fn write_marker(
+    incoming: &Routed<'_, AccessService>,
+    topic: &str,
+    index: i32,
+    ending: TransactionEnd,
+) -> ErrorCode {
     if ending.producer_id < 0 {
         return ErrorCode::INVALID_REQUEST;
     }
     let resource = Resource::Topic(topic);
-    if incoming.broker.is_audit_topic(resource) && !incoming.authorize(Operation::Write, resource) {
+    if incoming.service.is_audit_topic(resource) && !incoming.authorize(Operation::Write, resource) {
         return ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     }
-    let topic = incoming.broker.topic(topic, Uuid::ZERO);
+    let topic = incoming.service.metadata.topic(topic, Uuid::ZERO);
     let topic = topic.and_then(|topic| {
-        incoming.broker.require_not_mirrored(&topic).map(|()| topic).map_err(|(code, _)| code)
+        incoming.service.metadata.require_not_mirrored(&topic).map(|()| topic).map_err(|(code, _)| code)
     });
-    let located = match topic.and_then(|topic| incoming.broker.locate(topic, index)) {
+    let located = match topic.and_then(|topic| incoming.service.metadata.locate(topic, index)) {
         Ok(located) => located,
         Err(code) => return code,
     };

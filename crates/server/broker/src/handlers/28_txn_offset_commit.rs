@@ -12,9 +12,10 @@ use klamm_protocol::{
 use klamm_transaction::Producer;
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     handlers::offset_commit::commit_offsets,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
     transactions::{JoinTransactionRequest, downgrade_error_code},
 };
 
@@ -26,7 +27,7 @@ const IMPLICIT_ADD_GROUP_SINCE: i16 = 5;
 const TOPIC_IDS_SINCE: i16 = 6;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: TxnOffsetCommitRequest<'a>,
 ) -> Result<TxnOffsetCommitResponse<'a>, NoResponse> {
     let id = &*request.transactional_id;
@@ -86,7 +87,7 @@ pub(crate) async fn handle<'a>(
             &request.group_id,
             incoming.version >= IMPLICIT_ADD_GROUP_SINCE,
         );
-        let results = match incoming.broker.join_transaction(id, joining).await {
+        let results = match incoming.service.join_transaction(id, joining).await {
             Ok(number) => {
                 let commit = Commit {
                     group: (&*request.group_id).into(),
@@ -96,7 +97,7 @@ pub(crate) async fn handle<'a>(
                     retention_ms: None,
                     supports_member_epochs: by_id,
                     transaction: Some(Transaction { producer: producer.id, number }),
-                    keeps_write_order: incoming.broker.local_shards.image.load().format_level()
+                    keeps_write_order: incoming.service.local_shards.image.load().format_level()
                         >= FormatLevel::OFFSET_ORDER,
                     offsets: offsets.into_values().collect(),
                 };

@@ -6,15 +6,16 @@ use klamm_protocol::{
 };
 
 use crate::{
+    AccessService,
     auth::{
         acls::{AclFields, Refusal, security_disabled, with_default_message},
         authorizer::{Operation, Resource},
     },
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: DescribeAclsRequest<'a>,
 ) -> Result<DescribeAclsResponse<'a>, NoResponse> {
     Ok(describe(incoming, &request).unwrap_or_else(|(error_code, message)| DescribeAclsResponse {
@@ -25,13 +26,13 @@ pub(crate) async fn handle<'a>(
 }
 
 fn describe<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: &DescribeAclsRequest<'_>,
 ) -> Result<DescribeAclsResponse<'a>, Refusal> {
     if !incoming.authorize(Operation::Describe, Resource::Cluster) {
         return Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     }
-    if !incoming.broker.authorizer.has_acls() {
+    if !incoming.service.authorizer.has_acls() {
         return Err(security_disabled());
     }
     let fields = AclFields {
@@ -44,7 +45,7 @@ fn describe<'a>(
         permission: request.permission_type,
     };
     let filter = fields.filter()?;
-    let image = incoming.broker.local_shards.image.load();
+    let image = incoming.service.local_shards.image.load();
     let mut resources: Vec<DescribeAclsResource<'a>> = Vec::new();
     for acl in image.acls().iter().filter(|acl| filter.matches(acl)) {
         let (resource_type, pattern_type) = (acl.resource.code(), acl.pattern.code());

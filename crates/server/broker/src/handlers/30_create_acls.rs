@@ -5,21 +5,22 @@ use klamm_protocol::{CreateAclsRequest, CreateAclsResponse, ErrorCode, create_ac
 use klamm_security::Acl;
 
 use crate::{
+    AccessService,
     auth::{
         acls::{AclFields, Refusal, security_disabled, with_default_message},
         authorizer::{Operation, Resource},
     },
     observability::audit,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: CreateAclsRequest<'a>,
 ) -> Result<CreateAclsResponse<'a>, NoResponse> {
     let request_error = match incoming.authorize(Operation::Alter, Resource::Cluster) {
         false => Some(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
-        true => (!incoming.broker.authorizer.has_acls()).then(security_disabled),
+        true => (!incoming.service.authorizer.has_acls()).then(security_disabled),
     };
     let rules: Vec<_> = request
         .creations
@@ -39,7 +40,7 @@ pub(crate) async fn handle<'a>(
         .collect();
     let valid: Vec<_> = rules.iter().flatten().cloned().collect();
     let changes = valid.iter().cloned().map(SecurityChange::AddAcl).collect();
-    let failed = incoming.broker.alter_security(changes).await.err();
+    let failed = incoming.service.alter_security(changes).await.err();
     if failed.is_none() {
         valid.iter().for_each(|acl| audit::acl_changed(incoming, "added", acl));
     }

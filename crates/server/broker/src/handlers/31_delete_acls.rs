@@ -8,16 +8,17 @@ use klamm_protocol::{
 use klamm_security::Acl;
 
 use crate::{
+    AccessService,
     auth::{
         acls::{AclFields, Refusal, security_disabled, with_default_message},
         authorizer::{Operation, Resource},
     },
     observability::audit,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: DeleteAclsRequest<'a>,
 ) -> Result<DeleteAclsResponse<'a>, NoResponse> {
     let mut filter_results = Vec::with_capacity(request.filters.len());
@@ -39,11 +40,14 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Deletes the ACLs that match a filter, and returns them.
-async fn delete(incoming: &Incoming, filter: &DeleteAclsFilter<'_>) -> Result<Vec<Acl>, Refusal> {
+async fn delete(
+    incoming: &Routed<'_, AccessService>,
+    filter: &DeleteAclsFilter<'_>,
+) -> Result<Vec<Acl>, Refusal> {
     if !incoming.authorize(Operation::Alter, Resource::Cluster) {
         return Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     }
-    if !incoming.broker.authorizer.has_acls() {
+    if !incoming.service.authorizer.has_acls() {
         return Err(security_disabled());
     }
     let fields = AclFields {
@@ -56,10 +60,10 @@ async fn delete(incoming: &Incoming, filter: &DeleteAclsFilter<'_>) -> Result<Ve
         permission: filter.permission_type,
     };
     let filter = fields.filter()?;
-    let image = incoming.broker.local_shards.image.load();
+    let image = incoming.service.local_shards.image.load();
     let deleted: Vec<Acl> = image.acls().iter().filter(|acl| filter.matches(acl)).cloned().collect();
     let changes = deleted.iter().cloned().map(SecurityChange::RemoveAcl).collect();
-    incoming.broker.alter_security(changes).await.map_err(with_default_message)?;
+    incoming.service.alter_security(changes).await.map_err(with_default_message)?;
     deleted.iter().for_each(|acl| audit::acl_changed(incoming, "removed", acl));
     Ok(deleted)
 }

@@ -12,6 +12,7 @@ use klamm_protocol::{
 };
 
 use crate::{
+    AdminService,
     auth::authorizer::{Operation, Resource},
     config::{
         entries::{
@@ -22,7 +23,7 @@ use crate::{
     },
     observability::telemetry,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         errors,
         response_budget::RepeatedNameBudget,
     },
@@ -32,7 +33,7 @@ use crate::{
 const CONFIG_TYPES_SINCE: i16 = 3;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     request: DescribeConfigsRequest<'a>,
 ) -> Result<DescribeConfigsResponse<'a>, NoResponse> {
     let documented = request.include_documentation && incoming.version >= CONFIG_TYPES_SINCE;
@@ -89,10 +90,10 @@ fn synonym<'a>((name, value, source): (&'static str, Option<String>, i8)) -> Des
 }
 
 fn resource_configs(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     resource: &DescribeConfigsResource<'_>,
 ) -> Result<Vec<ConfigRow>, Refusal> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     let with_message = |code: ErrorCode| (code, code.text().to_owned());
     let name = &*resource.resource_name;
     match resource.resource_type {
@@ -104,9 +105,9 @@ fn resource_configs(
                 (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::invalid_name_message(name, &error))
             })?;
             // As in Kafka, the error for a missing topic has no message.
-            let topic = broker.topic(name, Uuid::ZERO).map_err(|code| (code, String::new()))?;
+            let topic = service.metadata.topic(name, Uuid::ZERO).map_err(|code| (code, String::new()))?;
             let mut rows: Vec<_> =
-                topic_configs::rows(&topic.configs, topic.class, &broker.tunables()).collect();
+                topic_configs::rows(&topic.configs, topic.class, &service.configs.tunables()).collect();
             // A mirror asks for the owner of an export by its key, which no listing shows.
             if resource
                 .configuration_keys
@@ -133,11 +134,13 @@ fn resource_configs(
         BROKER | BROKER_LOGGER if !incoming.authorize(Operation::DescribeConfigs, Resource::Cluster) => {
             Err(with_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
         }
-        BROKER if name.is_empty() => Ok(broker.cluster_default_rows()),
-        BROKER => broker
+        BROKER if name.is_empty() => Ok(service.cluster_default_rows()),
+        BROKER => service
             .require_own_broker_id("Broker", name, " or empty string")
-            .map(|()| broker.config_rows(&incoming.endpoint)),
-        BROKER_LOGGER => broker.require_own_broker_id("Broker", name, "").map(|()| broker.loggers.rows()),
+            .map(|()| service.config_rows(&incoming.endpoint)),
+        BROKER_LOGGER => {
+            service.require_own_broker_id("Broker", name, "").map(|()| service.configs.loggers.rows())
+        }
         GROUP if !incoming.authorize(Operation::DescribeConfigs, Resource::Group(name)) => {
             Err(with_message(ErrorCode::GROUP_AUTHORIZATION_FAILED))
         }
@@ -150,10 +153,10 @@ fn resource_configs(
         CLIENT_METRICS if name.is_empty() => {
             Err((ErrorCode::INVALID_REQUEST, "Client metrics subscription name must not be empty".to_owned()))
         }
-        GROUP => Ok(broker.group_config_rows(name)),
+        GROUP => Ok(service.configs.group_config_rows(name)),
         CLIENT_METRICS => {
             let owner = ConfigOwner::ClientMetrics(name.to_owned());
-            Ok(telemetry::rows(&broker.local_shards.image.load().configs_of(&owner)))
+            Ok(telemetry::rows(&service.local_shards.image.load().configs_of(&owner)))
         }
         _ => Err((ErrorCode::INVALID_REQUEST, errors::INVALID_REQUEST_MESSAGE.to_owned())),
     }

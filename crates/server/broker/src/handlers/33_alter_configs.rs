@@ -7,15 +7,16 @@ use klamm_protocol::{
 };
 
 use crate::{
+    AdminService,
     config::{
         alter::{self, Change, ConfigResource},
         entries::{BROKER_LOGGER, Refusal},
     },
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     request: AlterConfigsRequest<'a>,
 ) -> Result<AlterConfigsResponse<'a>, NoResponse> {
     let name =
@@ -30,7 +31,10 @@ pub(crate) async fn handle<'a>(
     Ok(AlterConfigsResponse { responses: responses.collect(), ..Default::default() })
 }
 
-fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Result<Change, Refusal> {
+fn parse_change(
+    incoming: &Routed<'_, AdminService>,
+    resource: &AlterConfigsResource<'_>,
+) -> Result<Change, Refusal> {
     alter::check_keys(resource.configs.iter().map(|config| (&*config.name, config.value.is_none())))?;
     let value = |value: &Option<klamm_protocol::Str<'_>>| value.as_deref().unwrap_or_default().to_owned();
     let configs = resource.configs.iter().map(|config| (config.name.to_string(), value(&config.value)));

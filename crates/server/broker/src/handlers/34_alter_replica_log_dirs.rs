@@ -10,28 +10,28 @@ use klamm_protocol::{
 };
 
 use crate::{
-    Broker,
+    MetadataService,
     auth::authorizer::{Operation, Resource},
     handlers::describe_log_dirs::{has_disk_replica, log_dir_holds_shard},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: AlterReplicaLogDirsRequest<'a>,
 ) -> Result<AlterReplicaLogDirsResponse<'a>, NoResponse> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     let is_authorized = incoming.authorize(Operation::Alter, Resource::Cluster);
     let mut topics = IndexMap::<Str<'a>, IndexMap<i32, ErrorCode>>::new();
     for dir in request.dirs {
-        let log_dir = broker.config.log_dirs.iter().find(|(_, name)| name.as_str() == &*dir.path);
+        let log_dir = service.config.log_dirs.iter().find(|(_, name)| name.as_str() == &*dir.path);
         for topic in dir.topics.into_iter().filter(|topic| !topic.partitions.is_empty()) {
             let codes = topics.entry(topic.name.clone()).or_default();
             for index in topic.partitions {
                 let result = match log_dir {
                     _ if !is_authorized => Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
                     None => Err(ErrorCode::LOG_DIR_NOT_FOUND),
-                    Some((class, name)) => check_log_dir(broker, &topic.name, index, *class, name),
+                    Some((class, name)) => check_log_dir(service, &topic.name, index, *class, name),
                 };
                 codes.insert(index, result.err().unwrap_or_default());
             }
@@ -48,26 +48,26 @@ pub(crate) async fn handle<'a>(
 
 /// Succeeds if the partition ends up in the log directory `dir` without any change.
 fn check_log_dir(
-    broker: &Broker,
+    service: &MetadataService,
     topic: &str,
     index: i32,
     class: StorageClass,
     dir: &str,
 ) -> Result<(), ErrorCode> {
-    let (topic, image) = (broker.topic(topic, Uuid::ZERO)?, broker.local_shards.image.load());
+    let (topic, image) = (service.topic(topic, Uuid::ZERO)?, service.local_shards.image.load());
     let id = PartitionId { topic: topic.id, index };
     // As in DescribeLogDirs, the leader and the brokers with a replica on disk have a partition in their directories.
-    let current = match broker.locate(topic, index) {
+    let current = match service.locate(topic, index) {
         Ok(located) => located.shard_id,
         Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) => image
             .partition(id)
             .map(|location| location.shard)
-            .filter(|shard| has_disk_replica(broker, &image, *shard))
+            .filter(|shard| has_disk_replica(service, &image, *shard))
             .ok_or(ErrorCode::REPLICA_NOT_AVAILABLE)?,
         Err(other) => return Err(other),
     };
     let shard = image.move_of(id).map_or(current, |moving| moving.to);
-    if log_dir_holds_shard(broker, &image, class, dir, shard) {
+    if log_dir_holds_shard(service, &image, class, dir, shard) {
         Ok(())
     } else {
         Err(ErrorCode::POLICY_VIOLATION)

@@ -20,10 +20,10 @@ use klamm_protocol::{
 };
 
 use crate::{
-    Broker,
+    MetadataService,
     auth::authorizer::{Operation, Resource},
     cluster::leader_query::{self, LeaderQuery, PartitionsByTopic},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 /// The size that is reported if a log directory's capacity is unknown.
@@ -37,10 +37,10 @@ const COMMAND_LINE_CLIENT_ID: &str = "klamm";
 type FollowedPartitions = BTreeMap<PartitionId, Vec<DescribeLogDirsPartition>>;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: DescribeLogDirsRequest<'a>,
 ) -> Result<DescribeLogDirsResponse<'a>, NoResponse> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     if !incoming.authorize(Operation::Describe, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(DescribeLogDirsResponse { error_code, ..Default::default() });
@@ -52,22 +52,22 @@ pub(crate) async fn handle<'a>(
         }
         requested
     });
-    let image = broker.local_shards.image.load();
+    let image = service.local_shards.image.load();
     let selected = select_partitions(&image, requested.as_ref());
     let followed = match &*incoming.client.name {
         COMMAND_LINE_CLIENT_ID => FollowedPartitions::new(),
         _ => describe_followed_partitions(incoming, &image, &selected).await,
     };
     let mut results = Vec::new();
-    for (class, name) in &broker.config.log_dirs {
-        let topics = describe_topics(broker, &image, *class, name, &selected, &followed);
+    for (class, name) in &service.config.log_dirs {
+        let topics = describe_topics(service, &image, *class, name, &selected, &followed);
         // The memory store is listed only if it holds partitions.
         if *class == StorageClass::Memory && topics.is_empty() {
             continue;
         }
-        let space = match (class, &broker.config.replica_dir) {
-            (StorageClass::Disk, _) => broker.env.disk.space(Path::new(name)).await.ok(),
-            (StorageClass::Replicated, Some(dir)) => broker.env.disk.space(dir).await.ok(),
+        let space = match (class, &service.config.replica_dir) {
+            (StorageClass::Disk, _) => service.env.disk.space(Path::new(name)).await.ok(),
+            (StorageClass::Replicated, Some(dir)) => service.env.disk.space(dir).await.ok(),
             _ => None,
         };
         let to_i64 = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
@@ -85,19 +85,19 @@ pub(crate) async fn handle<'a>(
 
 /// Returns whether the log directory `name`, a store of `class`, holds the shard.
 pub(crate) fn log_dir_holds_shard(
-    broker: &Broker,
+    service: &MetadataService,
     image: &Cluster,
     class: StorageClass,
     name: &str,
     shard: ShardId,
 ) -> bool {
-    let dir = broker.shard_dirs.get().and_then(|dirs| dirs.get(&shard));
+    let dir = service.process.shard_dir(shard);
     image.class_of(shard) == Some(class) && (class != StorageClass::Disk || dir.is_none_or(|dir| dir == name))
 }
 
 /// Returns whether this broker's disk has a replica of the shard.
-pub(crate) fn has_disk_replica(broker: &Broker, image: &Cluster, shard: ShardId) -> bool {
-    image.replicas(shard).iter().any(|replica| replica.broker == broker.config.id)
+pub(crate) fn has_disk_replica(service: &MetadataService, image: &Cluster, shard: ShardId) -> bool {
+    image.replicas(shard).iter().any(|replica| replica.broker == service.config.id)
 }
 
 /// A topic, with the id and the shard of each of its requested partitions.
@@ -127,17 +127,17 @@ fn select_partitions(image: &Cluster, requested: Option<&PartitionsByTopic>) -> 
 /// Asks the leaders about the partitions that are on this broker's disk or are moving to it. A partition whose leader does not respond is
 /// missing from the result.
 async fn describe_followed_partitions(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     image: &Cluster,
     selected: &[SelectedTopic],
 ) -> FollowedPartitions {
-    let (broker, mut query) = (&incoming.broker, LeaderQuery::default());
+    let (service, mut query) = (&incoming.service, LeaderQuery::default());
     for SelectedTopic { topic, partitions } in selected {
         for &(id, shard) in partitions {
             if let Some((leader, _)) = image.owner(shard)
-                && leader != broker.config.id
-                && (has_disk_replica(broker, image, shard)
-                    || image.move_of(id).is_some_and(|moving| has_disk_replica(broker, image, moving.to)))
+                && leader != service.config.id
+                && (has_disk_replica(service, image, shard)
+                    || image.move_of(id).is_some_and(|moving| has_disk_replica(service, image, moving.to)))
             {
                 query.add(leader, topic.name.as_str(), id.index);
             }
@@ -167,19 +167,19 @@ async fn describe_followed_partitions(
 
 /// Describes the partitions that are in a log directory or are moving to it, grouped by topic.
 fn describe_topics<'a>(
-    broker: &Broker,
+    service: &MetadataService,
     image: &Cluster,
     class: StorageClass,
     name: &str,
     selected: &[SelectedTopic],
     followed: &FollowedPartitions,
 ) -> Vec<DescribeLogDirsTopic<'a>> {
-    let is_here = |shard: ShardId| log_dir_holds_shard(broker, image, class, name, shard);
+    let is_here = |shard: ShardId| log_dir_holds_shard(service, image, class, name, shard);
     let mut topics = Vec::new();
     for SelectedTopic { topic, partitions: selected_partitions } in selected {
         let mut partitions = Vec::new();
         for &(id, shard) in selected_partitions {
-            let view = |shard: ShardId| broker.local_shards.shard(shard)?.view.get(id);
+            let view = |shard: ShardId| service.local_shards.shard(shard)?.view.get(id);
             let Some(current) = view(shard) else {
                 for entry in followed.get(&id).into_iter().flatten() {
                     let holder = if entry.is_future_key {
@@ -187,7 +187,8 @@ fn describe_topics<'a>(
                     } else {
                         Some(shard)
                     };
-                    if holder.is_some_and(|holder| is_here(holder) && has_disk_replica(broker, image, holder))
+                    if holder
+                        .is_some_and(|holder| is_here(holder) && has_disk_replica(service, image, holder))
                     {
                         partitions.push(entry.clone());
                     }

@@ -3,16 +3,17 @@
 use klamm_protocol::{ErrorCode, SaslAuthenticateRequest, SaslAuthenticateResponse};
 
 use crate::{
+    AccessService,
     auth::sasl::{FAILED_LOGIN_DELAY, SaslError},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: SaslAuthenticateRequest<'a>,
 ) -> Result<SaslAuthenticateResponse<'a>, NoResponse> {
     let listener = &incoming.endpoint.listener;
-    let outcome = incoming.login.step(&incoming.broker, listener, incoming.peer, &request.auth_bytes).await;
+    let outcome = incoming.login.step(&incoming.service, listener, incoming.peer, &request.auth_bytes).await;
     let (error_code, message) = match outcome {
         Ok(step) => {
             return Ok(SaslAuthenticateResponse {

@@ -9,19 +9,20 @@ use klamm_protocol::{
 use klamm_security::Quota;
 
 use crate::{
+    AdminService,
     auth::authorizer::{Operation, Resource},
     cluster::topics::{PARTITIONS_MAX, TopicError},
     observability::audit,
     offsets_topic,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         errors,
         occurrences::{Occurrence, Occurrences},
     },
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     request: CreatePartitionsRequest<'a>,
 ) -> Result<CreatePartitionsResponse<'a>, NoResponse> {
     let mut results = Vec::with_capacity(request.topics.len());
@@ -51,18 +52,18 @@ pub(crate) async fn handle<'a>(
 }
 
 async fn add_partitions(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     requested: &CreatePartitionsTopic<'_>,
     validate_only: bool,
 ) -> Result<(), TopicError> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     if !incoming.authorize(Operation::Alter, Resource::Topic(&requested.name)) {
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, "not authorized to alter the topic".to_owned()));
     }
     let unknown = |code: ErrorCode| (code, code.text().to_owned());
-    let topic = broker.topic(&requested.name, Uuid::ZERO).map_err(unknown)?;
+    let topic = service.metadata.topic(&requested.name, Uuid::ZERO).map_err(unknown)?;
     offsets_topic::require_stored_topic(topic.id, "given more partitions")?;
-    broker.require_not_mirrored(&topic)?;
+    service.metadata.require_not_mirrored(&topic)?;
     if requested.count > PARTITIONS_MAX {
         let message = format!("at most {PARTITIONS_MAX} partitions to a topic");
         return Err((ErrorCode::INVALID_PARTITIONS, message));
@@ -70,20 +71,24 @@ async fn add_partitions(
     let assigned = requested.assignments.as_ref().map(Vec::len);
     let refused = |error| to_topic_error(&topic.name, requested.count, error);
     // The state machine checks this too, but Kafka reports an invalid partition count before an invalid assignment.
-    broker
+    service
         .local_shards
         .image
         .load()
         .check_add_partitions(topic.id, requested.count, assigned)
         .map_err(refused)?;
     let lists = || requested.assignments.iter().flatten().map(|assignment| &assignment.broker_ids[..]);
-    broker.check_assignments((topic.partitions.len() as i32..).zip(lists()))?;
+    service.controller.check_assignments((topic.partitions.len() as i32..).zip(lists()))?;
     if let Some(list) = lists().next() {
-        broker.check_new_replica_list(&topic, list)?;
+        service.controller.check_new_replica_list(&topic, list)?;
     }
     if validate_only {
         let change = Command::AddPartitions { topic: topic.id, total: requested.count, assigned: None };
-        return broker.admit_topic_change(&change).map(drop).map_err(|error| broker.refuse_state(&error));
+        return service
+            .limits
+            .admit_topic_change(&change)
+            .map(drop)
+            .map_err(|error| service.limits.refuse_state(&error));
     }
     incoming.check_mutation_quota()?;
     let doubt = "the partitions may have been created";
@@ -91,7 +96,8 @@ async fn add_partitions(
         Some(lists) => {
             let lists: Vec<_> = lists.iter().map(|list| list.broker_ids.clone()).collect();
             Some(
-                broker
+                service
+                    .controller
                     .choose_shards_for_replicas(topic.pool(), lists)
                     .await
                     .map_err(|_| errors::timed_out(doubt))?,
@@ -101,14 +107,19 @@ async fn add_partitions(
     };
     let shards = assignment.as_ref().map(|assignment| assignment.shards.clone());
     let change = Command::AddPartitions { topic: topic.id, total: requested.count, assigned: shards };
-    match broker.change_topic(topic.id, change).await.map_err(|error| error.or_timed_out(doubt))? {
+    match service
+        .controller
+        .change_topic(topic.id, change)
+        .await
+        .map_err(|error| error.or_timed_out(doubt))?
+    {
         Reply::PartitionsAdded(result) => {
             result.map_err(refused)?;
             incoming.charge(Quota::Mutations, f64::from(requested.count) - topic.partitions.len() as f64);
             audit::partitions_added(incoming, &topic, requested.count);
             if let Some(assignment) = assignment {
                 let first = requested.count - assignment.shards.len() as i32;
-                broker.pin_leaders(topic.id, first, assignment).await;
+                service.controller.pin_leaders(topic.id, first, assignment).await;
             }
             Ok(())
         }

@@ -6,12 +6,13 @@ use klamm_protocol::{CreateDelegationTokenRequest, CreateDelegationTokenResponse
 use klamm_security::DelegationToken;
 
 use crate::{
+    AccessService,
     auth::{
         authorizer::{Operation, Resource},
         delegation_tokens::{self, LIFETIME_MAX_MS, RENEWAL_PERIOD_MS, split_principal},
     },
     observability::audit,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 /// The maximum number of tokens for one requester. Tokens and their renewers are limited because every broker holds them in memory.
@@ -19,8 +20,8 @@ const TOKENS_PER_REQUESTER_MAX: usize = 1000;
 const RENEWERS_MAX: usize = 100;
 const NAME_BYTES_MAX: usize = 1000;
 
-fn exceeds_limits(incoming: &Incoming, request: &CreateDelegationTokenRequest<'_>) -> bool {
-    let image = incoming.broker.local_shards.image.load();
+fn exceeds_limits(incoming: &Routed<'_, AccessService>, request: &CreateDelegationTokenRequest<'_>) -> bool {
+    let image = incoming.service.local_shards.image.load();
     let token_count = image.tokens().filter(|token| token.requester == incoming.principal.as_str()).count();
     token_count >= TOKENS_PER_REQUESTER_MAX
         || request.renewers.len() > RENEWERS_MAX
@@ -28,10 +29,10 @@ fn exceeds_limits(incoming: &Incoming, request: &CreateDelegationTokenRequest<'_
 }
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: CreateDelegationTokenRequest<'a>,
 ) -> Result<CreateDelegationTokenResponse<'a>, NoResponse> {
-    let (broker, requester) = (&incoming.broker, incoming.principal.as_str().to_owned());
+    let (service, requester) = (&incoming.service, incoming.principal.as_str().to_owned());
     let (kind, name) = (request.owner_principal_type.as_deref(), request.owner_principal_name.as_deref());
     let owner = match (kind.filter(|kind| !kind.is_empty()), name.filter(|name| !name.is_empty())) {
         (Some(kind), Some(name)) => format!("{kind}:{name}"),
@@ -53,7 +54,7 @@ pub(crate) async fn handle<'a>(
         () if exceeds_limits(incoming, &request) => Some(ErrorCode::INVALID_REQUEST),
         () => None,
     };
-    let issued_ms = broker.env.clock.wall_ms();
+    let issued_ms = service.env.clock.wall_ms();
     let lifetime_ms = if request.max_lifetime_ms < 0 {
         LIFETIME_MAX_MS
     } else {
@@ -64,7 +65,7 @@ pub(crate) async fn handle<'a>(
         .iter()
         .map(|renewer| format!("{}:{}", renewer.principal_type, renewer.principal_name));
     let mut token = DelegationToken {
-        id: BASE64_URL_SAFE_NO_PAD.encode(broker.env.entropy.bytes16()),
+        id: BASE64_URL_SAFE_NO_PAD.encode(service.env.entropy.bytes16()),
         owner,
         requester,
         renewers: renewers.collect(),
@@ -75,19 +76,19 @@ pub(crate) async fn handle<'a>(
     let refused = match refused {
         Some(code) => Some(code),
         None => {
-            let image = broker.local_shards.image.load();
+            let image = service.local_shards.image.load();
             let expired = image.tokens().filter(|token| token.expires_ms < issued_ms);
             let mut changes: Vec<_> =
                 expired.map(|token| SecurityChange::RemoveToken(token.id.clone())).collect();
             changes.push(SecurityChange::SetToken(token.clone()));
-            broker.alter_security(changes).await.err()
+            service.alter_security(changes).await.err()
         }
     };
     let mut hmac = Vec::new();
     match refused {
         None => {
             audit::delegation_token_changed(incoming, "made", &token);
-            hmac = token.hmac(&broker.token_secret());
+            hmac = token.hmac(&service.token_secret());
         }
         Some(_) => {
             (token.id, token.issued_ms, token.expires_ms, token.max_expires_ms) = (String::new(), -1, -1, -1);

@@ -4,22 +4,23 @@ use klamm_cluster::SecurityChange;
 use klamm_protocol::{ErrorCode, RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
 use crate::{
+    AccessService,
     auth::delegation_tokens::{RENEWAL_PERIOD_MS, find},
     observability::audit,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: RenewDelegationTokenRequest<'_>,
 ) -> Result<RenewDelegationTokenResponse, NoResponse> {
     let renewed = async {
         let token = find(incoming, &request.hmac)?;
         let period_ms = if request.renew_period_ms < 0 { RENEWAL_PERIOD_MS } else { request.renew_period_ms };
         let expires_ms =
-            incoming.broker.env.clock.wall_ms().saturating_add(period_ms).min(token.max_expires_ms);
+            incoming.service.env.clock.wall_ms().saturating_add(period_ms).min(token.max_expires_ms);
         incoming
-            .broker
+            .service
             .alter_security(vec![SecurityChange::RenewToken { id: token.id.clone(), expires_ms }])
             .await?;
         audit::delegation_token_changed(incoming, "renewed", &token);

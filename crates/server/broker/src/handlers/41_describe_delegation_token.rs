@@ -7,15 +7,16 @@ use klamm_protocol::{
 use klamm_security::DelegationToken;
 
 use crate::{
+    AccessService,
     auth::{
         authorizer::{Operation, Resource},
         delegation_tokens::{requester, split_principal},
     },
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: DescribeDelegationTokenRequest<'a>,
 ) -> Result<DescribeDelegationTokenResponse<'a>, NoResponse> {
     if !incoming.principal.may_use_delegation_tokens() {
@@ -28,7 +29,7 @@ pub(crate) async fn handle<'a>(
             .map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name))
             .collect::<Vec<_>>()
     });
-    let (image, secret) = (incoming.broker.local_shards.image.load(), incoming.broker.token_secret());
+    let (image, secret) = (incoming.service.local_shards.image.load(), incoming.service.token_secret());
     let may_describe = |token: &DelegationToken| {
         token.is_owner_or_renewer(incoming.principal.as_str())
             || incoming.may(Operation::Describe, Resource::Token(&token.id))

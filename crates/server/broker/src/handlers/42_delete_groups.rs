@@ -9,17 +9,18 @@ use klamm_protocol::{
 };
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     groups,
     observability::audit,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 /// Each deletion waits for the store, so they run concurrently.
 const CONCURRENT_DELETIONS_MAX: usize = 128;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: DeleteGroupsRequest<'a>,
 ) -> Result<DeleteGroupsResponse<'a>, NoResponse> {
     // As in Kafka, a group that is listed twice gets one result.
@@ -39,12 +40,12 @@ pub(crate) async fn handle<'a>(
     Ok(DeleteGroupsResponse { results, ..Default::default() })
 }
 
-async fn delete(incoming: &Incoming, group: &str) -> Result<(), ErrorCode> {
+async fn delete(incoming: &Routed<'_, CoordinatorService>, group: &str) -> Result<(), ErrorCode> {
     if !incoming.authorize(Operation::Delete, Resource::Group(group)) {
         return Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
     }
     let id = GroupId::from(group);
-    match incoming.broker.send_group_event(group, move |token| Event::DeleteGroup(token, id)).await? {
+    match incoming.service.send_group_event(group, move |token| Event::DeleteGroup(token, id)).await? {
         GroupResponse::DeleteGroup(result) => {
             result.map_err(groups::wire_code).map(|()| audit::group_deleted(incoming, group))
         }

@@ -8,8 +8,9 @@ use klamm_protocol::{
 };
 
 use crate::{
+    MetadataService,
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 /// The first version whose response has a top-level error code.
@@ -25,7 +26,7 @@ const NONE_ELIGIBLE_MESSAGE: &str = "Eligible topic partition leaders are not av
 const PREFERRED_DOWN_MESSAGE: &str = "The preferred leader was not available.";
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: ElectLeadersRequest<'a>,
 ) -> Result<ElectLeadersResponse<'a>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::Alter, Resource::Cluster);
@@ -62,15 +63,20 @@ fn to_partition_result<'a>(partition_id: i32, (error_code, detail): ElectionOutc
     PartitionResult { partition_id, error_code, error_message: Some(message.into()) }
 }
 
-fn elect(incoming: &Incoming, name: &str, index: i32, election_type: i8) -> ElectionOutcome {
-    let broker = &incoming.broker;
+fn elect(
+    incoming: &Routed<'_, MetadataService>,
+    name: &str,
+    index: i32,
+    election_type: i8,
+) -> ElectionOutcome {
+    let service = &incoming.service;
     let unknown = |message| (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(message));
-    let Ok(topic) = broker.topic(name, Uuid::ZERO) else {
+    let Ok(topic) = service.topic(name, Uuid::ZERO) else {
         return unknown(format!("No such topic as {name}"));
     };
     let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
     let Some(partition) = partition else { return unknown(format!("No such partition as {name}-{index}")) };
-    match broker.leadership(PartitionId { topic: topic.id, index }, partition).leader {
+    match service.leadership(PartitionId { topic: topic.id, index }, partition).leader {
         Some(_) => (ErrorCode::ELECTION_NOT_NEEDED, Some(NOT_NEEDED_MESSAGE.to_owned())),
         None if election_type == UNCLEAN_ELECTION => {
             (ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, Some(NONE_ELIGIBLE_MESSAGE.to_owned()))
@@ -79,9 +85,12 @@ fn elect(incoming: &Incoming, name: &str, index: i32, election_type: i8) -> Elec
     }
 }
 
-fn leaderless_partitions<'a>(incoming: &Incoming, election_type: i8) -> Vec<ReplicaElectionResult<'a>> {
+fn leaderless_partitions<'a>(
+    incoming: &Routed<'_, MetadataService>,
+    election_type: i8,
+) -> Vec<ReplicaElectionResult<'a>> {
     let mut all = Vec::new();
-    for topic in incoming.broker.local_shards.image.load().topics() {
+    for topic in incoming.service.local_shards.image.load().topics() {
         let results = (0..topic.partitions.len() as i32)
             .map(|index| (index, elect(incoming, topic.name.as_str(), index, election_type)))
             .filter(|(_, (code, _))| *code != ErrorCode::ELECTION_NOT_NEEDED);

@@ -8,12 +8,13 @@ use klamm_protocol::{
 };
 
 use crate::{
+    AdminService,
     config::{
         alter::{self, Change, ConfigResource, DRAIN_CONFIG_KEY},
         entries::{BROKER_LOGGER, ConfigSource, ConfigType, Refusal, Setting, synonyms},
     },
     observability::loggers,
-    request::context::{Incoming, NoResponse},
+    request::context::{Incoming, NoResponse, Routed},
 };
 
 const SET: i8 = 0;
@@ -22,7 +23,7 @@ const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     request: IncrementalAlterConfigsRequest<'a>,
 ) -> Result<IncrementalAlterConfigsResponse<'a>, NoResponse> {
     let name =
@@ -37,7 +38,10 @@ pub(crate) async fn handle<'a>(
     Ok(IncrementalAlterConfigsResponse { responses: responses.collect(), ..Default::default() })
 }
 
-fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Result<Change, Refusal> {
+fn parse_change(
+    incoming: &Routed<'_, AdminService>,
+    resource: &AlterConfigsResource<'_>,
+) -> Result<Change, Refusal> {
     let valueless =
         |config: &AlterableConfig<'_>| config.value.is_none() && config.config_operation != DELETE;
     alter::check_keys(resource.configs.iter().map(|config| (&*config.name, valueless(config))))?;
@@ -52,7 +56,7 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
     {
         return drain;
     }
-    let tunables = incoming.broker.tunables();
+    let tunables = incoming.service.configs.tunables();
     let change = |config: &AlterableConfig<'_>, default: &dyn Fn() -> Option<String>| {
         Ok((config.name.to_string(), parse_operation(config, default)?))
     };
@@ -62,7 +66,7 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
                 config.config_operation == DELETE && config.name == topic_config::REPLICATION_FACTOR
             };
             if resource.configs.iter().any(deletes_factor) {
-                incoming.broker.check_factor_deletion(&topic, &incoming.client)?;
+                incoming.service.controller.check_factor_deletion(&topic, &incoming.client)?;
             }
             let changes = resource
                 .configs

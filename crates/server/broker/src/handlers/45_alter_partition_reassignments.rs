@@ -20,18 +20,19 @@ use klamm_protocol::{
 use klamm_shard::Ack;
 
 use crate::{
+    AdminService,
     auth::authorizer::{Operation, Resource},
     cluster::{factor_change::FactorChange, topics::TopicError},
     observability::audit,
     offsets_topic,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         errors,
     },
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     request: AlterPartitionReassignmentsRequest<'a>,
 ) -> Result<AlterPartitionReassignmentsResponse<'a>, NoResponse> {
     let mut response = AlterPartitionReassignmentsResponse {
@@ -44,7 +45,7 @@ pub(crate) async fn handle<'a>(
         response.error_message = Some(response.error_code.text().into());
         return Ok(response);
     }
-    let image = incoming.broker.local_shards.image.load();
+    let image = incoming.service.local_shards.image.load();
     let plan = |requested: &ReassignableTopic<'_>| match image.topic_named(&requested.name) {
         Some(topic) => {
             FactorChange::plan(incoming, &image, topic, requested, request.allow_replication_factor_change)
@@ -66,13 +67,13 @@ pub(crate) async fn handle<'a>(
         response.responses.push(topic_response(topic, results));
     }
     // Wait for the shard transfers before responding, because ListPartitionReassignments does not show them.
-    incoming.wait_for(incoming.broker.await_pinned_leaders(&transfers)).await;
+    incoming.wait_for(incoming.service.controller.await_pinned_leaders(&transfers)).await;
     Ok(response)
 }
 
 /// Returns the requested leader of each partition whose replica list is valid.
 fn requested_leaders<'a, 'b: 'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     image: &Cluster,
     topics: impl Iterator<Item = &'a ReassignableTopic<'b>>,
 ) -> BTreeMap<PartitionId, BrokerId> {
@@ -81,7 +82,7 @@ fn requested_leaders<'a, 'b: 'a>(
         let Some(topic) = image.topic_named(&requested.name) else { continue };
         for partition in &requested.partitions {
             if let Some(replicas) = &partition.replicas
-                && incoming.broker.check_assignment(replicas).is_ok()
+                && incoming.service.controller.check_assignment(replicas).is_ok()
             {
                 leaders
                     .insert(PartitionId { topic: topic.id, index: partition.partition_index }, replicas[0]);
@@ -118,13 +119,13 @@ impl ShardPartitionCounts {
 
 /// Moves partitions of a topic that keeps its replication factor. Returns the result for each requested partition.
 async fn reassign(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     shard_loads: &mut ShardPartitionCounts,
     requested: &ReassignableTopic<'_>,
 ) -> Vec<Result<(), TopicError>> {
     let unknown =
         |subject: String| (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format!("Unable to find {subject}."));
-    let topic = incoming.broker.topic(&requested.name, Uuid::ZERO);
+    let topic = incoming.service.metadata.topic(&requested.name, Uuid::ZERO);
     let topic = topic.map_err(|_| unknown(format!("a topic named {}", requested.name.escape_debug())));
     let placement = |partition: &ReassignablePartition| {
         let topic = topic.as_deref().map_err(TopicError::clone)?;
@@ -172,13 +173,13 @@ fn topic_response(
 
 /// Returns the partition's index, and the shard that the partition should be in after the request.
 fn target_shard(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     shard_loads: &mut ShardPartitionCounts,
     topic: &Topic,
     requested: &ReassignablePartition,
 ) -> Result<(i32, ShardId), TopicError> {
-    let (broker, index) = (&incoming.broker, requested.partition_index);
-    let image = broker.local_shards.image.load();
+    let (service, index) = (&incoming.service, requested.partition_index);
+    let image = service.local_shards.image.load();
     let current_shard = topic.partitions[index as usize].shard;
     let Some(replicas) = &requested.replicas else {
         // A null replica list cancels the reassignment, so the partition stays in its current shard.
@@ -188,18 +189,18 @@ fn target_shard(
         return if is_moving { Ok((index, current_shard)) } else { Err((code, code.text().to_owned())) };
     };
     offsets_topic::require_stored_topic(topic.id, "reassigned")?;
-    broker.check_assignment(replicas)?;
+    service.controller.check_assignment(replicas)?;
     let (leader, class) = (replicas[0], topic.class);
     // A partition outside its topic's pool has to leave its shard, whoever owns that.
     let may_stay = image.pool_of(current_shard) == Some(topic.pool())
         && shard_loads.owner(current_shard) == Some(leader);
-    if broker.local_shards.peers().is_none() || may_stay {
+    if service.local_shards.peers().is_none() || may_stay {
         return Ok((index, current_shard));
     }
     let shard = shard_loads.allocate(topic.pool(), leader).ok_or_else(|| {
         let mut message =
             format!("broker {leader} has no shard for topics of the storage class {}", class.name());
-        if class == StorageClass::Object && broker.tunables().consolidation.bytes_per_s_max > 0 {
+        if class == StorageClass::Object && service.configs.tunables().consolidation.bytes_per_s_max > 0 {
             message.push_str("; set klamm.consolidate.bytes=0 to spread the shards");
         }
         (ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
@@ -208,25 +209,25 @@ fn target_shard(
 }
 
 async fn apply_reassignments(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AdminService>,
     topic: &Topic,
     placements: Vec<(i32, ShardId)>,
     pins: BTreeMap<ShardId, BrokerId>,
     orders: Vec<(PartitionId, Vec<BrokerId>)>,
 ) -> Result<(), TopicError> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     let partitions = placements.len();
     let mut commands = vec![Command::Reassign { topic: topic.id, placements }];
-    if broker.local_shards.peers().is_some() {
+    if service.local_shards.peers().is_some() {
         // Pin only after the moves have started, because an empty shard can't be pinned.
         commands.push(Command::PinShards(pins.into_iter().collect()));
         commands.push(Command::OrderReplicas(orders));
     }
-    let submitted = async { broker.local_shards.cluster()?.submit(commands, Ack::Durable).await };
+    let submitted = async { service.local_shards.cluster()?.submit(commands, Ack::Durable).await };
     match submitted.await {
         Ok(replies) if replies.iter().all(|reply| *reply == Reply::Done) => {
             audit::partitions_reassigned(incoming, topic, partitions);
-            broker.wake_controller_tasks();
+            service.controller.wake_controller_tasks();
             Ok(())
         }
         Ok(_) => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),

@@ -8,12 +8,13 @@ use klamm_protocol::{
 };
 
 use crate::{
+    MetadataService,
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: ListPartitionReassignmentsRequest<'a>,
 ) -> Result<ListPartitionReassignmentsResponse<'a>, NoResponse> {
     let mut response = ListPartitionReassignmentsResponse { error_message: None, ..Default::default() };
@@ -25,14 +26,14 @@ pub(crate) async fn handle<'a>(
         let Some(topics) = &request.topics else { return true };
         topics.iter().any(|topic| topic.name == name && topic.partition_indexes.contains(&index))
     };
-    let image = incoming.broker.local_shards.image.load();
+    let image = incoming.service.local_shards.image.load();
     for (id, reassignment) in image.reassignments() {
         let PartitionId { topic, index: partition_index } = id;
         let (Some(topic), Some(metadata)) = (image.topic(topic), image.partition(id)) else { continue };
         if !is_requested(topic.name.as_str(), partition_index) {
             continue;
         }
-        let current = incoming.broker.leadership(id, &metadata).replicas;
+        let current = incoming.service.leadership(id, &metadata).replicas;
         let mut target: Vec<_> =
             image.replicas(reassignment.to).iter().map(|replica| replica.broker).collect();
         image.order_replicas(id, &mut target);

@@ -7,14 +7,15 @@ use klamm_protocol::{
 };
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     groups,
     observability::audit,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: OffsetDeleteRequest<'a>,
 ) -> Result<OffsetDeleteResponse<'a>, NoResponse> {
     let refuse = |error_code| Ok(OffsetDeleteResponse { error_code, ..Default::default() });
@@ -49,7 +50,7 @@ pub(crate) async fn handle<'a>(
     }
     let delete = DeleteOffsets { group: (&*request.group_id).into(), partitions };
     let results = match incoming
-        .broker
+        .service
         .send_group_event(&request.group_id, move |token| Event::DeleteOffsets(token, delete))
         .await
     {

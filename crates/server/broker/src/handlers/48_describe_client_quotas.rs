@@ -9,9 +9,10 @@ use klamm_protocol::{
 use klamm_security::{Named, QuotaOwner};
 
 use crate::{
+    AccessService,
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         quotas::canonical_ip_address,
     },
 };
@@ -22,7 +23,7 @@ const MATCH_DEFAULT: i8 = 1;
 const MATCH_ANY: i8 = 2;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: DescribeClientQuotasRequest<'a>,
 ) -> Result<DescribeClientQuotasResponse<'a>, NoResponse> {
     if !incoming.authorize(Operation::DescribeConfigs, Resource::Cluster) {
@@ -43,7 +44,7 @@ pub(crate) async fn handle<'a>(
             ..Default::default()
         });
     }
-    let image = incoming.broker.local_shards.image.load();
+    let image = incoming.service.local_shards.image.load();
     let is_match = |owner: &QuotaOwner| {
         let parts = [&owner.user, &owner.client, &owner.address].into_iter().flatten().count();
         request.components.iter().all(|component| matches(component, owner))

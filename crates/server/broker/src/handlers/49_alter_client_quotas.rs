@@ -12,19 +12,20 @@ use klamm_protocol::{
 use klamm_security::{Named, Quota, QuotaOwner, Rate};
 
 use crate::{
+    AccessService,
     auth::{
         acls::{Refusal, with_default_message},
         authorizer::{Operation, Resource},
     },
     observability::audit,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         quotas::canonical_ip_address,
     },
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: AlterClientQuotasRequest<'a>,
 ) -> Result<AlterClientQuotasResponse<'a>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::AlterConfigs, Resource::Cluster);
@@ -34,7 +35,7 @@ pub(crate) async fn handle<'a>(
             _ if !is_authorized => Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
             Ok(_) if request.validate_only => Ok(()),
             Ok(changes) => {
-                let done = incoming.broker.alter_security(changes).await.map_err(with_default_message);
+                let done = incoming.service.alter_security(changes).await.map_err(with_default_message);
                 done.inspect(|()| audit::quotas_changed(incoming, &entry))
             }
             Err(refusal) => Err(refusal),

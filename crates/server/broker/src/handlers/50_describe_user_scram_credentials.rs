@@ -8,12 +8,13 @@ use klamm_protocol::{
 };
 
 use crate::{
+    AccessService,
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: DescribeUserScramCredentialsRequest<'a>,
 ) -> Result<DescribeUserScramCredentialsResponse<'a>, NoResponse> {
     if !incoming.authorize(Operation::Describe, Resource::Cluster) {
@@ -31,7 +32,7 @@ pub(crate) async fn handle<'a>(
             ..Default::default()
         });
     }
-    let image = incoming.broker.local_shards.image.load();
+    let image = incoming.service.local_shards.image.load();
     let mut credentials = BTreeMap::<String, Vec<CredentialInfo>>::new();
     for (user, mechanism, credential) in image.credentials() {
         let iterations = credential.iterations.get() as i32;

@@ -12,20 +12,21 @@ use klamm_protocol::{
 use klamm_security::{Credential, Mechanism};
 
 use crate::{
+    AccessService,
     auth::{
         acls::{Refusal, with_default_message},
         authorizer::{Operation, Resource},
     },
     observability::audit,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, AccessService>,
     request: AlterUserScramCredentialsRequest<'a>,
 ) -> Result<AlterUserScramCredentialsResponse<'a>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::Alter, Resource::Cluster);
-    let image = incoming.broker.local_shards.image.load();
+    let image = incoming.service.local_shards.image.load();
     let requested =
         request.deletions.iter().map(|to_delete| (&to_delete.name, parse_deletion(&image, to_delete)));
     let requested = requested
@@ -48,8 +49,8 @@ pub(crate) async fn handle<'a>(
         }
     }
     let changes = users.values().flatten().flatten().cloned().collect();
-    let failed = incoming.broker.alter_security(changes).await.err();
-    let after = incoming.broker.local_shards.image.load();
+    let failed = incoming.service.alter_security(changes).await.err();
+    let after = incoming.service.local_shards.image.load();
     let result = |(user, changes): (&str, Result<_, Refusal>)| {
         let refusal = changes.err().or_else(|| failed.map(with_default_message));
         let has_password =

@@ -13,9 +13,10 @@ use klamm_protocol::{
 use klamm_shard::ShardState;
 
 use crate::{
+    MetadataService,
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         errors,
     },
 };
@@ -26,17 +27,17 @@ const NODES_SINCE: i16 = 2;
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: DescribeQuorumRequest<'a>,
 ) -> Result<DescribeQuorumResponse<'a>, NoResponse> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     if !incoming.authorize(Operation::Describe, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(DescribeQuorumResponse { error_code, ..Default::default() });
     }
     let is_metadata_log = matches!(&request.topics[..], [topic] if topic.topic_name == METADATA_TOPIC
         && matches!(&topic.partitions[..], [partition] if partition.partition_index == 0));
-    let cluster = broker.local_shards.cluster().ok();
+    let cluster = service.local_shards.cluster().ok();
     let serving = cluster.and_then(|cluster| match cluster.state() {
         ShardState::Serving(epoch) if is_metadata_log => Some((cluster, epoch)),
         _ => None,
@@ -51,7 +52,7 @@ pub(crate) async fn handle<'a>(
             return Ok(error_response(request.topics, code));
         }
     };
-    let (id, now_ms, end) = (broker.config.id, broker.env.clock.wall_ms(), cluster.durable());
+    let (id, now_ms, end) = (service.config.id, service.env.clock.wall_ms(), cluster.durable());
     let end = i64::try_from(end.0).unwrap_or(i64::MAX);
     let voter = |id, is_in_sync| ReplicaState {
         replica_id: id,
@@ -60,7 +61,7 @@ pub(crate) async fn handle<'a>(
         last_caught_up_timestamp: if is_in_sync { now_ms } else { -1 },
         ..Default::default()
     };
-    let image = broker.local_shards.image.load();
+    let image = service.local_shards.image.load();
     let replicas = image.replicas(ShardId::CLUSTER);
     let in_sync: Vec<_> = image.in_sync(replicas).collect();
     let mut voters = vec![voter(id, true)];
@@ -74,7 +75,7 @@ pub(crate) async fn handle<'a>(
         ..Default::default()
     };
     let endpoint = &incoming.endpoint;
-    let nodes = broker.nodes(endpoint).into_iter().chain(broker.fenced_nodes(endpoint));
+    let nodes = service.nodes(endpoint).into_iter().chain(service.fenced_nodes(endpoint));
     let nodes = nodes
         .filter(|node| partition.current_voters.iter().any(|voter| voter.replica_id == node.id))
         .map(|node| {

@@ -10,13 +10,14 @@ use klamm_protocol::{
 
 use super::api_versions::{FEATURES, Feature};
 use crate::{
+    MetadataService,
     auth::{
         acls::{Refusal, with_default_message},
         authorizer::{Operation, Resource},
     },
     observability::audit,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         errors,
     },
 };
@@ -27,7 +28,7 @@ const UPGRADE_TYPE_DOWNGRADES: [i8; 2] = [2, 3];
 const TOP_LEVEL_RESULT_ONLY_SINCE: i16 = 2;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: UpdateFeaturesRequest<'a>,
 ) -> Result<UpdateFeaturesResponse<'a>, NoResponse> {
     let error_response = |(error_code, reason): Refusal| UpdateFeaturesResponse {
@@ -63,7 +64,7 @@ pub(crate) async fn handle<'a>(
 
 /// Validates one feature update. `all` holds all updates of the request, including this one.
 fn check_update(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     update: &FeatureUpdateKey<'_>,
     all: &[FeatureUpdateKey<'_>],
 ) -> Result<(), Refusal> {
@@ -80,7 +81,7 @@ fn check_update(
     if requested_level < 0 {
         return refuse("A feature version cannot be less than 0.");
     }
-    let image = incoming.broker.local_shards.image.load();
+    let image = incoming.service.local_shards.image.load();
     if *feature == FormatLevel::FEATURE {
         let level = FormatLevel(requested_level);
         if level > image.format_level() && upgrade_type != UPGRADE_TYPE_UPGRADE {
@@ -93,7 +94,7 @@ fn check_update(
     let Some(known) = kafka_feature(feature) else {
         return refuse("Local controller 1 does not support this feature.");
     };
-    let current_level = incoming.broker.feature_level(known);
+    let current_level = incoming.service.configs.feature_level(known);
     match () {
         () if requested_level > known.level_max => {
             refuse(&format!("Local controller 1 only supports versions 0-{}", known.level_max))
@@ -129,7 +130,10 @@ fn invalid_update(feature: &str, requested_level: i16, reason: &str) -> Refusal 
 }
 
 /// Applies the updates. The format level is raised first, because a broker that has registered since the check may still block it.
-async fn apply(incoming: &Incoming, updates: &[FeatureUpdateKey<'_>]) -> Result<(), Refusal> {
+async fn apply(
+    incoming: &Routed<'_, MetadataService>,
+    updates: &[FeatureUpdateKey<'_>],
+) -> Result<(), Refusal> {
     for update in updates {
         if update.feature == FormatLevel::FEATURE {
             raise_format_level(incoming, FormatLevel(update.max_version_level)).await?;
@@ -143,9 +147,12 @@ async fn apply(incoming: &Incoming, updates: &[FeatureUpdateKey<'_>]) -> Result<
     Ok(())
 }
 
-async fn raise_format_level(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
-    let broker = &incoming.broker;
-    let cluster = broker
+async fn raise_format_level(
+    incoming: &Routed<'_, MetadataService>,
+    level: FormatLevel,
+) -> Result<(), Refusal> {
+    let service = &incoming.service;
+    let cluster = service
         .local_shards
         .cluster()
         .map_err(|error| with_default_message(errors::shard_error_code(&error)))?;
@@ -153,7 +160,7 @@ async fn raise_format_level(incoming: &Incoming, level: FormatLevel) -> Result<(
     match reply.map_err(|error| with_default_message(errors::shard_error_code(&error)))? {
         Reply::FormatLevelRaised(Ok(())) => {
             audit::feature_changed(incoming, FormatLevel::FEATURE, level.0);
-            broker.followers.await_propagation(cluster.durable()).await;
+            service.followers.await_propagation(cluster.durable()).await;
             Ok(())
         }
         Reply::FormatLevelRaised(Err(error)) => {
@@ -163,14 +170,18 @@ async fn raise_format_level(incoming: &Incoming, level: FormatLevel) -> Result<(
     }
 }
 
-async fn set_feature_level(incoming: &Incoming, feature: Feature, level: i16) -> Result<(), Refusal> {
-    let broker = &incoming.broker;
+async fn set_feature_level(
+    incoming: &Routed<'_, MetadataService>,
+    feature: Feature,
+    level: i16,
+) -> Result<(), Refusal> {
+    let service = &incoming.service;
     let change = match level == feature.level_max {
         true => ConfigChange::Delete,
         false => ConfigChange::Set(level.to_string()),
     };
     let change = ConfigsChange::Incremental(vec![(feature.name.to_owned(), change)]);
-    let cluster = broker
+    let cluster = service
         .local_shards
         .cluster()
         .map_err(|error| with_default_message(errors::shard_error_code(&error)))?;
@@ -181,6 +192,6 @@ async fn set_feature_level(incoming: &Incoming, feature: Feature, level: i16) ->
         return Err(with_default_message(ErrorCode::KAFKA_STORAGE_ERROR));
     };
     audit::feature_changed(incoming, feature.name, level);
-    broker.followers.await_propagation(cluster.durable()).await;
+    service.followers.await_propagation(cluster.durable()).await;
     Ok(())
 }

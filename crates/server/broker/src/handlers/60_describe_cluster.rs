@@ -6,9 +6,10 @@ use klamm_protocol::{
 
 use super::metadata::AUTHORIZED_OPERATIONS_OMITTED;
 use crate::{
+    MetadataService,
     auth::authorizer::Resource,
     cluster::nodes::Node,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 /// The endpoint type that requests the brokers.
@@ -17,10 +18,10 @@ const ENDPOINT_TYPE_BROKER: i8 = 1;
 const ENDPOINT_TYPE_CONTROLLER: i8 = 2;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: DescribeClusterRequest,
 ) -> Result<DescribeClusterResponse<'a>, NoResponse> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     let refuse = |error_code, message: String| {
         let error_message = Some(message.into());
         Ok(DescribeClusterResponse { error_code, error_message, ..Default::default() })
@@ -43,13 +44,13 @@ pub(crate) async fn handle<'a>(
         rack: node.rack.map(Into::into),
         is_fenced,
     };
-    let live = broker.nodes(&incoming.endpoint).into_iter().map(|node| describe(node, false));
+    let live = service.nodes(&incoming.endpoint).into_iter().map(|node| describe(node, false));
     let fenced =
-        if request.include_fenced_brokers { broker.fenced_nodes(&incoming.endpoint) } else { Vec::new() };
+        if request.include_fenced_brokers { service.fenced_nodes(&incoming.endpoint) } else { Vec::new() };
     let fenced = fenced.into_iter().map(|node| describe(node, true));
     Ok(DescribeClusterResponse {
         endpoint_type: ENDPOINT_TYPE_BROKER,
-        cluster_id: broker
+        cluster_id: service
             .local_shards
             .image
             .load()
@@ -57,7 +58,7 @@ pub(crate) async fn handle<'a>(
             .map(|id| Uuid(id).to_string())
             .unwrap_or_default()
             .into(),
-        controller_id: broker.advertised_controller(&incoming.client),
+        controller_id: service.advertised_controller(&incoming.client),
         brokers: live.chain(fenced).collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
             true => incoming.authorized_operations(Resource::Cluster),

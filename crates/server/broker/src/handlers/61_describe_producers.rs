@@ -12,11 +12,12 @@ use klamm_protocol::{
 };
 
 use crate::{
+    MetadataService,
     auth::authorizer::{Operation, Resource},
     cluster::leader_query::{self, LeaderQuery},
     offsets_topic,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         errors,
         response_budget::{RepeatedNameBudget, UnknownPartitionCounter},
     },
@@ -26,7 +27,7 @@ use crate::{
 const LEADER_QUERY_VERSION: i16 = 0;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: DescribeProducersRequest<'a>,
 ) -> Result<DescribeProducersResponse<'a>, NoResponse> {
     let followed = describe_followed_partitions(incoming, &request).await;
@@ -73,11 +74,11 @@ pub(crate) async fn handle<'a>(
 
 /// Returns the producers of the requested partitions that this broker follows. A partition whose leader does not respond is missing.
 async fn describe_followed_partitions(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: &DescribeProducersRequest<'_>,
 ) -> BTreeMap<PartitionId, Vec<ProducerState>> {
-    let (broker, mut query) = (&incoming.broker, LeaderQuery::default());
-    let image = broker.local_shards.image.load();
+    let (service, mut query) = (&incoming.service, LeaderQuery::default());
+    let image = service.local_shards.image.load();
     for requested in &request.topics {
         let Some(topic) = image.topic_named(&requested.name) else { continue };
         if !incoming.may(Operation::Read, Resource::Topic(&requested.name)) {
@@ -86,10 +87,10 @@ async fn describe_followed_partitions(
         for &index in &requested.partition_indexes {
             let id = PartitionId { topic: topic.id, index };
             let Some(location) = image.partition(id) else { continue };
-            let leadership = broker.leadership(id, &location);
+            let leadership = service.leadership(id, &location);
             if let Some((leader, _)) = leadership.leader
-                && leader != broker.config.id
-                && leadership.replicas.contains(&broker.config.id)
+                && leader != service.config.id
+                && leadership.replicas.contains(&service.config.id)
             {
                 query.add(leader, &requested.name, index);
             }
@@ -119,7 +120,7 @@ async fn describe_followed_partitions(
 
 /// Authorizes and looks up a topic. The error has Kafka's code and message.
 fn find_authorized_topic<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     name: &str,
 ) -> Result<Arc<Topic>, (ErrorCode, Option<Str<'a>>)> {
     if !incoming.authorize(Operation::Read, Resource::Topic(name)) {
@@ -132,23 +133,23 @@ fn find_authorized_topic<'a>(
         ));
     }
     incoming
-        .broker
+        .service
         .topic(name, Uuid::ZERO)
         .map_err(|code| (code, Some(errors::UNKNOWN_PARTITION_MESSAGE.into())))
 }
 
 /// Returns the partition's id and the state of its producers.
 async fn describe_producers(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     topic: &Arc<Topic>,
     index: i32,
 ) -> Result<(PartitionId, Vec<ProducerState>), ErrorCode> {
     if topic.id == offsets_topic::ID && topic.has_partition(index) {
         return Ok((PartitionId { topic: topic.id, index }, Vec::new()));
     }
-    let located = incoming.broker.locate(Arc::clone(topic), index)?;
+    let located = incoming.service.locate(Arc::clone(topic), index)?;
     // Without a majority, the shard would not reply until the brokers are back.
-    if incoming.broker.local_shards.is_cut_off() {
+    if incoming.service.local_shards.is_cut_off() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let reply = located.shard.shard.submit_one(Command::DescribeProducers { partition: located.id }).await;

@@ -4,16 +4,17 @@ use klamm_cluster::{Command, Reply, UnregisterError};
 use klamm_protocol::{ErrorCode, UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 use crate::{
+    MetadataService,
     auth::authorizer::{Operation, Resource},
     observability::audit,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         errors,
     },
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: UnregisterBrokerRequest,
 ) -> Result<UnregisterBrokerResponse<'a>, NoResponse> {
     let (error_code, message) = match unregister(incoming, request.broker_id).await {
@@ -23,12 +24,12 @@ pub(crate) async fn handle<'a>(
     Ok(UnregisterBrokerResponse { error_code, error_message: Some(message.into()), ..Default::default() })
 }
 
-async fn unregister(incoming: &Incoming, id: i32) -> Result<(), (ErrorCode, String)> {
+async fn unregister(incoming: &Routed<'_, MetadataService>, id: i32) -> Result<(), (ErrorCode, String)> {
     let with_message = |code: ErrorCode| (code, code.text().to_owned());
     if !incoming.authorize(Operation::Alter, Resource::Cluster) {
         return Err(with_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     }
-    let reply = async { incoming.broker.local_shards.cluster()?.submit_one(Command::Unregister(id)).await };
+    let reply = async { incoming.service.local_shards.cluster()?.submit_one(Command::Unregister(id)).await };
     match reply.await.map_err(|error| with_message(errors::shard_error_code(&error)))? {
         Reply::Unregistered(Ok(())) => {
             audit::broker_unregistered(incoming, id);

@@ -7,15 +7,16 @@ use klamm_protocol::{
 use klamm_transaction::Stage;
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         response_budget::RepeatedNameBudget,
     },
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: DescribeTransactionsRequest<'a>,
 ) -> Result<DescribeTransactionsResponse<'a>, NoResponse> {
     let mut repeats = RepeatedNameBudget::of(incoming);
@@ -30,16 +31,19 @@ pub(crate) async fn handle<'a>(
     Ok(DescribeTransactionsResponse { transaction_states, ..Default::default() })
 }
 
-fn describe<'a>(incoming: &Incoming, id: &str) -> Result<TransactionState<'a>, ErrorCode> {
+fn describe<'a>(
+    incoming: &Routed<'_, CoordinatorService>,
+    id: &str,
+) -> Result<TransactionState<'a>, ErrorCode> {
     if !incoming.authorize(Operation::Describe, Resource::TransactionalId(id)) {
         return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
     }
     if id.is_empty() {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    let state = incoming.broker.coordinator_shard(id)?.image();
+    let state = incoming.service.coordinator_shard(id)?.image();
     let transaction = state.transactions.get(id).ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)?;
-    let image = incoming.broker.local_shards.image.load();
+    let image = incoming.service.local_shards.image.load();
     let mut topics: Vec<TopicData<'a>> = Vec::new();
     for partition in &transaction.participants.partitions {
         let Some(topic) = image.topic(partition.topic) else { continue };

@@ -9,9 +9,10 @@ use klamm_protocol::{
 use klamm_transaction::{Stage, Transaction};
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         matching,
     },
 };
@@ -22,11 +23,11 @@ const COMPILED_REGEX_BYTES_MAX: usize = 1 << 20;
 const PATTERN_BYTES_MAX: usize = 4096;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: ListTransactionsRequest<'a>,
 ) -> Result<ListTransactionsResponse<'a>, NoResponse> {
     let refuse = |error_code| Ok(ListTransactionsResponse { error_code, ..Default::default() });
-    if incoming.broker.local_shards.is_cut_off() {
+    if incoming.service.local_shards.is_cut_off() {
         return refuse(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     }
     let pattern = match request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty()) {
@@ -45,7 +46,7 @@ pub(crate) async fn handle<'a>(
             }
         }
     };
-    if let Err(code) = incoming.broker.await_complete_listing().await {
+    if let Err(code) = incoming.service.await_complete_listing().await {
         return refuse(code);
     }
     let stage = |name: &str| Stage::ALL.into_iter().find(|stage| stage.name() == name);
@@ -56,7 +57,7 @@ pub(crate) async fn handle<'a>(
     let producer_ids: BTreeSet<_> = request.producer_id_filters.iter().copied().collect();
     // As in Kafka, a filter that lists only unknown states matches nothing.
     let any_stage = stages.is_empty() && unknown.is_empty();
-    let now_ms = incoming.broker.env.clock.steady_ms();
+    let now_ms = incoming.service.env.clock.steady_ms();
     let matches_filters = |transaction: &Transaction| {
         // An id that has had no transaction has the start time -1, so it passes the duration filter, as in Kafka.
         let is_old = now_ms.saturating_sub(transaction.started_ms) > request.duration_filter;
@@ -65,7 +66,7 @@ pub(crate) async fn handle<'a>(
             && (request.duration_filter < 0 || is_old)
     };
     let mut transaction_states = Vec::new();
-    for shard in incoming.broker.local_shards.groups().values() {
+    for shard in incoming.service.local_shards.groups().values() {
         for (id, transaction) in shard.image().transactions.iter() {
             if matches_filters(transaction)
                 && incoming.may(Operation::Describe, Resource::TransactionalId(id.as_str()))
@@ -81,7 +82,7 @@ pub(crate) async fn handle<'a>(
     if let Some(pattern) = pattern {
         let is_match = |state: &TransactionState<'_>| pattern.is_match(state.transactional_id.as_bytes());
         transaction_states =
-            matching::filter_offloaded(&*incoming.broker.env.clock, transaction_states, is_match).await;
+            matching::filter_offloaded(&*incoming.service.env.clock, transaction_states, is_match).await;
     }
     Ok(ListTransactionsResponse { unknown_state_filters: unknown, transaction_states, ..Default::default() })
 }

@@ -15,11 +15,11 @@ use klamm_protocol::{
 };
 
 use crate::{
-    GroupShard,
+    CoordinatorService, GroupShard,
     auth::authorizer::{Operation, Resource},
     config::group_keys::CONSUMER_ASSIGNMENT_INTERVAL,
     groups::{self, errors::InvalidHeartbeat},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 /// The maximum number of partitions that a member may report as owned.
@@ -29,7 +29,7 @@ const OWNED_PARTITIONS_MAX: usize = 1_000_000;
 type Refusal = (ErrorCode, Option<String>);
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: ConsumerGroupHeartbeatRequest<'a>,
 ) -> Result<ConsumerGroupHeartbeatResponse<'a>, NoResponse> {
     Ok(heartbeat(incoming, &request).await.unwrap_or_else(|(error_code, message)| {
@@ -42,21 +42,21 @@ pub(crate) async fn handle<'a>(
 }
 
 async fn heartbeat<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
 ) -> Result<ConsumerGroupHeartbeatResponse<'a>, Refusal> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     check_consumer_protocol_enabled(incoming)?;
     authorize(incoming, request)?;
     validate(request, incoming.version)
         .map_err(|error| (ErrorCode::INVALID_REQUEST, Some(error.to_string())))?;
-    let groups = broker.coordinator_shard(&request.group_id).map_err(|code| (code, None))?;
+    let groups = service.coordinator_shard(&request.group_id).map_err(|code| (code, None))?;
     let config = &groups.consumer_config;
     let assignor = request.server_assignor.as_deref().map(|name| find_assignor(config, name)).transpose()?;
     let (session_timeout_ms, interval_ms) =
-        session_timeout_and_heartbeat(config, broker.group_session_overrides(&request.group_id));
+        session_timeout_and_heartbeat(config, service.configs.group_session_overrides(&request.group_id));
     let member = match &*request.member_id {
-        "" => URL_SAFE_NO_PAD.encode(broker.env.entropy.bytes16()),
+        "" => URL_SAFE_NO_PAD.encode(service.env.entropy.bytes16()),
         id => id.to_owned(),
     };
     let names = |names: &Vec<Str<'_>>| Arc::new(names.iter().map(|name| Arc::from(&**name)).collect());
@@ -75,8 +75,8 @@ async fn heartbeat<'a>(
         assignor,
         owned: request.topic_partitions.as_deref().map(owned_partitions),
         session_timeout_ms,
-        assignment_interval_ms: broker.assignment_interval_ms(
-            broker.group_config_values(&request.group_id).number(&CONSUMER_ASSIGNMENT_INTERVAL),
+        assignment_interval_ms: service.configs.assignment_interval_ms(
+            service.configs.group_config_values(&request.group_id).number(&CONSUMER_ASSIGNMENT_INTERVAL),
         ),
     };
     let is_leaving = request.member_epoch < 0;
@@ -89,7 +89,7 @@ async fn heartbeat<'a>(
         )
         .await?;
     }
-    match broker
+    match service
         .ask_coordinator(&request.group_id, move |token| Event::ConsumerHeartbeat(token, heartbeat))
         .await?
     {
@@ -108,11 +108,13 @@ async fn heartbeat<'a>(
 }
 
 /// Fails with UNSUPPORTED_VERSION if the cluster has not enabled the consumer group protocol.
-pub(crate) fn check_consumer_protocol_enabled(incoming: &Incoming) -> Result<(), Refusal> {
-    let level = incoming.broker.local_shards.image.load().format_level();
+pub(crate) fn check_consumer_protocol_enabled(
+    incoming: &Routed<'_, CoordinatorService>,
+) -> Result<(), Refusal> {
+    let level = incoming.service.local_shards.image.load().format_level();
     let message = match level.require(FormatLevel::CONSUMER_GROUPS, "group.protocol=consumer") {
         Err(error) => error.to_string(),
-        Ok(()) if incoming.broker.group_version() == 0 => {
+        Ok(()) if incoming.service.configs.group_version() == 0 => {
             "group.protocol=consumer needs group.version 1".to_owned()
         }
         Ok(()) => return Ok(()),
@@ -120,7 +122,10 @@ pub(crate) fn check_consumer_protocol_enabled(incoming: &Incoming) -> Result<(),
     Err((ErrorCode::UNSUPPORTED_VERSION, Some(message)))
 }
 
-fn authorize(incoming: &Incoming, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
+fn authorize(
+    incoming: &Routed<'_, CoordinatorService>,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> Result<(), Refusal> {
     if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
         return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, None));
     }
@@ -182,7 +187,7 @@ fn session_timeout_and_heartbeat(
 /// Adds the member's pattern to the heartbeat, with the topics that it matches now. A client sends the expression only when it has changed,
 /// and an empty one removes the pattern.
 async fn resolve_subscribed_regex(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     groups: &GroupShard,
     sent: Option<&str>,
     heartbeat: &mut ConsumerHeartbeat,
@@ -196,7 +201,7 @@ async fn resolve_subscribed_regex(
     let stored = if heartbeat.epoch > 0 { stored() } else { None };
     let regex = sent.map(Arc::from).or_else(|| stored.as_ref().map(|pattern| Arc::clone(&pattern.regex)));
     if let Some(regex) = regex.filter(|regex| !regex.is_empty()) {
-        let resolved = incoming.broker.patterns.resolve(incoming, &regex).await.map_err(|error| {
+        let resolved = incoming.service.patterns.resolve(incoming, &regex).await.map_err(|error| {
             let error = error.to_string();
             let reason =
                 error.lines().last().unwrap_or_default().trim_start_matches("error: ").trim_end_matches('.');

@@ -11,10 +11,11 @@ use super::{
     consumer_group_heartbeat::check_consumer_protocol_enabled, metadata::AUTHORIZED_OPERATIONS_OMITTED,
 };
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     offsets_topic,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         response_budget::RepeatedNameBudget,
     },
 };
@@ -23,7 +24,7 @@ const MEMBER_TYPE_CLASSIC: i8 = 0;
 const MEMBER_TYPE_CONSUMER: i8 = 1;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: ConsumerGroupDescribeRequest<'a>,
 ) -> Result<ConsumerGroupDescribeResponse<'a>, NoResponse> {
     let mut repeats = RepeatedNameBudget::of(incoming);
@@ -43,7 +44,10 @@ pub(crate) async fn handle<'a>(
     Ok(ConsumerGroupDescribeResponse { groups, ..Default::default() })
 }
 
-fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (ErrorCode, Option<String>)> {
+fn describe<'a>(
+    incoming: &Routed<'_, CoordinatorService>,
+    id: &str,
+) -> Result<DescribedGroup<'a>, (ErrorCode, Option<String>)> {
     check_consumer_protocol_enabled(incoming)?;
     if !incoming.authorize(Operation::Describe, Resource::Group(id)) {
         return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, None));
@@ -51,7 +55,7 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (Er
     if id.is_empty() {
         return Err((ErrorCode::INVALID_GROUP_ID, None));
     }
-    let shard = incoming.broker.coordinator_shard(id).map_err(|code| (code, None))?;
+    let shard = incoming.service.coordinator_shard(id).map_err(|code| (code, None))?;
     let image = shard.image();
     let not_found = |problem: &str| (ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {problem}.")));
     if image.groups.get(id).is_none() && image.groups.share_group(id).is_none() {
@@ -79,7 +83,11 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (Er
     })
 }
 
-fn describe_member<'a>(incoming: &Incoming, id: &MemberId, member: &ConsumerMember) -> Member<'a> {
+fn describe_member<'a>(
+    incoming: &Routed<'_, CoordinatorService>,
+    id: &MemberId,
+    member: &ConsumerMember,
+) -> Member<'a> {
     let text = |text: &str| -> Str<'a> { text.to_owned().into() };
     let (profile, progress) = (&member.profile, &member.progress);
     let mut held: Vec<_> = progress.assigned.keys().chain(progress.revoking.keys()).collect();
@@ -100,8 +108,11 @@ fn describe_member<'a>(incoming: &Incoming, id: &MemberId, member: &ConsumerMemb
 }
 
 /// Groups a member's sorted partitions by topic for the response. Deleted topics are omitted.
-fn assignment<'a>(incoming: &Incoming, partitions: Vec<&PartitionId>) -> Assignment<'a> {
-    let cluster = incoming.broker.local_shards.image.load();
+fn assignment<'a>(
+    incoming: &Routed<'_, CoordinatorService>,
+    partitions: Vec<&PartitionId>,
+) -> Assignment<'a> {
+    let cluster = incoming.service.local_shards.image.load();
     let topics = partitions.chunk_by(|a, b| a.topic == b.topic).filter_map(|topic| {
         Some(TopicPartitions {
             topic_id: Uuid(topic[0].topic.0),

@@ -6,24 +6,25 @@
 use klamm_protocol::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, Uuid};
 
 use crate::{
+    MonitoringService,
     observability::telemetry::{Client, PUSH_BYTES_MAX, Subscription},
-    request::context::{Incoming, NoResponse},
+    request::context::{Incoming, NoResponse, Routed},
 };
 
 /// Kafka's ids of the accepted compression codecs, in order of preference.
 const ACCEPTED_CODEC_IDS: [i8; 4] = [4, 3, 1, 2];
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MonitoringService>,
     request: GetTelemetrySubscriptionsRequest,
 ) -> Result<GetTelemetrySubscriptionsResponse<'a>, NoResponse> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     let instance = match request.client_instance_id {
-        Uuid::ZERO => Uuid(broker.env.entropy.bytes16()),
+        Uuid::ZERO => Uuid(service.env.entropy.bytes16()),
         known => known,
     };
     let client = telemetry_client(incoming, instance);
-    let subscription = Subscription::of(&broker.local_shards.image.load(), &client);
+    let subscription = Subscription::of(&service.local_shards.image.load(), &client);
     let needs_id = !subscription.metrics.is_empty() || !is_librdkafka(&client.software.0, &client.software.1);
     Ok(GetTelemetrySubscriptionsResponse {
         client_instance_id: if needs_id { instance } else { request.client_instance_id },

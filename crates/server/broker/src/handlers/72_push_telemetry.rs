@@ -5,25 +5,29 @@ use klamm_records::Codec;
 
 use super::get_telemetry_subscriptions::telemetry_client;
 use crate::{
+    MonitoringService,
     observability::telemetry::{PUSH_BYTES_MAX, Subscription},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MonitoringService>,
     request: PushTelemetryRequest<'_>,
 ) -> Result<PushTelemetryResponse, NoResponse> {
     let error_code = push(incoming, &request).err().unwrap_or(ErrorCode::NONE);
     Ok(PushTelemetryResponse { error_code, ..Default::default() })
 }
 
-fn push(incoming: &Incoming, request: &PushTelemetryRequest<'_>) -> Result<(), ErrorCode> {
-    let (broker, instance) = (&incoming.broker, request.client_instance_id);
+fn push(
+    incoming: &Routed<'_, MonitoringService>,
+    request: &PushTelemetryRequest<'_>,
+) -> Result<(), ErrorCode> {
+    let (service, instance) = (&incoming.service, request.client_instance_id);
     if instance == Uuid::ZERO {
         return Err(ErrorCode::INVALID_REQUEST);
     }
     let client = telemetry_client(incoming, instance);
-    let subscription = Subscription::of(&broker.local_shards.image.load(), &client);
+    let subscription = Subscription::of(&service.local_shards.image.load(), &client);
     if request.subscription_id != subscription.id {
         return Err(ErrorCode::UNKNOWN_SUBSCRIPTION_ID);
     }
@@ -36,5 +40,5 @@ fn push(incoming: &Incoming, request: &PushTelemetryRequest<'_>) -> Result<(), E
     }
     // The final push of a terminating client is retained as long as any other, because many clients live for less than one scrape interval.
     let payload = incoming.frame.slice_ref(&request.metrics);
-    broker.telemetry.push(&client, codec, &payload, subscription.interval_ms, broker.env.clock.monotonic())
+    service.telemetry.push(&client, codec, &payload, subscription.interval_ms, service.env.clock.monotonic())
 }

@@ -7,16 +7,17 @@ use klamm_protocol::{
 };
 
 use crate::{
+    MetadataService,
     auth::authorizer::{Operation, Resource},
     config::entries::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: ListConfigResourcesRequest,
 ) -> Result<ListConfigResourcesResponse<'a>, NoResponse> {
-    let broker = &incoming.broker;
+    let service = &incoming.service;
     if !incoming.authorize(Operation::DescribeConfigs, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(ListConfigResourcesResponse { error_code, ..Default::default() });
@@ -35,12 +36,12 @@ pub(crate) async fn handle<'a>(
     }
     let mut config_resources = Vec::new();
     if requested.contains(&TOPIC) {
-        for topic in broker.local_shards.image.load().topics() {
+        for topic in service.local_shards.image.load().topics() {
             let resource_name = topic.name.as_str().to_owned().into();
             config_resources.push(ConfigResource { resource_name, resource_type: TOPIC });
         }
     }
-    for (owner, _) in broker.local_shards.image.load().config_owners() {
+    for (owner, _) in service.local_shards.image.load().config_owners() {
         let (resource_type, name) = match owner {
             ConfigOwner::ClientMetrics(name) => (CLIENT_METRICS, name),
             ConfigOwner::Group(id) => (GROUP, id),
@@ -51,7 +52,7 @@ pub(crate) async fn handle<'a>(
         }
     }
     for kind in [BROKER, BROKER_LOGGER].into_iter().filter(|kind| requested.contains(kind)) {
-        for id in broker.registered_brokers() {
+        for id in service.registered_brokers() {
             config_resources
                 .push(ConfigResource { resource_name: id.to_string().into(), resource_type: kind });
         }

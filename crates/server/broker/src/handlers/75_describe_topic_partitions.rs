@@ -13,21 +13,21 @@ use klamm_protocol::{
 
 use super::metadata::AUTHORIZED_OPERATIONS_OMITTED;
 use crate::{
-    Broker,
+    MetadataService,
     auth::authorizer::{Operation, Resource},
     offsets_topic,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 /// The maximum number of partitions in a response (Kafka's `max.request.partition.size.limit`).
 const RESPONSE_PARTITIONS_MAX: i32 = 2000;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     request: DescribeTopicPartitionsRequest<'a>,
 ) -> Result<DescribeTopicPartitionsResponse<'a>, NoResponse> {
-    let broker = &incoming.broker;
-    let image = broker.local_shards.image.load();
+    let service = &incoming.service;
+    let image = service.local_shards.image.load();
     let mut names: BTreeSet<String> = request.topics.iter().map(|topic| topic.name.to_string()).collect();
     let all_topics = names.is_empty();
     let (mut first_topic, mut first_partition) = (String::new(), 0);
@@ -66,7 +66,7 @@ pub(crate) async fn handle<'a>(
         let from = if *name == first_topic { first_partition } else { 0 };
         let page = topic.partitions.iter().enumerate().skip(from).take(remaining);
         let partitions: Vec<_> = page
-            .map(|(index, metadata)| describe_partition(broker, topic.id, index as i32, metadata))
+            .map(|(index, metadata)| describe_partition(service, topic.id, index as i32, metadata))
             .collect();
         let end = from + partitions.len();
         remaining -= partitions.len();
@@ -89,7 +89,7 @@ pub(crate) async fn handle<'a>(
 
 /// Returns the error entry for a requested topic that does not exist, or that the client may not describe.
 fn missing_topic<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, MetadataService>,
     name: String,
     may_describe: bool,
 ) -> DescribeTopicPartitionsResponseTopic<'a> {
@@ -110,12 +110,12 @@ fn missing_topic<'a>(
 }
 
 fn describe_partition(
-    broker: &Broker,
+    service: &MetadataService,
     topic: TopicId,
     index: i32,
     metadata: &TopicPartition,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let led = broker.leadership(PartitionId { topic, index }, metadata);
+    let led = service.leadership(PartitionId { topic, index }, metadata);
     DescribeTopicPartitionsResponsePartition {
         // As in Kafka, a missing leader is no error here, unlike in Metadata.
         error_code: ErrorCode::NONE,

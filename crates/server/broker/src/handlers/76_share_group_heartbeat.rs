@@ -9,14 +9,15 @@ use klamm_protocol::{
 };
 
 use crate::{
+    ShareService,
     auth::authorizer::{Operation, Resource},
     groups::errors::InvalidHeartbeat,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
     share::requests::{Refusal, check_share_access},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     request: ShareGroupHeartbeatRequest<'a>,
 ) -> Result<ShareGroupHeartbeatResponse<'a>, NoResponse> {
     Ok(heartbeat(incoming, request).await.unwrap_or_else(|(error_code, message)| {
@@ -29,7 +30,7 @@ pub(crate) async fn handle<'a>(
 }
 
 async fn heartbeat<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     request: ShareGroupHeartbeatRequest<'a>,
 ) -> Result<ShareGroupHeartbeatResponse<'a>, Refusal> {
     check_share_access(incoming, Operation::Read, &request.group_id)?;
@@ -42,7 +43,7 @@ async fn heartbeat<'a>(
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, None));
     }
     validate(&request).map_err(|error| (ErrorCode::INVALID_REQUEST, Some(error.to_string())))?;
-    let limits = incoming.broker.share_membership_settings(&request.group_id);
+    let limits = incoming.service.configs.share_membership_settings(&request.group_id);
     let names = |names: &Vec<Str<'_>>| Arc::new(names.iter().map(|name| Arc::from(&**name)).collect());
     let heartbeat = ShareHeartbeat {
         member: (&*request.member_id).into(),
@@ -55,7 +56,7 @@ async fn heartbeat<'a>(
         members_max: limits.members_max,
     };
     let progress = incoming
-        .broker
+        .service
         .call_share_coordinator(&request.group_id, ShareOperation::Heartbeat(heartbeat))
         .await?;
     Ok(ShareGroupHeartbeatResponse {

@@ -8,16 +8,17 @@ use klamm_protocol::{
 
 use super::metadata::AUTHORIZED_OPERATIONS_OMITTED;
 use crate::{
+    ShareService,
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         response_budget::RepeatedNameBudget,
     },
     share::requests::{Refusal, check_share_access},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     request: ShareGroupDescribeRequest<'a>,
 ) -> Result<ShareGroupDescribeResponse<'a>, NoResponse> {
     let mut repeats = RepeatedNameBudget::of(incoming);
@@ -40,12 +41,12 @@ pub(crate) async fn handle<'a>(
     Ok(ShareGroupDescribeResponse { groups, ..Default::default() })
 }
 
-fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, Refusal> {
+fn describe<'a>(incoming: &Routed<'_, ShareService>, id: &str) -> Result<DescribedGroup<'a>, Refusal> {
     check_share_access(incoming, Operation::Describe, id)?;
     if id.is_empty() {
         return Err((ErrorCode::INVALID_GROUP_ID, None));
     }
-    let image = incoming.broker.coordinator_shard(id).map_err(|code| (code, None))?.image();
+    let image = incoming.service.coordinators.coordinator_shard(id).map_err(|code| (code, None))?.image();
     let Some(group) = image.groups.share_group(id) else {
         let problem = if image.groups.get(id).is_some() { "is not a share group" } else { "not found" };
         return Err((ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {problem}."))));
@@ -69,10 +70,14 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, Ref
 }
 
 /// Describes a member of a share group. Deleted topics are omitted from its assignment.
-fn describe_member<'a>(incoming: &Incoming, id: &MemberId, member: &ShareMember) -> Member<'a> {
+fn describe_member<'a>(
+    incoming: &Routed<'_, ShareService>,
+    id: &MemberId,
+    member: &ShareMember,
+) -> Member<'a> {
     let text = |text: &str| -> Str<'a> { text.to_owned().into() };
     let (cluster, partitions) =
-        (incoming.broker.local_shards.image.load(), member.assigned.iter().collect::<Vec<_>>());
+        (incoming.service.local_shards.image.load(), member.assigned.iter().collect::<Vec<_>>());
     let topics = partitions.chunk_by(|a, b| a.topic == b.topic).filter_map(|topic| {
         Some(TopicPartitions {
             topic_id: Uuid(topic[0].topic.0),

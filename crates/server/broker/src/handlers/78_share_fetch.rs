@@ -16,10 +16,11 @@ use klamm_protocol::{
 };
 
 use crate::{
+    ShareService,
     cluster::nodes::{LeaderHints, Node},
     observability::traffic::Direction,
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         response_budget::UnknownPartitionCounter,
     },
     share::{
@@ -33,7 +34,7 @@ const ACQUIRE_MODE_BATCH_OPTIMIZED: i8 = 0;
 const ACQUIRE_MODE_RECORD_LIMIT: i8 = 1;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     request: ShareFetchRequest<'a>,
 ) -> Result<ShareFetchResponse<'a>, NoResponse> {
     let bounds = fetch_limits(incoming, &request);
@@ -55,12 +56,12 @@ pub(crate) async fn handle<'a>(
         topic.partitions.iter().map(|index| PartitionId { topic: TopicId(topic.topic_id.0), index: *index })
     });
     let (image, mut unknown) =
-        (incoming.broker.local_shards.image.load(), UnknownPartitionCounter::default());
+        (incoming.service.local_shards.image.load(), UnknownPartitionCounter::default());
     let all = requested_partitions(&request).map(|(id, _)| id).chain(session.fetched());
     all.filter(|id| image.partition(*id).is_none()).try_for_each(|_| unknown.count_one())?;
     session.update_partitions(requested_partitions(&request).map(|(id, _)| id), forgotten);
 
-    let settings = incoming.broker.share_settings(session.group().as_str());
+    let settings = incoming.service.configs.share_settings(session.group().as_str());
     incoming.share_sessions.set_lock_duration(settings.rules.lock_ms);
     let acknowledged = requested_partitions(&request).map(|(id, partition)| {
         let batches = partition.acknowledgement_batches.iter();
@@ -110,11 +111,11 @@ fn requested_partitions<'r>(
 }
 
 fn open_or_resume_session(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     request: &ShareFetchRequest<'_>,
 ) -> Result<Arc<ShareSession>, Refusal> {
     let key = session_key(incoming, request.group_id.as_ref(), request.member_id.as_ref())?;
-    let (broker, epoch) = (&incoming.broker, request.share_session_epoch);
+    let (service, epoch) = (&incoming.service, request.share_session_epoch);
     let fetches = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records] != [0; 4];
     let acknowledges =
         requested_partitions(request).any(|(_, partition)| !partition.acknowledgement_batches.is_empty());
@@ -126,17 +127,17 @@ fn open_or_resume_session(
     }
     let session = match epoch {
         OPENING_EPOCH => {
-            broker.open_share_session(key, (!incoming.is_proxied).then_some(&*incoming.share_sessions))
+            service.open_share_session(key, (!incoming.is_proxied).then_some(&*incoming.share_sessions))
         }
-        _ => broker.share_sessions.resume(&key, epoch, broker.env.clock.monotonic()),
+        _ => service.share_sessions.resume(&key, epoch, service.env.clock.monotonic()),
     };
     session.map_err(|code| (code, None))
 }
 
-fn fetch_limits(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> FetchLimits {
+fn fetch_limits(incoming: &Routed<'_, ShareService>, request: &ShareFetchRequest<'_>) -> FetchLimits {
     let non_negative = |value: i32| value.max(0).unsigned_abs();
     let bytes_max = (non_negative(request.max_bytes) as usize)
-        .min(incoming.broker.tunables().fetch_bytes_max)
+        .min(incoming.service.configs.tunables().fetch_bytes_max)
         .min(incoming.fetch_bytes_max());
     FetchLimits {
         wait: Duration::from_millis(non_negative(request.max_wait_ms).into()),
@@ -148,15 +149,18 @@ fn fetch_limits(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> FetchLi
 }
 
 /// Adds the acquired records to the metrics.
-fn count_traffic(incoming: &Incoming, outcomes: &PartitionOutcomes) {
+fn count_traffic(incoming: &Routed<'_, ShareService>, outcomes: &PartitionOutcomes) {
     for (id, outcome) in outcomes.iter().filter(|(_, outcome)| !outcome.acquired.is_empty()) {
         let bytes = outcome.pieces.iter().map(Bytes::len).sum();
         let records = outcome.acquired.iter().map(|(offsets, _)| offsets.end - offsets.start).sum();
-        incoming.broker.traffic.count(id.topic, Direction::Out, bytes, records);
+        incoming.service.requests.traffic.count(id.topic, Direction::Out, bytes, records);
     }
 }
 
-fn build_response<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareFetchResponse<'a> {
+fn build_response<'a>(
+    incoming: &Routed<'_, ShareService>,
+    outcomes: PartitionOutcomes,
+) -> ShareFetchResponse<'a> {
     let (mut responses, mut hints) =
         (Vec::<ShareFetchableTopicResponse<'a>>::new(), LeaderHints::new(incoming));
     for (id, outcome) in outcomes {

@@ -7,9 +7,10 @@ use klamm_protocol::{
 };
 
 use crate::{
+    ShareService,
     cluster::nodes::{LeaderHints, Node},
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         response_budget::UnknownPartitionCounter,
     },
     share::{
@@ -20,17 +21,17 @@ use crate::{
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     request: ShareAcknowledgeRequest<'a>,
 ) -> Result<ShareAcknowledgeResponse<'a>, NoResponse> {
-    let (broker, epoch) = (&incoming.broker, request.share_session_epoch);
+    let (service, epoch) = (&incoming.service, request.share_session_epoch);
     let session =
         session_key(incoming, request.group_id.as_ref(), request.member_id.as_ref()).and_then(|key| {
             match epoch {
                 OPENING_EPOCH => Err((ErrorCode::INVALID_SHARE_SESSION_EPOCH, None)),
-                _ => broker
+                _ => service
                     .share_sessions
-                    .resume(&key, epoch, broker.env.clock.monotonic())
+                    .resume(&key, epoch, service.env.clock.monotonic())
                     .map_err(|code| (code, None)),
             }
         });
@@ -45,7 +46,7 @@ pub(crate) async fn handle<'a>(
         }
     };
     let (image, mut unknown, mut acknowledgements) =
-        (broker.local_shards.image.load(), UnknownPartitionCounter::default(), Vec::new());
+        (service.local_shards.image.load(), UnknownPartitionCounter::default(), Vec::new());
     for topic in &request.topics {
         for partition in &topic.partitions {
             let id = PartitionId { topic: TopicId(topic.topic_id.0), index: partition.partition_index };
@@ -61,7 +62,7 @@ pub(crate) async fn handle<'a>(
             ));
         }
     }
-    let settings = broker.share_settings(session.group().as_str());
+    let settings = service.configs.share_settings(session.group().as_str());
     let exchange = ShareRequestState::new(
         (incoming, &session, &settings),
         acknowledgements.into_iter(),
@@ -75,7 +76,10 @@ pub(crate) async fn handle<'a>(
     })
 }
 
-fn build_response<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareAcknowledgeResponse<'a> {
+fn build_response<'a>(
+    incoming: &Routed<'_, ShareService>,
+    outcomes: PartitionOutcomes,
+) -> ShareAcknowledgeResponse<'a> {
     let (mut responses, mut hints) =
         (Vec::<ShareAcknowledgeTopicResponse<'a>>::new(), LeaderHints::new(incoming));
     for (id, outcome) in outcomes {

@@ -12,6 +12,7 @@ use klamm_protocol::{
 };
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     groups::{
         self,
@@ -20,7 +21,7 @@ use crate::{
             request::InvalidStreamsHeartbeat,
         },
     },
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 const STATUS_STALE_TOPOLOGY: i8 = 0;
@@ -38,7 +39,7 @@ const MESSAGE_BYTES_MAX: usize = 8 << 10;
 type Refusal = (ErrorCode, Option<String>);
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: StreamsGroupHeartbeatRequest<'a>,
 ) -> Result<StreamsGroupHeartbeatResponse<'a>, NoResponse> {
     Ok(heartbeat(incoming, &request).await.unwrap_or_else(|(error_code, message)| {
@@ -60,7 +61,7 @@ pub(crate) fn oversized_response() -> StreamsGroupHeartbeatResponse<'static> {
 }
 
 async fn heartbeat(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: &StreamsGroupHeartbeatRequest<'_>,
 ) -> Result<StreamsGroupHeartbeatResponse<'static>, Refusal> {
     let invalid = |error: InvalidStreamsHeartbeat| (error.wire_code(), Some(error.to_string()));
@@ -78,7 +79,7 @@ async fn heartbeat(
     let heartbeat = Box::new(streams::request::convert(incoming, request).map_err(invalid)?);
     let config = heartbeat.config.clone();
     match incoming
-        .broker
+        .service
         .ask_coordinator(&request.group_id, move |token| Event::StreamsHeartbeat(token, heartbeat))
         .await?
     {
@@ -91,11 +92,13 @@ async fn heartbeat(
 }
 
 /// Fails with UNSUPPORTED_VERSION if the cluster has not enabled streams groups.
-pub(crate) fn check_streams_protocol_enabled(incoming: &Incoming) -> Result<(), Refusal> {
-    let level = incoming.broker.local_shards.image.load().format_level();
+pub(crate) fn check_streams_protocol_enabled(
+    incoming: &Routed<'_, CoordinatorService>,
+) -> Result<(), Refusal> {
+    let level = incoming.service.local_shards.image.load().format_level();
     let message = match level.require(FormatLevel::STREAMS_GROUPS, "group.protocol=streams") {
         Err(error) => error.to_string(),
-        Ok(()) if incoming.broker.streams_version() == 0 => {
+        Ok(()) if incoming.service.configs.streams_version() == 0 => {
             "group.protocol=streams needs streams.version 1, and streams in group.coordinator.rebalance.protocols".to_owned()
         }
         Ok(()) => return Ok(()),
@@ -105,7 +108,7 @@ pub(crate) fn check_streams_protocol_enabled(incoming: &Incoming) -> Result<(), 
 
 /// Builds the response to an accepted heartbeat, and starts the creation of missing internal topics.
 fn success(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: &StreamsGroupHeartbeatRequest<'_>,
     config: &StreamsConfig,
     StreamsResponse { epoch, assigned, statuses, group }: StreamsResponse,
@@ -126,7 +129,7 @@ fn success(
         if let StreamsStatus::NotReady(TopicProblem::MissingInternalTopics(topics)) = status
             && !is_stale
             && let Some(error) =
-                incoming.broker.internal_topics.start(incoming, &request.group_id, topics, interval)
+                incoming.service.internal_topics.start(incoming, &request.group_id, topics, interval)
         {
             detail = format!("{detail}; {error}");
         }
@@ -152,7 +155,7 @@ fn success(
         warmup_tasks: assigned.map(|_| Vec::new()),
         endpoint_information_epoch: group.endpoint_epoch(),
         partitions_by_user_endpoint: (known_endpoint_epoch != group.endpoint_epoch())
-            .then(|| partitions_by_endpoint(&group, &incoming.broker.local_shards.image.load())),
+            .then(|| partitions_by_endpoint(&group, &incoming.service.local_shards.image.load())),
         ..response
     }
 }

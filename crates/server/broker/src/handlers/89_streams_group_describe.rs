@@ -17,10 +17,11 @@ use klamm_protocol::{
 
 use super::streams_group_heartbeat::check_streams_protocol_enabled;
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
     groups::streams::{by_subtopology, owned_text, partition_count},
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         response_budget::RepeatedNameBudget,
     },
 };
@@ -29,7 +30,7 @@ const ASSIGNOR_NAME: &str = "sticky";
 const TOPOLOGY_DESCRIPTION_NOT_STORED: i8 = 1;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: StreamsGroupDescribeRequest<'a>,
 ) -> Result<StreamsGroupDescribeResponse<'a>, NoResponse> {
     let mut repeats = RepeatedNameBudget::of(incoming);
@@ -50,7 +51,10 @@ pub(crate) async fn handle<'a>(
     Ok(StreamsGroupDescribeResponse { groups, ..Default::default() })
 }
 
-fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (ErrorCode, Option<String>)> {
+fn describe<'a>(
+    incoming: &Routed<'_, CoordinatorService>,
+    id: &str,
+) -> Result<DescribedGroup<'a>, (ErrorCode, Option<String>)> {
     check_streams_protocol_enabled(incoming)?;
     if !incoming.authorize(Operation::Describe, Resource::Group(id)) {
         return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, None));
@@ -58,7 +62,7 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (Er
     if id.is_empty() {
         return Err((ErrorCode::INVALID_GROUP_ID, None));
     }
-    let image = incoming.broker.coordinator_shard(id).map_err(|code| (code, None))?.image();
+    let image = incoming.service.coordinator_shard(id).map_err(|code| (code, None))?.image();
     let Some(group) = image.groups.get(id).and_then(|group| group.streams()) else {
         let exists = image.groups.get(id).is_some() || image.groups.share_group(id).is_some();
         let problem = if exists { "is not a streams group" } else { "not found" };
@@ -74,7 +78,7 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (Er
         let message = "The described group uses topics that the client is not authorized to describe.";
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(message.to_owned())));
     }
-    let cluster = incoming.broker.local_shards.image.load();
+    let cluster = incoming.service.local_shards.image.load();
     let derived_count = |name: &str| partition_count(&cluster, name).filter(|_| group.is_ready());
     Ok(DescribedGroup {
         group_state: group.state().name().into(),

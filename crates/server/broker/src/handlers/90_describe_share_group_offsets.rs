@@ -16,9 +16,10 @@ use klamm_protocol::{
 };
 
 use crate::{
+    ShareService,
     auth::authorizer::{Operation, Resource},
     request::{
-        context::{Incoming, NoResponse},
+        context::{NoResponse, Routed},
         response_budget::{RepeatedNameBudget, UnknownPartitionCounter},
     },
     share::requests::{Refusal, check_share_access},
@@ -27,7 +28,7 @@ use crate::{
 const LAG_SINCE: i16 = 1;
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     request: DescribeShareGroupOffsetsRequest<'a>,
 ) -> Result<DescribeShareGroupOffsetsResponse<'a>, NoResponse> {
     let (mut repeats, mut unknown) = (RepeatedNameBudget::of(incoming), UnknownPartitionCounter::default());
@@ -54,14 +55,14 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Authorizes the request and returns the share group, or an empty group if none has this id.
-fn share_group(incoming: &Incoming, id: &str) -> Result<Arc<ShareGroup>, Refusal> {
+fn share_group(incoming: &Routed<'_, ShareService>, id: &str) -> Result<Arc<ShareGroup>, Refusal> {
     check_share_access(incoming, Operation::Describe, id)?;
-    let image = incoming.broker.coordinator_shard(id).map_err(|code| (code, None))?.image();
+    let image = incoming.service.coordinators.coordinator_shard(id).map_err(|code| (code, None))?.image();
     Ok(image.groups.share_group(id).cloned().unwrap_or_default())
 }
 
 async fn describe<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     group: &ShareGroup,
     requested: RequestGroup<'a>,
     unknown: &mut UnknownPartitionCounter,
@@ -81,8 +82,11 @@ async fn describe<'a>(
 }
 
 /// Returns the group's topics that the principal may describe, with all their partition indexes.
-fn describable_topics<'a>(incoming: &Incoming, group: &ShareGroup) -> Vec<(Str<'a>, Vec<i32>)> {
-    let cluster = incoming.broker.local_shards.image.load();
+fn describable_topics<'a>(
+    incoming: &Routed<'_, ShareService>,
+    group: &ShareGroup,
+) -> Vec<(Str<'a>, Vec<i32>)> {
+    let cluster = incoming.service.local_shards.image.load();
     let topics = group.topics().filter_map(|(id, _)| cluster.topic(id));
     let visible =
         topics.filter(|topic| incoming.may(Operation::Describe, Resource::Topic(topic.name.as_str())));
@@ -92,7 +96,7 @@ fn describable_topics<'a>(incoming: &Incoming, group: &ShareGroup) -> Vec<(Str<'
 }
 
 fn describe_topic<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     group: &ShareGroup,
     topic_name: Str<'a>,
     indexes: &[i32],
@@ -120,7 +124,7 @@ fn describe_topic<'a>(
 }
 
 /// Sets the lag of each partition that has a start offset. The lag stays -1 if the partition's leader does not respond.
-async fn add_lag(incoming: &Incoming, group: &ShareGroup, topics: &mut [Topic<'_>]) {
+async fn add_lag(incoming: &Routed<'_, ShareService>, group: &ShareGroup, topics: &mut [Topic<'_>]) {
     let id = |topic: Uuid, partition: &Partition<'_>| PartitionId {
         topic: TopicId(topic.0),
         index: partition.partition_index,
@@ -133,7 +137,7 @@ async fn add_lag(incoming: &Incoming, group: &ShareGroup, topics: &mut [Topic<'_
     }
     ids.sort_unstable();
     ids.dedup();
-    let logs = incoming.broker.log_ranges(&ids).await;
+    let logs = incoming.service.log_ranges(&ids).await;
     for topic in topics {
         for partition in &mut topic.partitions {
             let id = id(topic.topic_id, partition);

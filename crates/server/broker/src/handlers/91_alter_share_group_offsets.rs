@@ -13,14 +13,15 @@ use klamm_protocol::{
 };
 
 use crate::{
+    ShareService,
     auth::authorizer::Operation,
     observability::audit,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
     share::requests::{Refusal, check_share_access, message},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     request: AlterShareGroupOffsetsRequest<'a>,
 ) -> Result<AlterShareGroupOffsetsResponse<'a>, NoResponse> {
     Ok(match alter(incoming, request).await {
@@ -34,7 +35,7 @@ pub(crate) async fn handle<'a>(
 }
 
 async fn alter<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     request: AlterShareGroupOffsetsRequest<'a>,
 ) -> Result<Vec<Topic<'a>>, Refusal> {
     check_share_access(incoming, Operation::Read, &request.group_id)?;
@@ -67,7 +68,7 @@ async fn alter<'a>(
     }
     let partitions = offsets.len();
     let offsets = offsets.into_iter().map(|(id, start)| (id, start, Vec::new())).collect();
-    incoming.broker.call_share_coordinator(&request.group_id, ShareOperation::SetOffsets(offsets)).await?;
+    incoming.service.call_share_coordinator(&request.group_id, ShareOperation::SetOffsets(offsets)).await?;
     audit::share_offsets_reset(incoming, &request.group_id, partitions);
     Ok(responses)
 }

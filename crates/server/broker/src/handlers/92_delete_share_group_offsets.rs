@@ -9,14 +9,15 @@ use klamm_protocol::{
 };
 
 use crate::{
+    ShareService,
     auth::authorizer::Operation,
     observability::audit,
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
     share::requests::{Refusal, check_share_access, message},
 };
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     request: DeleteShareGroupOffsetsRequest<'a>,
 ) -> Result<DeleteShareGroupOffsetsResponse<'a>, NoResponse> {
     Ok(match delete(incoming, request).await {
@@ -30,11 +31,16 @@ pub(crate) async fn handle<'a>(
 }
 
 async fn delete<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     request: DeleteShareGroupOffsetsRequest<'a>,
 ) -> Result<Vec<Topic<'a>>, Refusal> {
     check_share_access(incoming, Operation::Delete, &request.group_id)?;
-    let image = incoming.broker.coordinator_shard(&request.group_id).map_err(|code| (code, None))?.image();
+    let image = incoming
+        .service
+        .coordinators
+        .coordinator_shard(&request.group_id)
+        .map_err(|code| (code, None))?
+        .image();
     let group = image.groups.share_group(&request.group_id);
     let group_topics: BTreeSet<_> = group.iter().flat_map(|group| group.topics()).map(|(id, _)| id).collect();
     let (mut deleted, mut responses) = (BTreeSet::new(), Vec::with_capacity(request.topics.len()));
@@ -56,7 +62,7 @@ async fn delete<'a>(
     }
     let topics = deleted.len();
     incoming
-        .broker
+        .service
         .call_share_coordinator(
             &request.group_id,
             ShareOperation::DeleteOffsets(deleted.into_iter().collect()),

@@ -6,14 +6,15 @@ use klamm_protocol::{
 };
 
 use crate::{
+    CoordinatorService,
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, NoResponse},
+    request::context::{NoResponse, Routed},
 };
 
 const NO_PLUGIN_MESSAGE: &str = "The broker has no streams group topology description plugin configured.";
 
 pub(crate) async fn handle<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: StreamsGroupTopologyDescriptionUpdateRequest<'a>,
 ) -> Result<StreamsGroupTopologyDescriptionUpdateResponse<'a>, NoResponse> {
     let (error_code, error_message) =

@@ -22,7 +22,7 @@ use super::{
     usage,
 };
 use crate::{
-    Broker,
+    MonitoringService,
     cluster::calls::{CopyHistory, ReadCounters},
 };
 
@@ -30,19 +30,19 @@ use crate::{
 const LAG_TIMEOUT: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Broker {
+impl MonitoringService {
     /// Returns the task that adds a point to the history in each `interval`. On a broker that does not serve HTTP, the task first waits
     /// until another broker requests the points, so a cluster without HTTP collects none. The task also samples this broker's usage.
     pub fn keep_history(self: &Arc<Self>, interval: Duration, serves_http: bool) -> BoxFuture<'static, ()> {
         let mut history = self.history.lock();
         history.interval = interval;
-        let (broker, requested) = (Arc::downgrade(self), Arc::clone(&history.requested));
+        let (service, requested) = (Arc::downgrade(self), Arc::clone(&history.requested));
         let sample_usage = usage::run(Arc::downgrade(self), interval);
         let collect_points = async move {
             if !serves_http {
                 requested.notified().await;
             }
-            run(broker, interval).await;
+            run(service, interval).await;
         };
         Box::pin(async move {
             join(sample_usage, collect_points).await;
@@ -53,7 +53,7 @@ impl Broker {
     async fn sample(&self, others: &[BrokerId], previous: Option<(i64, Round)>) -> (i64, Round) {
         let started_ms = self.monotonic_ms();
         let mut calls = Vec::with_capacity(others.len());
-        for id in others.iter().copied().chain([self.id()]) {
+        for id in others.iter().copied().chain([self.config.id]) {
             calls.push(async move { (id, self.reading_of(id).await) });
         }
         let round: Round = join_all(calls).await.into_iter().collect();
@@ -71,7 +71,7 @@ impl Broker {
     }
 
     async fn reading_of(&self, id: BrokerId) -> Option<Reading> {
-        if id == self.id() {
+        if id == self.config.id {
             return Some(self.reading().await);
         }
         let (peers, image) = (self.local_shards.peers()?, self.local_shards.image.load());
@@ -83,7 +83,7 @@ impl Broker {
         let latency = |api| requests.iter().find(|of| of.api == api).map(|of| of.latency.steps.clone());
         Reading {
             uptime_ms: self.env.clock.monotonic().saturating_sub(self.started).as_millis() as u64,
-            traffic: self.traffic.totals().to_vec(),
+            traffic: self.requests.traffic.totals().to_vec(),
             produce_latency: latency(ApiKey::Produce).unwrap_or_default(),
             fetch_latency: latency(ApiKey::Fetch).unwrap_or_default(),
             group_shards: self.local_shards.groups().len() as u64,
@@ -109,7 +109,7 @@ impl Broker {
         let mut ids: Vec<_> = remote.iter().map(|(id, _)| *id).collect();
         ids.sort_unstable();
         ids.dedup();
-        let ranges = self.log_ranges(&ids).await;
+        let ranges = self.shares.log_ranges(&ids).await;
         remote
             .iter()
             .try_fold(lag, |lag, (id, position)| Some(lag.saturating_add(position.lag(ranges.get(id)?))))
@@ -147,28 +147,28 @@ impl Broker {
     }
 }
 
-async fn run(broker: Weak<Broker>, interval: Duration) {
+async fn run(service: Weak<MonitoringService>, interval: Duration) {
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut previous = None;
     loop {
         ticks.tick().await;
-        let Some(broker) = broker.upgrade() else { return };
-        let image = broker.local_shards.image.load();
+        let Some(service) = service.upgrade() else { return };
+        let image = service.local_shards.image.load();
         let live = image.brokers().filter(|one| one.is_live()).map(|one| one.registration.id);
-        let others: Vec<_> = live.filter(|id| *id != broker.id()).collect();
+        let others: Vec<_> = live.filter(|id| *id != service.config.id).collect();
         let before = previous.take();
         if !others.is_empty() && image.format_level() < FormatLevel::METRICS_HISTORY {
             continue;
         }
         for id in &others {
-            let is_empty = broker.history.lock().points.is_empty();
+            let is_empty = service.history.lock().points.is_empty();
             if is_empty || image.controller() == Some(*id) {
-                broker.copy_history(*id, interval).await;
+                service.copy_history(*id, interval).await;
             }
         }
-        if broker.local_shards.cluster().is_ok() {
-            previous = Some(broker.sample(&others, before).await);
+        if service.local_shards.cluster().is_ok() {
+            previous = Some(service.sample(&others, before).await);
         }
     }
 }

@@ -14,7 +14,7 @@ use klamm_model::{FormatLevel, PartitionId, ShardId, StorageClass};
 use klamm_security::ResourceType;
 
 use crate::{
-    Broker, Operation, Principal, Resource,
+    MonitoringService, Operation, Principal, Resource,
     snapshot::{BrokerUsage, Prices},
 };
 
@@ -59,21 +59,21 @@ impl UsageWindow {
 }
 
 /// Samples the counters until the broker is dropped.
-pub(super) async fn run(broker: Weak<Broker>, interval: Duration) {
+pub(super) async fn run(service: Weak<MonitoringService>, interval: Duration) {
     loop {
-        match broker.upgrade() {
-            Some(broker) => broker.sample_usage(),
+        match service.upgrade() {
+            Some(service) => service.sample_usage(),
             None => return,
         }
         tokio::time::sleep(interval.min(SAMPLE_INTERVAL_MAX)).await;
     }
 }
 
-impl Broker {
+impl MonitoringService {
     fn sample_usage(&self) {
-        let store = self.host.get().and_then(|host| host().object_stores).unwrap_or_default();
+        let store = self.process.host_info().and_then(|host| host.object_stores).unwrap_or_default();
         let (image, zones, shards) =
-            (self.local_shards.image.load(), self.zone_traffic(), self.shard_metrics());
+            (self.local_shards.image.load(), self.zones.zone_traffic(), self.shard_metrics());
         let mut history = self.history.lock();
         let window = &mut history.usage;
         let previous = std::mem::take(&mut window.appended_bytes);
@@ -103,7 +103,7 @@ impl Broker {
     /// Returns this broker's billable usage. The caller must already be authorized to describe the cluster.
     pub fn usage(&self, principal: &Principal, from: IpAddr) -> BrokerUsage {
         let (image, store) =
-            (self.local_shards.image.load(), self.host.get().and_then(|host| host().object_stores));
+            (self.local_shards.image.load(), self.process.host_info().and_then(|host| host.object_stores));
         let (window, rates) = self.history.lock().usage.rates().unwrap_or_default();
         let [requests @ .., small_writes, cross_zone_bytes, unknown_zone_bytes, replicated_bytes] = rates;
         let live = image.brokers().filter(|broker| broker.is_live());
@@ -124,7 +124,7 @@ impl Broker {
         };
         for topic in image.topics() {
             let is_visible =
-                self.may(principal, from, Operation::Describe, Resource::Topic(topic.name.as_str()));
+                self.access.may(principal, from, Operation::Describe, Resource::Topic(topic.name.as_str()));
             for (index, location) in (0..).zip(&topic.partitions) {
                 let class = image.class_of(location.shard).unwrap_or(topic.class);
                 usage.has_object_journals |= class == StorageClass::Object;
@@ -146,7 +146,7 @@ impl Broker {
 
     /// Returns the current values of `klamm.price.*`, which the configuration has validated.
     fn prices(&self) -> Prices {
-        let tunables = self.tunables();
+        let tunables = self.configs.tunables();
         let [million_writes, million_reads, gb_month, gb_cross_zone] = Prices::KEYS.map(|key| {
             let setting = tunables.settings.iter().find(|setting| setting.name == key);
             setting.and_then(|setting| setting.value().as_deref()?.parse::<f64>().ok()).unwrap_or_default()

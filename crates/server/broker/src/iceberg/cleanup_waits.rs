@@ -29,7 +29,7 @@ struct Wait {
 }
 
 #[derive(Default)]
-pub(super) struct CleanupWaits(BTreeMap<(PartitionId, Cleanup), Wait>);
+pub(crate) struct CleanupWaits(BTreeMap<(PartitionId, Cleanup), Wait>);
 
 impl CleanupWaits {
     /// Returns the limit of a cleanup. `missing` ranges from the exported offset to the offset that the cleanup wants to reach.

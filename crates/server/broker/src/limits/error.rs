@@ -4,7 +4,7 @@ use klamm_env::StateLimit;
 use klamm_model::StorageClass;
 use klamm_protocol::ErrorCode;
 
-use crate::Broker;
+use crate::LimitService;
 
 /// The reason why state was not admitted.
 #[derive(Debug, thiserror::Error)]
@@ -56,7 +56,7 @@ pub(super) fn require_under_cap(
     }
 }
 
-impl Broker {
+impl LimitService {
     /// Logs a refusal, because some responses have no place for its message. Returns the error for the client.
     pub(crate) fn refuse_state(&self, error: &LimitError) -> (ErrorCode, String) {
         if self.limit_log_limit.allows(self.env.clock.monotonic()) {

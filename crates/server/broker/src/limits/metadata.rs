@@ -15,7 +15,7 @@ use super::{
     error::{LimitError, require_under_cap},
     ledger::{Ledger, PARTITION_BYTES, PARTITION_METADATA_BYTES, TOPIC_BYTES},
 };
-use crate::{Broker, LogConfig};
+use crate::{LimitService, LogConfig};
 
 /// Kafka Streams creates such topics without a retention, and deletes their records itself.
 const REPARTITION_SUFFIXES: [&str; 3] =
@@ -61,7 +61,7 @@ fn require_retention(team: &Team, ms: u64) -> Result<(), LimitError> {
     }
 }
 
-impl Broker {
+impl LimitService {
     /// Admits the partitions that a command would create.
     pub(crate) fn admit_topic_change(&self, command: &Command) -> Result<Option<TopicClaim>, LimitError> {
         match command {
@@ -135,7 +135,7 @@ impl Broker {
         after: &Configs,
         class: StorageClass,
     ) -> Result<(), LimitError> {
-        let (image, tunables) = (self.local_shards.image.load(), self.tunables());
+        let (image, tunables) = (self.local_shards.image.load(), self.configs.tunables());
         let [before_ms, after_ms] =
             [&topic.configs, after].map(|configs| retained_ms(&topic.name, &tunables.log.with(configs)));
         let teams = self.local_shards.ledger().capped_teams(&image).filter(|_| class != topic.class);
@@ -157,7 +157,7 @@ impl Broker {
         let mut owners =
             teams.as_deref().unwrap_or_default().iter().filter(|team| team.owns_topic(name.as_str()));
         owners.try_for_each(|team| {
-            require_retention(team, retained_ms(name, &self.tunables().log.with(configs)))
+            require_retention(team, retained_ms(name, &self.configs.tunables().log.with(configs)))
         })
     }
 

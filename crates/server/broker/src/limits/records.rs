@@ -13,12 +13,12 @@ use klamm_records::ValidBatch;
 use klamm_shard::PRODUCER_BYTES;
 
 use super::error::LimitError;
-use crate::Broker;
+use crate::LimitService;
 
 /// A partition with fewer producers may use the room for growth, so that a flood of producers elsewhere does not lock its own out.
 const FEW_PRODUCERS: usize = 32;
 
-impl Broker {
+impl LimitService {
     /// Returns what the limits leave room for, and counts the batch for its teams.
     pub(crate) fn admit_batch(&self, partition: PartitionId, batch: &ValidBatch) -> Admits {
         let (image, memory) = (self.local_shards.image.load(), &self.local_shards.ledger().memory);

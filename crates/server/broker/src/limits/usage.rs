@@ -18,7 +18,7 @@ use super::{
     groups::stored_groups,
 };
 use crate::{
-    Broker,
+    LimitService,
     cluster::calls::{MeasureNames, NameSelector},
 };
 
@@ -53,7 +53,7 @@ fn by_team(teams: &[Team], figures: Vec<u64>) -> Vec<SpreadUsage> {
         .collect()
 }
 
-impl Broker {
+impl LimitService {
     /// Returns the name, the use and the limit of each part of the memory that the broker itself accounts for.
     pub fn memory_usage(&self) -> Vec<(&'static str, usize, usize)> {
         let (memory, (used, limit)) = (&self.local_shards.ledger().memory, self.response_memory.usage());
@@ -131,7 +131,7 @@ impl Broker {
         let (image, names) = (self.local_shards.image.load(), Repeated(names));
         let Some(peers) = self.local_shards.peers() else { return BTreeMap::new() };
         let (image, names, peers, mut calls) = (&image, &names, &peers, Vec::new());
-        for id in image.live_brokers_from(0).filter(|id| *id != self.id()) {
+        for id in image.live_brokers_from(0).filter(|id| *id != self.config.id) {
             calls.push(async move {
                 if image.format_level() < FormatLevel::TEAM_CAPS {
                     return (id, None);

@@ -21,7 +21,7 @@ use klamm_shard::{Ack, CompactionPlan, ReadError, ReadLimits, ShardState};
 use tokio::{sync::Mutex, task::JoinHandle, time::timeout};
 
 use self::schedule::{CompactionSchedule, CompactionTrigger};
-use crate::{Broker, PartitionShard, iceberg::Cleanup};
+use crate::{MaintenanceService, PartitionShard, iceberg::Cleanup};
 
 /// The memory for one key in the offset map of a partition that is being compacted, including the hash table's spare capacity.
 const OFFSET_MAP_ENTRY_BYTES: usize = 48;
@@ -35,7 +35,7 @@ type SchedulesByShard = BTreeMap<ShardId, BTreeMap<PartitionId, CompactionSchedu
 
 /// The background tasks for compaction, erasure and reordering. Dropping this handle aborts them.
 pub struct Compaction {
-    broker: Arc<Broker>,
+    service: Arc<MaintenanceService>,
     /// Locked for a whole round, because two rounds must not rewrite the same segments.
     schedules: Arc<Mutex<SchedulesByShard>>,
     tasks: Vec<JoinHandle<()>>,
@@ -43,19 +43,19 @@ pub struct Compaction {
 
 impl Compaction {
     /// Starts the compaction task. The broker's tunables have its pause between rounds and its memory.
-    pub fn start(broker: Arc<Broker>) -> Self {
+    pub fn start(service: Arc<MaintenanceService>) -> Self {
         let schedules = Arc::default();
-        let rounds = Arc::clone(&broker).compaction_loop(Arc::clone(&schedules));
-        Self { broker, schedules, tasks: vec![tokio::spawn(rounds)] }
+        let rounds = Arc::clone(&service).compaction_loop(Arc::clone(&schedules));
+        Self { service, schedules, tasks: vec![tokio::spawn(rounds)] }
     }
 
     /// Compacts all partitions of compacted topics now, whether or not they are due. The journals are sealed first, so the newest records
     /// are included. `min.compaction.lag.ms` still applies.
     pub async fn run_now(&self) {
         let mut schedules = self.schedules.lock().await;
-        *schedules = self.broker.refresh_schedules(std::mem::take(&mut schedules));
+        *schedules = self.service.refresh_schedules(std::mem::take(&mut schedules));
         for (id, partitions) in schedules.iter_mut() {
-            let Some(shard) = self.broker.local_shards.shard(*id) else { continue };
+            let Some(shard) = self.service.local_shards.shard(*id) else { continue };
             if !shard.shard.checkpoint().await {
                 tracing::warn!("the journal can't be sealed, so its newest records are not compacted");
             }
@@ -68,14 +68,14 @@ impl Compaction {
                     due.push((CompactionTrigger::Lag(i64::MIN), schedule));
                 }
             }
-            self.broker.compact_shard(&shard, due).await;
+            self.service.compact_shard(&shard, due).await;
         }
     }
 
     /// Also starts the task that removes the bytes of deleted records from the stores at this interval. A zero interval disables it.
     pub fn with_erasure_task(mut self, interval: Duration) -> Self {
         if !interval.is_zero() {
-            self.tasks.push(tokio::spawn(erasure::run(Arc::clone(&self.broker), interval)));
+            self.tasks.push(tokio::spawn(erasure::run(Arc::clone(&self.service), interval)));
         }
         self
     }
@@ -83,7 +83,7 @@ impl Compaction {
     /// Also starts the task that sorts scattered segments on local disks by partition, once they have this age. A zero age disables it.
     pub fn with_reordering_task(mut self, age: Duration) -> Self {
         if !age.is_zero() {
-            self.tasks.push(tokio::spawn(reordering::run(Arc::clone(&self.broker), age)));
+            self.tasks.push(tokio::spawn(reordering::run(Arc::clone(&self.service), age)));
         }
         self
     }
@@ -95,14 +95,14 @@ impl Drop for Compaction {
     }
 }
 
-impl Broker {
+impl MaintenanceService {
     /// Waits for `log.cleaner.backoff.ms`. A change of that key also applies to the current wait.
     async fn await_compaction_backoff(&self) {
         let started_at = self.env.clock.monotonic();
         loop {
             let changed = self.local_shards.tunables_changed();
             let waited = self.env.clock.monotonic().saturating_sub(started_at);
-            let remaining = self.tunables().compaction_backoff.saturating_sub(waited);
+            let remaining = self.configs.tunables().compaction_backoff.saturating_sub(waited);
             if timeout(remaining, changed).await.is_err() {
                 return;
             }
@@ -128,7 +128,7 @@ impl Broker {
 
     fn refresh_schedules(&self, mut old: SchedulesByShard) -> SchedulesByShard {
         let (image, tunables, mut new) =
-            (self.local_shards.image.load(), self.tunables(), SchedulesByShard::new());
+            (self.local_shards.image.load(), self.configs.tunables(), SchedulesByShard::new());
         for topic in image.topics() {
             let log = tunables.log.with(&topic.configs);
             if !log.cleanup_compact {
@@ -190,7 +190,7 @@ impl Broker {
         shard: &PartitionShard,
         due: Vec<(CompactionTrigger, &mut CompactionSchedule)>,
     ) {
-        let keys_max = self.tunables().compaction_memory_bytes / OFFSET_MAP_ENTRY_BYTES;
+        let keys_max = self.configs.tunables().compaction_memory_bytes / OFFSET_MAP_ENTRY_BYTES;
         let state @ ShardState::Serving(_) = shard.shard.state() else { return };
         // Tombstone expiry and the minimum compaction lag depend on the clock, so skip the round while the clock is not trusted.
         if !self.env.clock.may_expire() {

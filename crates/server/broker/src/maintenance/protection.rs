@@ -2,7 +2,7 @@
 
 use klamm_cluster::Topic;
 
-use crate::Broker;
+use crate::MetadataService;
 
 /// The reason why DeleteRecords fails for a topic with POLICY_VIOLATION.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -17,7 +17,7 @@ pub enum RecordProtection {
     Mirrored,
 }
 
-impl Broker {
+impl MetadataService {
     /// Returns the reason why clients can't delete the records of the stored topic with this name, if there is one.
     pub fn record_protection(&self, topic: &str) -> Option<RecordProtection> {
         self.protection_of(self.local_shards.image.load().topic_named(topic)?)
@@ -27,6 +27,7 @@ impl Broker {
         if self.require_not_mirrored(topic).is_err() {
             return Some(RecordProtection::Mirrored);
         }
-        (!self.tunables().log.with(&topic.configs).cleanup_delete).then_some(RecordProtection::CleanupPolicy)
+        (!self.configs.tunables().log.with(&topic.configs).cleanup_delete)
+            .then_some(RecordProtection::CleanupPolicy)
     }
 }

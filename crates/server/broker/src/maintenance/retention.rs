@@ -10,7 +10,7 @@ use klamm_partition::{Command, Reply};
 use klamm_shard::{Ack, Image, Keep, Partitions};
 use tokio::task::JoinHandle;
 
-use crate::{Broker, LogConfig, PartitionShard, iceberg::Cleanup};
+use crate::{LogConfig, MaintenanceService, MetadataService, PartitionShard, iceberg::Cleanup};
 
 /// The maximum number of `MoveLogStart` commands in one submission to a shard.
 const LOG_START_MOVES_PER_SUBMIT_MAX: usize = 128;
@@ -23,7 +23,7 @@ pub struct Retention(JoinHandle<()>);
 
 impl Retention {
     /// Starts the retention task. Its first pass runs after one `interval`.
-    pub fn start(broker: Arc<Broker>, interval: Duration) -> Self {
+    pub fn start(service: Arc<MaintenanceService>, interval: Duration) -> Self {
         Self(tokio::spawn(async move {
             let mut remaining = interval;
             loop {
@@ -31,10 +31,10 @@ impl Retention {
                 tokio::time::sleep(step).await;
                 remaining -= step;
                 if remaining.is_zero()
-                    || broker.local_shards.shards().values().any(|shard| shard.view.is_disk_full())
+                    || service.local_shards.shards().values().any(|shard| shard.view.is_disk_full())
                 {
-                    broker.apply_retention().await;
-                    broker.seal_journals_to_free_disk().await;
+                    service.apply_retention().await;
+                    service.seal_journals_to_free_disk().await;
                     remaining = interval;
                 }
             }
@@ -55,14 +55,16 @@ fn retention_limits(log: &LogConfig, now_ms: Option<i64>) -> Option<Keep> {
     (log.cleanup_delete && (since_ms.is_some() || keep.bytes.is_some())).then_some(keep)
 }
 
-impl Broker {
+impl MetadataService {
     /// Returns true if any shard of this broker rejects records because its disk is full.
     pub(crate) fn is_disk_full(&self) -> bool {
         let image = self.local_shards.image.load();
         let is_on_disk = |id: &ShardId| image.class_of(*id) != Some(StorageClass::Memory);
         self.local_shards.shards().iter().any(|(id, shard)| shard.view.is_disk_full() && is_on_disk(id))
     }
+}
 
+impl MaintenanceService {
     /// Seals the journals that hold deleted records on a full disk. Only sealed records can be freed, and a journal is normally sealed once
     /// it has grown enough, which can't happen on a full disk.
     async fn seal_journals_to_free_disk(&self) {
@@ -84,10 +86,10 @@ impl Broker {
         for topic in topics {
             // Skip mirrored topics. Their log start offsets follow the source cluster, which retains whole segments past their retention
             // time.
-            if self.require_not_mirrored(&topic).is_err() {
+            if self.metadata.require_not_mirrored(&topic).is_err() {
                 continue;
             }
-            let (clock, tunables) = (&self.env.clock, self.tunables());
+            let (clock, tunables) = (&self.env.clock, self.configs.tunables());
             let now_ms = match planted(Bug::TrustWallClock) {
                 true => Some(clock.wall_ms()),
                 false => clock.may_expire().then(|| clock.steady_ms()),
@@ -118,7 +120,7 @@ impl Broker {
             return;
         }
         // Expire idle producers. This is needed only for idle partitions: a partition that receives writes expires them by itself.
-        let expiration_ms = self.tunables().producer_expiration_ms;
+        let expiration_ms = self.configs.tunables().producer_expiration_ms;
         for (id, shard) in shards.iter() {
             let expired =
                 shard.shard.submit(vec![Command::ExpireProducers { expiration_ms }], Ack::Durable).await;

@@ -8,7 +8,7 @@ use klamm_env::Throttle;
 use klamm_model::StorageClass;
 use tokio::{task::JoinHandle, time::sleep};
 
-use crate::Broker;
+use crate::MaintenanceService;
 
 /// The longest delay before the first pass. Without it, a broker that restarts more often than the interval would never scrub.
 const FIRST_PASS_DELAY_MAX: Duration = Duration::from_secs(3600);
@@ -20,15 +20,15 @@ pub struct Scrub(JoinHandle<()>);
 
 impl Scrub {
     /// Starts the scrub task. It sleeps for `interval` between passes, and reads at most `rate` bytes per second.
-    pub fn start(broker: Arc<Broker>, interval: Duration, rate: u64) -> Self {
+    pub fn start(service: Arc<MaintenanceService>, interval: Duration, rate: u64) -> Self {
         Self(tokio::spawn(async move {
-            let throttle = Throttle::new(Arc::clone(&broker.env.clock), rate);
+            let throttle = Throttle::new(Arc::clone(&service.env.clock), rate);
             sleep(interval.min(FIRST_PASS_DELAY_MAX)).await;
             loop {
-                let topics = Vec::from_iter(broker.local_shards.image.load().topics().cloned());
+                let topics = Vec::from_iter(service.local_shards.image.load().topics().cloned());
                 for topic in topics {
                     for (index, _) in (0..).zip(&topic.partitions) {
-                        broker.scrub(&topic, index, &throttle).await;
+                        service.scrub(&topic, index, &throttle).await;
                     }
                 }
                 sleep(interval).await;
@@ -43,11 +43,11 @@ impl Drop for Scrub {
     }
 }
 
-impl Broker {
+impl MaintenanceService {
     /// Verifies a partition's records up to its current high watermark. Stops early if this broker no longer leads the partition.
     async fn scrub(&self, topic: &Arc<Topic>, index: i32, throttle: &Throttle) {
         let (mut offset, mut end) = (0, i64::MAX);
-        while let Ok(located) = self.locate(Arc::clone(topic), index)
+        while let Ok(located) = self.metadata.locate(Arc::clone(topic), index)
             && let Ok((view, _)) = located.view_for_end_offset(-1)
             && let Some(StorageClass::Disk | StorageClass::Replicated | StorageClass::Tiered) =
                 self.class_of(located.shard_id)

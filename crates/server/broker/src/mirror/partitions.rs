@@ -49,7 +49,7 @@ impl Host {
     /// Returns the shard and the view of a partition, or `Stale` if this broker does not lead it.
     fn locate(&self, id: PartitionId) -> Result<(ShardId, PartitionShard, Arc<PartitionView>), WriteError> {
         let topic = self.image().topic(id.topic).cloned().ok_or(WriteError::Stale)?;
-        let located = self.0.locate(topic, id.index).map_err(|_| WriteError::Stale)?;
+        let located = self.0.metadata.locate(topic, id.index).map_err(|_| WriteError::Stale)?;
         let (view, _) = located.view_for_end_offset(-1).map_err(|_| WriteError::Stale)?;
         Ok((located.shard_id, located.shard, view))
     }
@@ -119,7 +119,7 @@ impl Host {
                 if let Err(error) = self.check_reply(partition, reply).await {
                     first.insert(error);
                 } else if bytes > 0 {
-                    self.0.traffic.count(partition.topic, Direction::In, bytes, records);
+                    self.0.requests.traffic.count(partition.topic, Direction::In, bytes, records);
                 }
             }
         }

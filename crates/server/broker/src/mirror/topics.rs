@@ -46,12 +46,12 @@ pub enum ChangeError {
 impl Host {
     /// Whether this broker is the controller.
     pub fn is_controller(&self) -> bool {
-        self.0.controller_tasks().is_ok() && !self.0.local_shards.is_cut_off()
+        self.0.controller.controller_tasks().is_ok() && !self.0.local_shards.is_cut_off()
     }
 
     /// Whether this cluster enforces ACLs.
     pub fn has_acls(&self) -> bool {
-        self.0.authorizer.has_acls()
+        self.0.access.authorizer.has_acls()
     }
 
     /// Whether any Kafka listener authenticates its clients.
@@ -61,7 +61,7 @@ impl Host {
 
     /// Returns the effective configuration of a topic without overrides.
     pub fn default_configs(&self) -> Configs {
-        let (none, tunables) = (Configs::new(), self.0.tunables());
+        let (none, tunables) = (Configs::new(), self.0.configs.tunables());
         let rows = topic_configs::rows(&none, self.0.config.storage_class, &tunables);
         rows.filter_map(|row| Some((row.name.to_owned(), row.value?))).collect()
     }
@@ -76,7 +76,7 @@ impl Host {
     /// Plans a topic like a client's, except that its configuration may name the owner of its export.
     fn plan_topic(&self, name: &str, partitions: i32, mut configs: Configs) -> Result<NewTopic, TopicError> {
         let owner = configs.remove_entry(EXPORT_OWNER);
-        let mut new = self.0.plan_topic(name, partitions, configs, self.0.config.storage_class)?;
+        let mut new = self.0.controller.plan_topic(name, partitions, configs, self.0.config.storage_class)?;
         new.configs.extend(owner);
         Ok(new)
     }
@@ -90,7 +90,10 @@ impl Host {
     ) -> Result<(), ChangeError> {
         let new = self.plan_topic(name, partitions, configs);
         let free = new.and_then(|new| {
-            self.0.check_name_not_reserved(&new.name).and(self.0.check_name_available(&new.name))
+            self.0
+                .controller
+                .check_name_not_reserved(&new.name)
+                .and(self.0.controller.check_name_available(&new.name))
         });
         free.map_err(|(_, message)| ChangeError::TopicRefused(message))
     }
@@ -108,13 +111,18 @@ impl Host {
         let new = new.map_err(|(_, message)| ChangeError::TopicRefused(message))?;
         let topic = MirroredTopic { id: new.id, source_id, phase: MirrorPhase::Mirroring };
         self.change(mirror, vec![MirrorChange::Topic(name.to_owned(), topic)]).await?;
-        self.0.create_topic(new).await.map_err(|(_, message)| ChangeError::TopicRefused(message))
+        self.0.controller.create_topic(new).await.map_err(|(_, message)| ChangeError::TopicRefused(message))
     }
 
     /// Adds partitions to a topic until it has `total`.
     #[klamm_env::boxed]
     pub async fn grow_topic(&self, topic: TopicId, total: i32) -> Result<(), ChangeError> {
-        match self.0.change_topic(topic, Command::AddPartitions { topic, total, assigned: None }).await {
+        match self
+            .0
+            .controller
+            .change_topic(topic, Command::AddPartitions { topic, total, assigned: None })
+            .await
+        {
             Ok(Reply::PartitionsAdded(_)) => Ok(()),
             Ok(other) => reply_to_result(other),
             Err(TopicChangeError::Refused((_, message))) => Err(ChangeError::TopicRefused(message)),
@@ -125,8 +133,10 @@ impl Host {
     /// Returns the limit that would refuse a new topic, or the cap on retention that an existing one exceeds with this configuration.
     pub fn exceeded_limit(&self, name: &str, partitions: i32, configs: &Configs) -> Option<String> {
         let checked = match self.image().topic_named(name) {
-            Some(topic) => self.0.check_retention_cap(&topic.name, configs),
-            None => self.0.admit_topic(&self.plan_topic(name, partitions, configs.clone()).ok()?).map(drop),
+            Some(topic) => self.0.limits.check_retention_cap(&topic.name, configs),
+            None => {
+                self.0.limits.admit_topic(&self.plan_topic(name, partitions, configs.clone()).ok()?).map(drop)
+            }
         };
         checked.err().map(|error| error.to_string())
     }
@@ -179,7 +189,7 @@ impl Host {
             let replies = cluster.submit(chunk, Ack::Durable).await?;
             replies.into_iter().try_for_each(reply_to_result)?;
         }
-        self.0.followers.await_propagation(cluster.durable()).await;
+        self.0.metadata.followers.await_propagation(cluster.durable()).await;
         Ok(())
     }
 }

@@ -54,11 +54,11 @@ async fn respond(caller: private_api::Caller, call: Call) -> Vec<Bytes> {
         false => (Operation::Alter, CHANGE_DENIED_MESSAGE),
     };
     // A principal that may start a mirror must also be able to see its progress, so Alter permits read-only calls too.
-    let is_allowed = broker.may(&principal, from.ip(), Operation::Alter, Resource::Cluster)
-        || broker.authorize(&principal, from, operation, Resource::Cluster);
-    let body = match broker.mirror_service() {
+    let is_allowed = broker.access.may(&principal, from.ip(), Operation::Alter, Resource::Cluster)
+        || broker.access.authorize(&principal, from, operation, Resource::Cluster);
+    let body = match broker.process.mirrors() {
         _ if !is_allowed => error_body("denied", denial),
-        _ if restoring::unfinished_restore_message(&broker).is_some() => {
+        _ if restoring::unfinished_restore_message(&broker.requests).is_some() => {
             error_body("conflict", "a restore is unfinished")
         }
         None => error_body("unavailable", "the broker is starting or stopping"),

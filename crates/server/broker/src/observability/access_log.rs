@@ -6,7 +6,7 @@ use klamm_protocol::ApiKey;
 use tracing::field::display;
 
 use crate::{
-    Broker, Operation, Principal, Resource,
+    AccessService, AuditService, Operation, Principal, Resource,
     observability::{audit_queue::report, repeats::SuppressedEvents},
 };
 
@@ -39,7 +39,7 @@ pub(crate) fn resource_name(resource: Resource<'_>) -> String {
     format!("{kind}:{}", truncate_name(name))
 }
 
-impl Broker {
+impl AccessService {
     /// Checks, like [`Self::may`], whether the principal may perform an operation that it is attempting, and audits a denial.
     pub fn authorize(
         &self,
@@ -50,11 +50,13 @@ impl Broker {
     ) -> bool {
         let is_allowed = self.may(principal, address.ip(), operation, resource);
         if !is_allowed {
-            self.log_denial(&DeniedCaller { principal, address, request: None }, operation, resource);
+            self.audit.log_denial(&DeniedCaller { principal, address, request: None }, operation, resource);
         }
         is_allowed
     }
+}
 
+impl AuditService {
     pub(crate) fn log_denial(
         &self,
         requester: &DeniedCaller<'_>,
@@ -69,7 +71,7 @@ impl Broker {
         let event = format!("{operation} on {resource} denied from {}{through}", address.ip());
         if self.should_log_audit_event(principal.as_str(), &event) {
             report!(
-                self.audit,
+                self.queue,
                 info,
                 Denial,
                 "access denied",
@@ -95,7 +97,7 @@ impl Broker {
             .should_log_audit_event(principal.as_str(), &format!("{why}, for a backup from {}", address.ip()))
         {
             report!(
-                self.audit,
+                self.queue,
                 warn,
                 Denial,
                 "backup or restore denied",
@@ -120,7 +122,7 @@ impl Broker {
             &format!("{why}, for the registry from {}", address.ip()),
         ) {
             report!(
-                self.audit,
+                self.queue,
                 warn,
                 Denial,
                 "schema registry request denied",
@@ -138,7 +140,7 @@ impl Broker {
             &format!("login by {mechanism} from {}", address.ip()),
         ) {
             report!(
-                self.audit,
+                self.queue,
                 info,
                 Login,
                 "login succeeded",
@@ -154,7 +156,7 @@ impl Broker {
         let user = user.map(truncate_name);
         let event = format!("failed login of {}: {}", user.unwrap_or("an unnamed user"), truncate_name(why));
         if self.should_log_audit_event(&address.ip().to_string(), &event) {
-            report!(self.audit, warn, FailedLogin, "login failed", why, user, address = display(&address));
+            report!(self.queue, warn, FailedLogin, "login failed", why, user, address = display(&address));
         }
     }
 
@@ -164,10 +166,10 @@ impl Broker {
         for count in counts {
             match count {
                 SuppressedEvents::Repeated { source, event, count } => {
-                    report!(self.audit, info, Count, "audit event repeated", event, source, count);
+                    report!(self.queue, info, Count, "audit event repeated", event, source, count);
                 }
                 SuppressedEvents::Omitted { source, count } => {
-                    report!(self.audit, warn, Count, "audit events omitted", source, count);
+                    report!(self.queue, warn, Count, "audit events omitted", source, count);
                 }
             }
         }

@@ -17,7 +17,7 @@ use klamm_security::{Acl, DelegationToken};
 use tracing::field::{debug, display};
 
 use crate::{
-    Broker, Identity, Principal,
+    AuditService, Identity, Principal,
     observability::{access_log::truncate_name, audit_queue::report, loggers},
     request::context::Incoming,
 };
@@ -26,7 +26,7 @@ use crate::{
 macro_rules! audit {
     ($incoming:ident, $change:literal, $($name:ident $(= $value:expr)?),+) => {
         report!(
-            $incoming.broker.audit,
+            $incoming.requests.audit.queue,
             info,
             Change,
             $change,
@@ -68,20 +68,20 @@ pub(crate) fn partitions_reassigned(incoming: &Incoming, topic: &Topic, partitio
 
 /// Audits a change of a topic's configuration. `before` is the topic before the change.
 pub(crate) fn topic_configs_changed(incoming: &Incoming, before: &Topic) {
-    let image = incoming.broker.local_shards.image.load();
+    let image = incoming.requests.local_shards.image.load();
     let configs = image.topic(before.id).and_then(|topic| config_diff(&before.configs, &topic.configs));
     audit!(incoming, "topic configuration changed", topic = display(&before.name), configs);
 }
 
 /// Audits a change of the dynamic configuration of one broker or of all brokers.
 pub(crate) fn broker_configs_changed(incoming: &Incoming, owner: &ConfigOwner) {
-    let configs = incoming.broker.local_shards.image.load().configs_of(owner);
+    let configs = incoming.requests.local_shards.image.load().configs_of(owner);
     audit!(incoming, "broker configuration changed", of = debug(&owner), configs = debug(&configs));
 }
 
 /// Audits a change of a group's configuration. `before` is the configuration before the change.
 pub(crate) fn group_configs_changed(incoming: &Incoming, group: &str, before: &BTreeMap<String, String>) {
-    let after = incoming.broker.local_shards.image.load().configs_of(&ConfigOwner::Group(group.to_owned()));
+    let after = incoming.requests.local_shards.image.load().configs_of(&ConfigOwner::Group(group.to_owned()));
     let configs = config_diff(before, &after);
     if configs.is_some() {
         audit!(incoming, "group configuration changed", group, configs);
@@ -141,21 +141,21 @@ pub fn reload_requested(by: &Identity) {
 /// Audits an offset commit by a non-member of the group, which may be an offset reset. Only the first commit of a series is audited.
 /// `results` has the error code of each partition.
 pub(crate) fn non_member_commit(incoming: &Incoming, group: &str, results: &[ErrorCode]) {
-    let Incoming { broker, principal, peer, .. } = incoming;
+    let (service, principal, peer) = (&incoming.requests.audit, &incoming.principal, &incoming.peer);
     let partitions = results.iter().filter(|code| code.is_ok()).count();
     // Skip forwarded and in-process requests: REST and gRPC audit their own resets, and a mirror commits offsets as part of its normal
     // work.
     if incoming.is_proxied
         || partitions == 0
-        || !incoming.outside_commits.starts_series(group, broker.env.clock.monotonic())
+        || !incoming.outside_commits.starts_series(group, service.env.clock.monotonic())
     {
         return;
     }
     let (group, client) = (truncate_name(group), truncate_name(&incoming.client.name));
     let event = format!("offsets of group {group} committed by a non-member from {}", peer.ip());
-    if broker.should_log_audit_event(principal.as_str(), &event) {
+    if service.should_log_audit_event(principal.as_str(), &event) {
         report!(
-            broker.audit,
+            service.queue,
             info,
             Change,
             "offsets committed by a non-member",
@@ -198,7 +198,7 @@ pub fn transaction_aborted(by: &Identity, transactional_id: &str) {
 
 /// Audits that a role gained or lost a member, or was deleted.
 pub(crate) fn role_changed(
-    broker: &Broker,
+    service: &AuditService,
     principal: &Principal,
     address: SocketAddr,
     change: &str,
@@ -206,7 +206,7 @@ pub(crate) fn role_changed(
     member: Option<&str>,
 ) {
     report!(
-        broker.audit,
+        service.queue,
         info,
         Change,
         "role changed",
@@ -219,9 +219,9 @@ pub(crate) fn role_changed(
 }
 
 /// Audits that a user's logins were ended.
-pub(crate) fn user_revoked(broker: &Broker, principal: &Principal, address: SocketAddr, user: &str) {
+pub(crate) fn user_revoked(service: &AuditService, principal: &Principal, address: SocketAddr, user: &str) {
     report!(
-        broker.audit,
+        service.queue,
         info,
         Change,
         "user revoked",
@@ -232,9 +232,9 @@ pub(crate) fn user_revoked(broker: &Broker, principal: &Principal, address: Sock
 }
 
 /// Audits that replicas were told to move, to even out the disks.
-pub(crate) fn disks_balanced(broker: &Broker, principal: &Principal, address: SocketAddr) {
+pub(crate) fn disks_balanced(service: &AuditService, principal: &Principal, address: SocketAddr) {
     report!(
-        broker.audit,
+        service.queue,
         info,
         Change,
         "disk balance requested",
@@ -244,9 +244,9 @@ pub(crate) fn disks_balanced(broker: &Broker, principal: &Principal, address: So
 }
 
 /// Audits a user's logout from the console.
-pub(crate) fn logged_out(broker: &Broker, principal: &Principal, address: SocketAddr) {
+pub(crate) fn logged_out(service: &AuditService, principal: &Principal, address: SocketAddr) {
     report!(
-        broker.audit,
+        service.queue,
         info,
         Logout,
         "logged out",
@@ -257,7 +257,7 @@ pub(crate) fn logged_out(broker: &Broker, principal: &Principal, address: Socket
 
 /// Audits that a SQL table or view was created, replaced, dropped, paused or resumed.
 pub fn sql_catalog_changed(
-    broker: &Broker,
+    service: &AuditService,
     principal: &Principal,
     address: IpAddr,
     change: &str,
@@ -265,7 +265,7 @@ pub fn sql_catalog_changed(
     name: &str,
 ) {
     report!(
-        broker.audit,
+        service.queue,
         info,
         Change,
         "SQL catalog changed",
@@ -279,7 +279,7 @@ pub fn sql_catalog_changed(
 
 /// Audits that a mirror was started, promoted or stopped.
 pub(crate) fn mirror_changed(
-    broker: &Broker,
+    service: &AuditService,
     principal: &Principal,
     address: SocketAddr,
     change: &str,
@@ -287,7 +287,7 @@ pub(crate) fn mirror_changed(
     detail: &str,
 ) {
     report!(
-        broker.audit,
+        service.queue,
         info,
         Change,
         "mirror changed",
@@ -301,14 +301,14 @@ pub(crate) fn mirror_changed(
 
 /// Audits a step of a backup or of a restore.
 pub(crate) fn backup_step(
-    broker: &Broker,
+    service: &AuditService,
     principal: &Principal,
     address: SocketAddr,
     step: &str,
     subject: &str,
 ) {
     report!(
-        broker.audit,
+        service.queue,
         info,
         Change,
         "backup or restore",
@@ -321,7 +321,7 @@ pub(crate) fn backup_step(
 
 /// Audits the registration or deletion of a schema, or a change of a schema registry setting.
 pub(crate) fn registry_changed(
-    broker: &Broker,
+    service: &AuditService,
     principal: &Principal,
     client: &str,
     address: SocketAddr,
@@ -329,7 +329,7 @@ pub(crate) fn registry_changed(
     subject: &str,
 ) {
     report!(
-        broker.audit,
+        service.queue,
         info,
         Change,
         "schema registry changed",

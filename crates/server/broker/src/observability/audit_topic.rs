@@ -1,6 +1,6 @@
 //! Appends this broker's audit events to the audit topic, which the controller creates.
 //!
-//! An event leaves the queue when its append is acknowledged, so a retry may repeat it. `Broker::may` keeps clients from changing the topic.
+//! An event leaves the queue when its append is acknowledged, so a retry may repeat it. The authorizer keeps clients from changing the topic.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ use super::{
     audit_queue::report,
     ocsf::{Event, Kind},
 };
-use crate::{Broker, cluster::topics::TopicError, offsets_topic};
+use crate::{AuditService, MaintenanceService, cluster::topics::TopicError, offsets_topic};
 
 const BATCH_BYTES: usize = 256 << 10;
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
@@ -47,16 +47,10 @@ impl From<TopicError> for AuditWriteError {
     }
 }
 
-impl Broker {
+impl AuditService {
     /// The name of the audit topic, if there is one (`audit.topic`).
     pub fn audit_topic(&self) -> Option<&str> {
-        self.audit.topic().map(TopicName::as_str)
-    }
-
-    /// Starts queueing audit events for the topic `name`. Returns the future that writes them, which the caller must spawn.
-    pub fn start_audit_topic(self: &Arc<Self>, name: TopicName) -> impl Future<Output = ()> + use<> {
-        self.audit.set_topic(name.clone());
-        Box::pin(Arc::clone(self).write_audit_events(name))
+        self.queue.topic().map(TopicName::as_str)
     }
 
     /// Queues the audit event for an operator's request to change the cluster. The store that received the request has already logged it.
@@ -67,15 +61,23 @@ impl Broker {
         if let Some(broker) = broker {
             fields.insert("broker".to_owned(), broker.into());
         }
-        if self.audit.topic().is_some() {
+        if self.queue.topic().is_some() {
             let event = Event { kind: Kind::Request, message: "cluster change requested", fields };
-            self.audit.push_at(&event, time_ms);
+            self.queue.push_at(&event, time_ms);
         }
     }
 
     /// Waits until all queued audit events are in the topic.
     pub async fn flush_audit_events(&self) {
-        self.audit.wait_until(false).await;
+        self.queue.wait_until(false).await;
+    }
+}
+
+impl MaintenanceService {
+    /// Starts queueing audit events for the topic `name`. Returns the future that writes them, which the caller must spawn.
+    pub fn start_audit_topic(self: &Arc<Self>, name: TopicName) -> impl Future<Output = ()> + use<> {
+        self.audit.queue.set_topic(name.clone());
+        Box::pin(Arc::clone(self).write_audit_events(name))
     }
 
     #[klamm_env::boxed]
@@ -98,24 +100,24 @@ impl Broker {
 
     /// Waits for events, and appends one batch of them.
     async fn write_audit_batch(self: &Arc<Self>, name: &TopicName) -> Result<(), AuditWriteError> {
-        if self.topic(name.as_str(), Uuid::ZERO).is_err() {
+        if self.metadata.topic(name.as_str(), Uuid::ZERO).is_err() {
             self.create_audit_topic(name).await?;
         }
-        self.audit.wait_until(true).await;
-        let topic = self.topic(name.as_str(), Uuid::ZERO).map_err(AuditWriteError::Append)?;
-        self.require_not_mirrored(&topic)?;
-        let log = self.tunables().log.with(&topic.configs).into_owned();
-        let events = self.audit.oldest_events(BATCH_BYTES);
+        self.audit.queue.wait_until(true).await;
+        let topic = self.metadata.topic(name.as_str(), Uuid::ZERO).map_err(AuditWriteError::Append)?;
+        self.metadata.require_not_mirrored(&topic)?;
+        let log = self.configs.tunables().log.with(&topic.configs).into_owned();
+        let events = self.audit.queue.oldest_events(BATCH_BYTES);
         let builder = log.batch_builder(self.env.clock.wall_ms())?;
         let batch = match log.compression {
             Some(_) => offload(|| build_batch(builder, &events)).await?,
             None => build_batch(builder, &events)?,
         };
         let partition = PartitionId { topic: topic.id, index: 0 };
-        self.append_internal_batch(partition, batch).await.map_err(AuditWriteError::Append)?;
-        let count = self.audit.remove(events.len());
+        self.produce.append_internal_batch(partition, batch).await.map_err(AuditWriteError::Append)?;
+        let count = self.audit.queue.remove(events.len());
         if count > 0 {
-            report!(self.audit, warn, Count, "audit events are only in the log", count);
+            report!(self.audit.queue, warn, Count, "audit events are only in the log", count);
         }
         Ok(())
     }
@@ -132,9 +134,9 @@ impl Broker {
         if offsets_topic::is_reserved(name.as_str()) {
             return Err(AuditWriteError::ReservedName);
         }
-        let mut topic = self.plan_topic(name.as_str(), 1, configs, self.config.storage_class)?;
-        self.set_replication_factor(&mut topic, None);
-        Ok(self.create_topic(topic).await?)
+        let mut topic = self.controller.plan_topic(name.as_str(), 1, configs, self.config.storage_class)?;
+        self.controller.set_replication_factor(&mut topic, None);
+        Ok(self.controller.create_topic(topic).await?)
     }
 }
 

@@ -14,7 +14,7 @@ use klamm_model::{BrokerId, PartitionId, ShardId};
 use klamm_protocol::{ApiKey, Uuid};
 use klamm_shard::{ShardProgress, ShardState};
 
-use crate::{Broker, request::apis::served};
+use crate::{MonitoringService, request::apis::served};
 
 /// The error count and the latency histogram of one API.
 #[derive(Debug, Default)]
@@ -108,7 +108,7 @@ fn type_and_state(group: &Group) -> (GroupType, GroupState) {
     }
 }
 
-impl Broker {
+impl MonitoringService {
     /// Returns the request metrics of each served API.
     pub fn request_metrics(&self) -> Vec<RequestMetrics> {
         let metrics = |(counters, served): (&ApiCounters, &crate::ServedApi)| RequestMetrics {
@@ -116,7 +116,7 @@ impl Broker {
             errors: counters.errors.load(Relaxed),
             latency: counters.latency.read(),
         };
-        self.requests.0.iter().zip(served()).map(metrics).collect()
+        self.requests.counters.0.iter().zip(served()).map(metrics).collect()
     }
 
     /// Returns the metrics of all topics, ordered by name.
@@ -134,7 +134,7 @@ impl Broker {
             let partition = |(index, assignment): (i32, &klamm_cluster::TopicPartition)| {
                 let id = PartitionId { topic: topic.id, index };
                 let view = shards.get(&assignment.shard)?.view.get(id)?;
-                let (marks, led) = (view.watermarks(), self.leadership(id, assignment));
+                let (marks, led) = (view.watermarks(), self.metadata.leadership(id, assignment));
                 Some(PartitionMetrics {
                     index,
                     leader: self.config.id,
@@ -197,7 +197,7 @@ impl Broker {
 
     /// Returns a partition's high watermark, if this broker leads the partition.
     fn high_watermark_of(&self, topic: &str, partition: i32) -> Option<i64> {
-        let located = self.locate(self.topic(topic, Uuid::ZERO).ok()?, partition).ok()?;
+        let located = self.metadata.locate(self.metadata.topic(topic, Uuid::ZERO).ok()?, partition).ok()?;
         Some(located.shard.view.get(located.id)?.watermarks().high_watermark)
     }
 
@@ -205,7 +205,7 @@ impl Broker {
     pub fn live_broker_count_and_controller(&self) -> (usize, BrokerId) {
         (
             self.local_shards.image.load().brokers().filter(|broker| broker.is_live()).count().max(1),
-            self.controller_id(),
+            self.metadata.controller_id(),
         )
     }
 
@@ -228,7 +228,7 @@ impl Broker {
                 .filter(|(id, _)| !is_served(*id))
                 .map(|(id, _)| format!("shard {} is not served yet", id.0)),
         );
-        reasons.extend(crate::request::restoring::unfinished_restore_message(self));
+        reasons.extend(crate::request::restoring::unfinished_restore_message(&self.requests));
         let behind = self.local_shards.catching_up_shards().into_iter();
         reasons.extend(behind.map(|id| format!("the replica of shard {} has not caught up yet", id.0)));
         reasons

@@ -53,7 +53,7 @@ impl RequestLog {
     /// Logs a completed request, and adds it to the request metrics.
     pub(crate) fn log_completed(&self, incoming: &Incoming, started: Duration, completed: &CompletedRequest) {
         let Incoming { api, version, peer: address, .. } = incoming;
-        let now = incoming.broker.env.clock.monotonic();
+        let now = incoming.requests.env.clock.monotonic();
         let took = now.saturating_sub(started);
         debug!(
             target: TARGET,
@@ -68,7 +68,7 @@ impl RequestLog {
             "request answered"
         );
         let processing_time = took.saturating_sub(incoming.waited());
-        incoming.broker.requests.count(*api, processing_time, completed.error.is_err());
+        incoming.requests.counters.count(*api, processing_time, completed.error.is_err());
         if processing_time > self.slow_threshold && self.slow_lines.allows(now) {
             let (client, took_ms) = (&*incoming.client.name, millis(processing_time));
             info!(target: TARGET, %api, client, %address, took_ms, "slow request");
@@ -112,7 +112,7 @@ impl RequestLog {
 
     /// Warns that a fetch fails because its filter needs a schema, and the registry can't be reached.
     pub(crate) fn log_unavailable_registry(&self, incoming: &Incoming, error: &str) {
-        if self.unavailable_registry_lines.allows(incoming.broker.env.clock.monotonic()) {
+        if self.unavailable_registry_lines.allows(incoming.requests.env.clock.monotonic()) {
             let (client, address) = (&*incoming.client.name, incoming.peer);
             warn!(target: TARGET, error, client, %address, "a filter can't reach the schema registry");
         }
@@ -120,7 +120,7 @@ impl RequestLog {
 
     /// Warns that a filter treats the fields of a record as NULL, because the record can't be decoded.
     pub(crate) fn log_undecodable_record(&self, incoming: &Incoming, topic: &str, error: &str) {
-        if self.undecodable_record_lines.allows(incoming.broker.env.clock.monotonic()) {
+        if self.undecodable_record_lines.allows(incoming.requests.env.clock.monotonic()) {
             let (client, error) = (&*incoming.client.name, format!("{error:.500}"));
             warn!(target: TARGET, topic, error, client, "a filter can't decode a record");
         }
@@ -135,10 +135,10 @@ impl RequestLog {
         if refused.peek().is_none() {
             return;
         }
-        let now = incoming.broker.env.clock.monotonic();
+        let now = incoming.requests.env.clock.monotonic();
         for (topic, partition) in refused.filter(|_| self.batch_lines.allows(now)) {
             // Newer clients name topics by id.
-            let resolved = incoming.broker.topic(&topic.name, topic.topic_id);
+            let resolved = incoming.requests.metadata.topic(&topic.name, topic.topic_id);
             info!(
                 target: TARGET,
                 topic = resolved.as_ref().map_or(&*topic.name, |topic| topic.name.as_str()),

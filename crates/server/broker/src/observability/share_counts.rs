@@ -8,7 +8,7 @@ use std::{
 use klamm_group::Acknowledgement;
 use klamm_model::Offset;
 
-use crate::Broker;
+use crate::ShareService;
 
 #[derive(Default)]
 pub(crate) struct ShareDeliveryCounters {
@@ -45,7 +45,7 @@ impl ShareDeliveryCounters {
     }
 }
 
-impl Broker {
+impl ShareService {
     /// Returns the delivery and acknowledgement counts of share groups, for the partitions that this broker leads.
     pub fn share_metrics(&self) -> ShareMetrics {
         let (counts, names) = (&self.share_counts, ["gap", "accept", "release", "reject", "renew"]);

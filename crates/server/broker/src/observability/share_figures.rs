@@ -4,7 +4,7 @@ use klamm_cluster::Cluster;
 use klamm_group::{GroupType, ShareGroup};
 use klamm_model::{Offset, PartitionId};
 
-use crate::Broker;
+use crate::MonitoringService;
 
 /// The metrics of a share group.
 #[derive(Debug, Clone)]
@@ -38,7 +38,7 @@ pub struct SharePartitionMetrics {
     pub lag: Option<u64>,
 }
 
-impl Broker {
+impl MonitoringService {
     /// Returns the metrics of the share groups that this broker coordinates, ordered by shard and name.
     pub fn share_group_metrics(&self) -> Vec<ShareGroupMetrics> {
         let (cluster, mut all) = (self.local_shards.image.load(), Vec::new());

@@ -10,7 +10,7 @@ use klamm_protocol::{ErrorCode, Uuid};
 use klamm_records::{Codec, DecompressCap, decompress};
 use parking_lot::Mutex;
 
-use crate::Broker;
+use crate::MonitoringService;
 
 pub(crate) use self::subscribing::{Client, PUSH_BYTES_MAX, Subscription, check, rows};
 
@@ -65,7 +65,7 @@ impl ClientTelemetryCache {
     }
 }
 
-impl Broker {
+impl MonitoringService {
     /// Returns the latest metrics of each client, with its client id and client instance id.
     pub fn client_metrics(&self) -> Vec<(Arc<str>, String, Vec<ClientMetric>)> {
         let now = self.env.clock.monotonic();

@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use klamm_model::TopicId;
 use parking_lot::Mutex;
 
-use crate::Broker;
+use crate::MonitoringService;
 
 const TRACKED_TOPICS_MAX: usize = 1000;
 /// The name under which the shared overflow counters are reported. It is not a legal topic name.
@@ -99,12 +99,12 @@ impl TopicTrafficCounters {
     }
 }
 
-impl Broker {
+impl MonitoringService {
     /// Returns the metrics of each topic that has had traffic. Also frees the counters of deleted topics.
     pub fn traffic_metrics(&self) -> Vec<TrafficMetrics> {
         let image = self.local_shards.image.load();
-        let mut freed = self.traffic.freed.lock();
-        let topics = self.traffic.topics.rcu(|topics| {
+        let mut freed = self.requests.traffic.freed.lock();
+        let topics = self.requests.traffic.topics.rcu(|topics| {
             let mut topics = BTreeMap::clone(topics);
             topics.retain(|id, _| image.topic(*id).is_some());
             topics
@@ -127,7 +127,7 @@ impl Broker {
                 records_invalid,
             }
         };
-        named.chain([(OVERFLOW_TOPIC, &self.traffic.overflow)]).map(metrics).collect()
+        named.chain([(OVERFLOW_TOPIC, &self.requests.traffic.overflow)]).map(metrics).collect()
     }
 }
 

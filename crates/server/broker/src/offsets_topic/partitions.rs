@@ -20,7 +20,7 @@ use klamm_shard::{Observer, ShardState};
 use parking_lot::Mutex;
 
 use super::{codec, log::CompactedLog};
-use crate::{Broker, Coordinators, GroupShard};
+use crate::{Coordinators, FetchService, GroupShard};
 
 /// Each epoch has 2^40 offsets. The offsets of the first 8,192 epochs are exact in the 64-bit floats of JavaScript and Prometheus.
 const OFFSET_BITS_PER_EPOCH: u32 = 40;
@@ -175,7 +175,7 @@ pub(crate) struct DerivedPartition {
     pub(crate) epoch: Epoch,
 }
 
-impl Broker {
+impl FetchService {
     /// Finds a partition of the derived topic that this broker leads. Fails unless the client's leader epoch is current or -1.
     pub(crate) fn locate_derived_partition(
         &self,

@@ -7,7 +7,7 @@ use klamm_model::{BrokerId, ShardId, StorageClass};
 use prost::Message;
 
 use crate::{
-    Broker,
+    MonitoringService,
     cluster::faults::{ClusterCondition, FaultKind},
 };
 
@@ -22,7 +22,7 @@ pub struct StopVerdict {
     pub warnings: Vec<String>,
 }
 
-impl Broker {
+impl MonitoringService {
     /// Returns the consequences of stopping a broker now, or None if the cluster has no such broker.
     pub fn may_stop(&self, id: BrokerId) -> Option<StopVerdict> {
         let image = self.local_shards.image.load();
@@ -30,7 +30,7 @@ impl Broker {
             return None;
         }
         let mut verdict = judge(&image, &self.local_shards.condition(), id, |topic| {
-            self.tunables().log.with(&topic.configs).replicas_min
+            self.configs.tunables().log.with(&topic.configs).replicas_min
         });
         // However stale the metadata is, no shard depends on a disk that completes no write.
         let is_stalled = self

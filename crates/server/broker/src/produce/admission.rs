@@ -20,9 +20,9 @@ use klamm_registry::names;
 use tokio::time::timeout;
 
 use crate::{
-    Broker, LogConfig, SchemaValidation,
+    LogConfig, ProduceService, SchemaValidation,
     auth::authorizer::{Operation, Resource},
-    broker::LocatedPartition,
+    cluster::metadata::LocatedPartition,
     observability::traffic::Direction,
     produce::{
         failed_batches::{BatchSequence, PREDECESSOR_FAILED_MESSAGE},
@@ -35,7 +35,7 @@ use crate::{
         validation::LogValidator,
     },
     registry::acl_topic_of_subject,
-    request::{context::Incoming, errors},
+    request::{context::Routed, errors},
 };
 
 /// The longest time that a request waits for this broker to catch up with the schema registry.
@@ -43,7 +43,7 @@ const REGISTRY_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state that the checks of one request's batches share.
 pub(crate) struct BatchAdmission<'r> {
-    incoming: &'r Incoming,
+    incoming: &'r Routed<'r, ProduceService>,
     acks: i16,
     /// An error that fails every partition of the request.
     request_error: Option<ErrorCode>,
@@ -64,7 +64,7 @@ enum RegistryCatchUp {
 
 impl<'r> BatchAdmission<'r> {
     pub(crate) fn new(
-        incoming: &'r Incoming,
+        incoming: &'r Routed<'r, ProduceService>,
         acks: i16,
         request_error: Option<ErrorCode>,
         arrived: Duration,
@@ -94,7 +94,7 @@ impl<'r> BatchAdmission<'r> {
                 };
                 partition_responses.push(match admitted {
                     Ok(batch) => {
-                        plan.add(&self.incoming.broker, at, batch);
+                        plan.add(&self.incoming.service, at, batch);
                         empty_response(partition.index)
                     }
                     Err(refused) => error_response(partition.index, refused),
@@ -153,20 +153,20 @@ impl<'r> BatchAdmission<'r> {
         partition: &PartitionProduceData<'_>,
     ) -> Result<AdmittedBatch, BatchRejection> {
         let incoming = self.incoming;
-        let broker = &incoming.broker;
-        let replicas_required = required_replicas(broker, topic, partition.index, self.acks)?;
+        let service = &incoming.service;
+        let replicas_required = required_replicas(service, topic, partition.index, self.acks)?;
         let destination = match incoming.proxied_owner(topic, partition.index) {
             Some((_, owner)) => Destination::Owner(owner),
-            None => Destination::Local(locate_writable(broker, topic, partition.index)?),
+            None => Destination::Local(locate_writable(service, topic, partition.index)?),
         };
         let Some(records) = &partition.records else {
             return Err(BatchRejection::new(ErrorCode::INVALID_RECORD, "no records"));
         };
         let records = records.in_frame(&incoming.frame);
-        let tunables = broker.tunables();
+        let tunables = service.configs.tunables();
         let log = tunables.log.with(&topic.configs);
         let validated = self.validate_records(topic, partition.index, &log, &records);
-        count_traffic(broker, topic, records.len(), &validated);
+        count_traffic(service, topic, records.len(), &validated);
         let validated = validated?;
         let batch = PartitionBatch {
             partition: PartitionId { topic: topic.id, index: partition.index },
@@ -186,10 +186,10 @@ impl<'r> BatchAdmission<'r> {
     ) -> Result<ValidBatch, BatchRejection> {
         let (incoming, arrived) = (self.incoming, self.arrived);
         let is_current = self.catch_up == RegistryCatchUp::Succeeded;
-        let broker = &incoming.broker;
-        let (cache, clock) = (&broker.schemas, &*broker.env.clock);
+        let service = &incoming.service;
+        let (cache, clock) = (&service.registry.schemas, &*service.env.clock);
         let now_ms = clock.wall_ms();
-        let image = log.validates(SchemaValidation::Id).then(|| broker.local_shards.image.load());
+        let image = log.validates(SchemaValidation::Id).then(|| service.local_shards.image.load());
         let may_read = |subject: &str| {
             incoming.may(Operation::Describe, Resource::Topic(acl_topic_of_subject(names::split(subject).1)))
         };
@@ -201,7 +201,7 @@ impl<'r> BatchAdmission<'r> {
             arrived,
             may_read: &may_read,
         });
-        let serial_lane = &broker.serial_lane;
+        let serial_lane = &service.serial_lane;
         let mut validator =
             LogValidator { log, topic: topic.name.as_str(), index, now_ms, registry, serial_lane };
         let validated = validator.validate(records, &mut self.budget);
@@ -241,15 +241,15 @@ fn merge_duplicate_entries(topics: Vec<TopicProduceData<'_>>) -> Vec<TopicProduc
 /// Applies `min.insync.replicas`, which is capped at the number of replicas as in Kafka. Returns the replicas that must hold a batch
 /// before the response is sent, or 0 if the majority that makes it durable is enough.
 pub(super) fn required_replicas(
-    broker: &Broker,
+    service: &ProduceService,
     topic: &Topic,
     index: i32,
     acks: i16,
 ) -> Result<usize, BatchRejection> {
-    let image = broker.local_shards.image.load();
+    let image = service.local_shards.image.load();
     let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
     let replicas = partition.map_or(&[][..], |partition| image.replicas(partition.shard));
-    let required = broker.tunables().log.with(&topic.configs).replicas_min.min(replicas.len());
+    let required = service.configs.tunables().log.with(&topic.configs).replicas_min.min(replicas.len());
     if acks != -1 || required < 2 {
         return Ok(0);
     }
@@ -261,12 +261,16 @@ pub(super) fn required_replicas(
 
 /// Finds a partition that this broker leads and that accepts writes.
 pub(super) fn locate_writable(
-    broker: &Broker,
+    service: &ProduceService,
     topic: &Arc<Topic>,
     index: i32,
 ) -> Result<LocatedPartition, BatchRejection> {
-    let located = broker.locate(Arc::clone(topic), index).map_err(|code| BatchRejection::new(code, ""))?;
-    broker.require_not_mirrored(topic).map_err(|(code, message)| BatchRejection::new(code, message))?;
+    let located =
+        service.metadata.locate(Arc::clone(topic), index).map_err(|code| BatchRejection::new(code, ""))?;
+    service
+        .metadata
+        .require_not_mirrored(topic)
+        .map_err(|(code, message)| BatchRejection::new(code, message))?;
     // This check can't be left to the shard. By the time it refused the batch, the producer's next batch could be in its queue, behind
     // the partition's creation.
     if located.shard.view.get(located.id).is_none() {
@@ -278,7 +282,7 @@ pub(super) fn locate_writable(
 
 /// Adds a valid batch, or one with invalid records, to its topic's metrics.
 fn count_traffic(
-    broker: &Broker,
+    service: &ProduceService,
     topic: &Topic,
     bytes: usize,
     validated: &Result<ValidBatch, BatchRejection>,
@@ -290,11 +294,11 @@ fn count_traffic(
         }
         Err(_) => return,
     };
-    broker.traffic.count(topic.id, direction, bytes, records);
+    service.requests.traffic.count(topic.id, direction, bytes, records);
 }
 
-async fn catch_up_with_registry(incoming: &Incoming) -> RegistryCatchUp {
-    match timeout(REGISTRY_CATCH_UP_TIMEOUT, incoming.broker.catch_up_with_registry()).await {
+async fn catch_up_with_registry(incoming: &Routed<'_, ProduceService>) -> RegistryCatchUp {
+    match timeout(REGISTRY_CATCH_UP_TIMEOUT, incoming.service.registry.catch_up_with_registry()).await {
         Ok(Ok(())) => RegistryCatchUp::Succeeded,
         _ => RegistryCatchUp::Failed,
     }

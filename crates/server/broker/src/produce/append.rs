@@ -16,7 +16,7 @@ use klamm_shard::{Ack, ShardError};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    Broker, PartitionShard,
+    PartitionShard, ProduceService,
     limits::error::LimitError,
     produce::{
         failed_batches::{BatchSequence, PREDECESSOR_FAILED_MESSAGE},
@@ -29,7 +29,7 @@ use crate::{
         staged_format::{Outcome, StagedRequest},
         window::InFlightGuard,
     },
-    request::{context::Incoming, errors},
+    request::{context::Routed, errors},
 };
 
 /// The parameters that a request's submissions share.
@@ -55,7 +55,7 @@ struct ShardAppendResult {
 /// Appends the plan's batches and returns the final response of each partition. If the future is dropped, the batches that are still
 /// queued are revoked.
 pub(crate) async fn append<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ProduceService>,
     plan: AppendPlan<'a>,
     mut enqueue_guard: EnqueueGuard<'_>,
     acks: i16,
@@ -71,7 +71,7 @@ pub(crate) async fn append<'a>(
         ack: if acks == -1 { Ack::Durable } else { Ack::Written },
         pinned_bytes: incoming.frame.len() / (shards.len() + relayed.len()).max(1),
         replication_timeout: Duration::from_millis(timeout_ms.max(0) as u64),
-        write_interval: incoming.broker.tunables().write_interval,
+        write_interval: incoming.service.configs.tunables().write_interval,
     };
 
     // Queue the batches by polling each submission once. This does not yield.
@@ -106,11 +106,11 @@ pub(crate) async fn append<'a>(
 
     // The error of an idempotent batch depends on the outcomes of earlier ones, so requests complete in order.
     if let Some(mut completion) = completion {
-        let stored = in_flight.map(|in_flight| (in_flight, incoming.broker.env.clock.monotonic()));
+        let stored = in_flight.map(|in_flight| (in_flight, incoming.service.env.clock.monotonic()));
         completion.wait_for_previous().await;
         record_idempotent_outcomes(incoming, &idempotent, &mut responses);
         if let Some((in_flight, stored_at)) = stored {
-            pace_response(&incoming.broker, in_flight, stored_at).await;
+            pace_response(&incoming.service, in_flight, stored_at).await;
         }
     }
     drop(enqueue_guard);
@@ -119,7 +119,7 @@ pub(crate) async fn append<'a>(
 
 /// Whether the request has a producer's first batch for a partition that may accept any sequence number from that producer (ADR 0010).
 /// If the shard refused that batch, it would append the next one in its place.
-fn has_reorderable_first_batch(incoming: &Incoming, plan: &AppendPlan<'_>) -> bool {
+fn has_reorderable_first_batch(incoming: &Routed<'_, ProduceService>, plan: &AppendPlan<'_>) -> bool {
     let local =
         plan.shards.values().flat_map(|batches| &batches.commands).filter_map(|command| match command {
             Command::Produce(produce) => Some(produce.batch.header()),
@@ -127,26 +127,26 @@ fn has_reorderable_first_batch(incoming: &Incoming, plan: &AppendPlan<'_>) -> bo
         });
     local.chain(plan.relayed.values().flatten().map(|(_, relayed)| relayed.batch.header())).any(|header| {
         let is_first = header.has_producer_id() && (header.producer_epoch, header.base_sequence) == (0, 0);
-        is_first && header.producer_id < incoming.broker.local_shards.image.load().forgotten_below()
+        is_first && header.producer_id < incoming.service.local_shards.image.load().forgotten_below()
     })
 }
 
 /// Counts the request in its connection's window of in-flight requests, if it writes to a remote store.
 fn track_in_flight_request<'r>(
-    incoming: &'r Incoming,
+    incoming: &'r Routed<'r, ProduceService>,
     shards: &BTreeMap<ShardId, ShardBatches>,
     is_relayed: bool,
 ) -> Option<InFlightGuard<'r>> {
     let remote = shards.iter().filter(|(_, batches)| batches.shard.shard.is_remote());
     let remote: Vec<ShardId> = remote.map(|(&id, _)| id).collect();
-    let (window, clock) = (&incoming.produce_order.window, &incoming.broker.env.clock);
+    let (window, clock) = (&incoming.produce_order.window, &incoming.service.env.clock);
     (is_relayed || !remote.is_empty())
         .then(|| window.track_request(incoming.frame.len(), remote, clock.monotonic()))
 }
 
 /// Spreads the responses to a producer with a full window over the put interval.
-async fn pace_response(broker: &Broker, in_flight: InFlightGuard<'_>, stored_at: Duration) {
-    let (interval, clock) = (broker.put_interval(), &broker.env.clock);
+async fn pace_response(service: &ProduceService, in_flight: InFlightGuard<'_>, stored_at: Duration) {
+    let (interval, clock) = (service.process.put_interval(), &service.env.clock);
     if interval.is_zero() {
         return;
     }
@@ -158,9 +158,9 @@ async fn pace_response(broker: &Broker, in_flight: InFlightGuard<'_>, stored_at:
 }
 
 /// If the producer's window is full, asks the shards that it waits for to write without gathering further batches.
-fn expedite_stalled_shards(incoming: &Incoming, in_flight: &InFlightGuard<'_>) {
+fn expedite_stalled_shards(incoming: &Routed<'_, ProduceService>, in_flight: &InFlightGuard<'_>) {
     for id in in_flight.shards_blocking_producer() {
-        if let Some(served) = incoming.broker.local_shards.shards().get(&id) {
+        if let Some(served) = incoming.service.local_shards.shards().get(&id) {
             served.shard.expedite();
         }
     }
@@ -190,7 +190,7 @@ fn submit(batches: ShardBatches, options: SubmitOptions) -> impl Future<Output =
 
 /// Fills in the responses of one shard's partitions.
 fn apply_shard_result(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ProduceService>,
     result: ShardAppendResult,
     responses: &mut [TopicProduceResponse<'_>],
 ) {
@@ -198,7 +198,7 @@ fn apply_shard_result(
     for (at, partition) in result.targets {
         let response = at.get_mut(responses);
         match &mut replies {
-            Ok(replies) => apply_reply(&incoming.broker, partition, replies.next(), response),
+            Ok(replies) => apply_reply(&incoming.service, partition, replies.next(), response),
             Err(error) => response.error_code = errors::shard_error_code(error),
         }
         if !result.is_replicated && response.error_code.is_ok() {
@@ -224,7 +224,7 @@ fn apply_relay_result(
 
 /// Fills in the response of one partition, and reserves more offsets if the partition is running out of them.
 pub(super) fn apply_reply(
-    broker: &Arc<Broker>,
+    service: &Arc<ProduceService>,
     partition: PartitionId,
     reply: Option<Reply>,
     response: &mut PartitionProduceResponse<'_>,
@@ -235,20 +235,20 @@ pub(super) fn apply_reply(
             response.log_append_time_ms = produced.append_time_ms;
             response.log_start_offset = produced.log_start_offset;
             if produced.is_new_producer {
-                broker.count_new_producer(partition);
+                service.limits.count_new_producer(partition);
             }
             if is_reservation_due(&produced) {
-                reserve_offsets_in_background(broker, partition);
+                reserve_offsets_in_background(service, partition);
             }
         }
         Some(Reply::Produced(Err(error))) => {
             if error == ProduceError::Unreserved {
                 // An earlier reservation failed or has not finished.
-                reserve_offsets_in_background(broker, partition);
+                reserve_offsets_in_background(service, partition);
             }
             let (mut error_code, mut message) = errors::produce_error(error);
-            if let Some(limit) = broker.limit_behind(partition, error) {
-                message = broker.refuse_state(&limit).1;
+            if let Some(limit) = service.limits.limit_behind(partition, error) {
+                message = service.limits.refuse_state(&limit).1;
                 if matches!(limit, LimitError::Records { is_final: false, .. }) {
                     error_code = errors::produce_error(ProduceError::Full).0;
                 }
@@ -262,12 +262,12 @@ pub(super) fn apply_reply(
 
 /// Records the outcome of each idempotent batch. A sequence gap that an earlier retriable error caused gets that error instead.
 fn record_idempotent_outcomes(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ProduceService>,
     idempotent: &[(ResponseIndex, BatchSequence)],
     responses: &mut [TopicProduceResponse<'_>],
 ) {
     let mut failed_batches = incoming.produce_order.failed_batches.lock();
-    let now = incoming.broker.env.clock.monotonic();
+    let now = incoming.service.env.clock.monotonic();
     for &(at, sequence) in idempotent {
         let response = at.get_mut(responses);
         let code = failed_batches.record_outcome(sequence, response.error_code, now);

@@ -16,7 +16,7 @@ use super::{
     admission::required_replicas,
     reservation::{is_reservation_due, reserve_offsets_in_background},
 };
-use crate::{Broker, cluster::calls::AppendBatch, request::errors};
+use crate::{ProduceService, cluster::calls::AppendBatch, request::errors};
 
 /// The timeout of a call to the partition's leader.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
@@ -25,7 +25,7 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The `acks` of a write that waits for all required replicas.
 const ACKS_ALL: i16 = -1;
 
-impl Broker {
+impl ProduceService {
     /// Returns an error if the partition has fewer in-sync replicas than `min.insync.replicas`. [`Self::append_internal_batch`] appends
     /// regardless, so a writer that can wait without losing records calls this first.
     pub(crate) fn require_min_insync_replicas(&self, topic: &Topic, index: i32) -> Result<(), ErrorCode> {
@@ -38,7 +38,7 @@ impl Broker {
         id: PartitionId,
         batch: ValidBatch,
     ) -> Result<(), ErrorCode> {
-        let Some((peers, image, leader)) = self.remote_leader(id)? else {
+        let Some((peers, image, leader)) = self.metadata.remote_leader(id)? else {
             return self.append_locally(id, batch).await;
         };
         let request = (id, batch.bytes().clone());
@@ -74,7 +74,7 @@ impl Broker {
             // The builder of the batch has set its timestamps, because a fork must keep those of its source.
             append_time: false,
             producer_expiration_ms: match self.env.clock.may_expire() {
-                true => self.tunables().producer_expiration_ms,
+                true => self.configs.tunables().producer_expiration_ms,
                 false => i64::MAX,
             },
             foreign_producer: false,

@@ -7,10 +7,10 @@ use klamm_partition::{Command, Produce};
 use klamm_protocol::produce::TopicProduceResponse;
 
 use crate::{
-    Broker, PartitionShard,
-    broker::LocatedPartition,
+    PartitionShard, ProduceService,
+    cluster::metadata::LocatedPartition,
     produce::{failed_batches::BatchSequence, response::ResponseIndex, staged_format::PartitionBatch},
-    request::{context::Incoming, errors},
+    request::{context::Routed, errors},
     transactions,
 };
 
@@ -51,15 +51,18 @@ pub(super) enum Destination {
     Owner(BrokerId),
 }
 
-pub(super) fn produce_command(broker: &Broker, batch: PartitionBatch) -> Command {
+pub(super) fn produce_command(service: &ProduceService, batch: PartitionBatch) -> Command {
     let PartitionBatch { partition, append_time, batch } = batch;
     let header = batch.header();
     let foreign_producer = header.has_producer_id()
-        && !broker.local_shards.image.load().has_issued_producer_id(header.producer_id);
+        && !service.local_shards.image.load().has_issued_producer_id(header.producer_id);
     // If a producer expired too early, its retries would be appended a second time.
-    let producer_expiration_ms =
-        if broker.env.clock.may_expire() { broker.tunables().producer_expiration_ms } else { i64::MAX };
-    let admits = broker.admit_batch(partition, &batch);
+    let producer_expiration_ms = if service.env.clock.may_expire() {
+        service.configs.tunables().producer_expiration_ms
+    } else {
+        i64::MAX
+    };
+    let admits = service.limits.admit_batch(partition, &batch);
     Command::Produce(Produce {
         partition,
         batch,
@@ -78,7 +81,7 @@ impl AppendPlan<'_> {
     }
 
     /// Adds a batch whose result goes into the response at `at`.
-    pub(super) fn add(&mut self, broker: &Broker, at: ResponseIndex, admitted: AdmittedBatch) {
+    pub(super) fn add(&mut self, service: &ProduceService, at: ResponseIndex, admitted: AdmittedBatch) {
         let AdmittedBatch { destination, batch, replicas_required } = admitted;
         let LocatedPartition { id, shard_id, shard } = match destination {
             Destination::Local(located) => located,
@@ -91,14 +94,14 @@ impl AppendPlan<'_> {
             replicas_required: 0,
         });
         batches.replicas_required = batches.replicas_required.max(replicas_required);
-        batches.commands.push(produce_command(broker, batch));
+        batches.commands.push(produce_command(service, batch));
         batches.targets.push((at, id));
     }
 
     /// Verifies that each transactional batch belongs to an open transaction (KIP-890). The others leave the plan with an error.
     pub(crate) async fn verify_transaction_partitions(
         &mut self,
-        incoming: &Incoming,
+        incoming: &Routed<'_, ProduceService>,
         transactional_id: &str,
     ) {
         transactional_id.clone_into(&mut self.transactional_id);
@@ -106,9 +109,13 @@ impl AppendPlan<'_> {
             let shard = &batches.shard;
             batches.commands.iter_mut().map(move |command| (shard, command))
         });
-        let refused =
-            transactions::join(&incoming.broker, incoming.version, transactional_id, commands.collect())
-                .await;
+        let refused = transactions::join(
+            &incoming.service.coordinators,
+            incoming.version,
+            transactional_id,
+            commands.collect(),
+        )
+        .await;
         if refused.is_empty() {
             return;
         }
@@ -135,7 +142,7 @@ impl AppendPlan<'_> {
     }
 
     /// Records the idempotent batches that were refused so far. The caller still holds the enqueue lock, so the next request sees them.
-    pub(crate) fn record_failed_batches(&self, incoming: &Incoming, now: Duration) {
+    pub(crate) fn record_failed_batches(&self, incoming: &Routed<'_, ProduceService>, now: Duration) {
         for &(at, sequence) in &self.idempotent {
             let code = self.responses[at.topic].partition_responses[at.partition].error_code;
             incoming.produce_order.failed_batches.lock().record_failure(sequence, code, now);

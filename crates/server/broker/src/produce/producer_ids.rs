@@ -8,7 +8,7 @@ use klamm_model::ProducerId;
 use klamm_protocol::ErrorCode;
 use tokio::sync::Mutex;
 
-use crate::{Broker, request::errors};
+use crate::{ControllerService, request::errors};
 
 /// The number of producer ids in a reserved block, as in Kafka.
 const BLOCK_SIZE: i64 = 1000;
@@ -25,7 +25,7 @@ impl ProducerIds {
     }
 }
 
-impl Broker {
+impl ControllerService {
     /// Allocates a producer id that has never been used. If the current block is used up, gets a new one from the controller.
     pub(crate) async fn producer_id(&self) -> Result<ProducerId, ErrorCode> {
         let mut block = self.producer_ids.0.lock().await;

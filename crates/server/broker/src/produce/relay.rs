@@ -32,9 +32,9 @@ use super::{
     staged_format::{Outcome, StagedRequest, decode_outcomes, encode_requests},
 };
 use crate::{
-    Broker,
+    ProduceService,
     cluster::calls::{AppendStaged, StagedReference},
-    request::context::Incoming,
+    request::context::Routed,
 };
 
 const CALLS_IN_FLIGHT_MAX: usize = 8;
@@ -75,12 +75,15 @@ impl RelayError {
 
 /// Waits for the connection's earlier requests if a lane has failed or a shard has moved since the last one. Otherwise a batch could take a
 /// new lane past its failed predecessor, and a partition that has forgotten the producer would accept it (`docs/adr/0010`).
-pub(crate) async fn wait_if_routes_changed(incoming: &Incoming, guard: &mut EnqueueGuard<'_>) {
-    let broker = &incoming.broker;
+pub(crate) async fn wait_if_routes_changed(
+    incoming: &Routed<'_, ProduceService>,
+    guard: &mut EnqueueGuard<'_>,
+) {
+    let service = &incoming.service;
     let routes = || {
         let epochs =
-            broker.local_shards.image.load().shards().map(|(_, shard)| u64::from(shard.epoch.0)).sum();
-        RouteVersion { lane_failures: broker.relay_lanes.failures.load(Relaxed), epochs }
+            service.local_shards.image.load().shards().map(|(_, shard)| u64::from(shard.epoch.0)).sum();
+        RouteVersion { lane_failures: service.relay_lanes.failures.load(Relaxed), epochs }
     };
     if incoming.may_proxy() && *incoming.produce_order.routes.lock() != routes() {
         guard.wait_for_earlier_requests().await;
@@ -90,18 +93,18 @@ pub(crate) async fn wait_if_routes_changed(incoming: &Incoming, guard: &mut Enqu
 
 /// Queues a request before it returns, unless a lane has failed since [`wait_if_routes_changed`]. The future has an outcome for each batch.
 pub(super) fn relay(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ProduceService>,
     owner: BrokerId,
     request: StagedRequest,
 ) -> impl Future<Output = RelayResult> + use<> {
     let ((caller, result), key) = (oneshot::channel(), (owner, !request.transactional_id.is_empty()));
-    let (broker, known_failures) = (&incoming.broker, incoming.produce_order.routes.lock().lane_failures);
-    let mut queues = broker.relay_lanes.queues.lock();
-    if broker.relay_lanes.failures.load(Relaxed) == known_failures {
+    let (service, known_failures) = (&incoming.service, incoming.produce_order.routes.lock().lane_failures);
+    let mut queues = service.relay_lanes.queues.lock();
+    if service.relay_lanes.failures.load(Relaxed) == known_failures {
         let queue = queues.entry(key).or_insert_with(|| {
-            let writer = broker.staging.get().expect("a proxy has a store").writer();
-            let (id, completed) = (broker.env.entropy.u64(), AtomicU64::new(0));
-            tokio::spawn(Lane { broker: Arc::clone(broker), key, id, writer, completed }.run());
+            let writer = service.process.staging().expect("a proxy has a store").writer();
+            let (id, completed) = (service.env.entropy.u64(), AtomicU64::new(0));
+            tokio::spawn(Lane { service: Arc::clone(service), key, id, writer, completed }.run());
             LaneQueue::default()
         });
         queue.bytes += request_bytes(&request);
@@ -112,7 +115,7 @@ pub(super) fn relay(
 }
 
 struct Lane {
-    broker: Arc<Broker>,
+    service: Arc<ProduceService>,
     key: LaneKey,
     id: u64,
     writer: Box<dyn StagingWriter>,
@@ -122,13 +125,13 @@ struct Lane {
 
 impl Lane {
     async fn run(self) {
-        let (lanes, owner, mut in_flight) = (&self.broker.relay_lanes, self.key.0, VecDeque::new());
+        let (lanes, owner, mut in_flight) = (&self.service.relay_lanes, self.key.0, VecDeque::new());
         let result = tokio::select! { biased;
-            () = self.broker.local_shards.wait_until_not_live(owner) => Err(RelayError::OwnerGone),
+            () = self.service.local_shards.wait_until_not_live(owner) => Err(RelayError::OwnerGone),
             result = self.relay_until_idle(&mut in_flight) => result,
         };
         let Err(error) = result else { return };
-        if lanes.log_limit.allows(self.broker.env.clock.monotonic()) {
+        if lanes.log_limit.allows(self.service.env.clock.monotonic()) {
             tracing::warn!(owner, %error, "batches did not reach their owner in another zone; their producers retry");
         }
         let queued = {
@@ -168,7 +171,7 @@ impl Lane {
                     }
                 }
                 () = &mut purge => {
-                    if self.broker.local_shards.is_cut_off() {
+                    if self.service.local_shards.is_cut_off() {
                         return Err(RelayError::CutOff);
                     }
                     self.with_queue(LaneQueue::purge);
@@ -183,7 +186,7 @@ impl Lane {
 
     fn with_queue<T>(&self, action: impl FnOnce(&mut LaneQueue) -> T) -> T {
         action(
-            self.broker
+            self.service
                 .relay_lanes
                 .queues
                 .lock()
@@ -193,7 +196,7 @@ impl Lane {
     }
 
     fn remove_queue_if_empty(&self) -> bool {
-        let mut queues = self.broker.relay_lanes.queues.lock();
+        let mut queues = self.service.relay_lanes.queues.lock();
         queues[&self.key].requests.is_empty() && queues.remove(&self.key).is_some()
     }
 
@@ -205,24 +208,24 @@ impl Lane {
     ) -> BoxFuture<'_, Result<Vec<Outcome>, RelayError>> {
         let count = requests.iter().map(|request| request.batches.len()).sum();
         let (value, checksum) = encode_requests(requests);
-        let (staging, broker) = (self.writer.stage(value), &self.broker);
+        let (staging, service) = (self.writer.stage(value), &self.service);
         Box::pin(async move {
-            let mut wait = broker.local_shards.proxy_waits().start(&*broker.env.clock);
+            let mut wait = service.local_shards.proxy_waits().start(&*service.env.clock);
             let staged = timeout(STAGING_TIMEOUT, staging).await.map_err(|_| RelayError::StoreTimeout)??;
             wait.has_succeeded = true;
             drop(wait);
             let (location, completed) = (staged.location.clone(), self.completed.load(Relaxed));
-            broker.zone_counters.add_staged(location.range.end - location.range.start);
+            service.zones.zone_counters.add_staged(location.range.end - location.range.start);
             let reference = StagedReference { lane: self.id, number, completed, location, checksum };
-            let (peers, image) = (broker.local_shards.peers(), broker.local_shards.image.load());
+            let (peers, image) = (service.local_shards.peers(), service.local_shards.image.load());
             let peers = peers.ok_or(RelayError::OwnerGone)?;
             let (response, next_call_ms) =
                 peers.call_or_relay(AppendStaged, &image, self.key.0, &reference, APPEND_TIMEOUT).await?;
             drop(staged);
-            if let Some(staging) = broker.staging.get() {
+            if let Some(staging) = service.process.staging() {
                 staging.align_next_bundle(Duration::from_millis(next_call_ms.into()));
             }
-            broker.zone_counters.add_cross_zone(response.len());
+            service.zones.zone_counters.add_cross_zone(response.len());
             Ok(decode_outcomes(response, count)?)
         })
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use klamm_model::PartitionId;
 use klamm_partition::Produced;
 
-use crate::Broker;
+use crate::ProduceService;
 
 /// The `tracing` target that users' log filters use for these lines.
 const LOG_TARGET: &str = "klamm_broker::handlers::produce";
@@ -24,13 +24,13 @@ pub(super) fn is_reservation_due(produced: &Produced) -> bool {
 }
 
 /// Starts a task that reserves the next block. It does not retry, because each batch that is refused for lack of offsets starts another.
-pub(super) fn reserve_offsets_in_background(broker: &Arc<Broker>, id: PartitionId) {
-    let broker = Arc::clone(broker);
+pub(super) fn reserve_offsets_in_background(service: &Arc<ProduceService>, id: PartitionId) {
+    let service = Arc::clone(service);
     tokio::spawn(async move {
-        if let Err(error) = broker.local_shards.reserve_offsets(id).await
-            && broker.reservation_log_limit.allows(broker.env.clock.monotonic())
+        if let Err(error) = service.local_shards.reserve_offsets(id).await
+            && service.reservation_log_limit.allows(service.env.clock.monotonic())
         {
-            let image = broker.local_shards.image.load();
+            let image = service.local_shards.image.load();
             let topic = image.topic(id.topic).map(|topic| topic.name.as_str());
             tracing::warn!(target: LOG_TARGET, topic, partition = id.index, %error, "can't reserve offsets; the partition takes no records until it succeeds");
         }

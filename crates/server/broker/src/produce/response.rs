@@ -9,9 +9,10 @@ use klamm_protocol::{
 };
 
 use crate::{
+    ProduceService,
     cluster::nodes::{LeaderHints, Node},
     produce::refusal::BatchRejection,
-    request::context::Incoming,
+    request::context::Routed,
 };
 
 /// The first version whose errors name the partition's current leader (KIP-951).
@@ -61,7 +62,7 @@ fn record_error<'a>((batch_index, message): (i32, String)) -> BatchIndexAndError
 /// Completes the response with the leaders of partitions that this broker does not lead. If such a partition is between two leaders,
 /// this waits briefly for the new one.
 pub(crate) async fn with_leader_hints<'a>(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ProduceService>,
     mut responses: Vec<TopicProduceResponse<'a>>,
 ) -> ProduceResponse<'a> {
     if responses.iter().flat_map(|topic| &topic.partition_responses).all(|each| each.error_code.is_ok()) {

@@ -26,8 +26,8 @@ use super::{
     staged_format::{Outcome, StagedRequest, decode_requests, encode_outcomes},
 };
 use crate::{
-    Broker, PartitionShard, broker::LocatedPartition, cluster::calls::StagedReference, request::errors,
-    transactions,
+    PartitionShard, ProduceService, cluster::calls::StagedReference, cluster::metadata::LocatedPartition,
+    request::errors, transactions,
 };
 
 /// The turn of a lane in which a call has failed.
@@ -102,7 +102,7 @@ async fn claim_turn(turn: &watch::Sender<Turn>, number: u64) -> bool {
     turn.send_if_modified(|turn| turn.0 == number && !std::mem::replace(&mut turn.1, true))
 }
 
-impl Broker {
+impl ProduceService {
     /// Serves [`crate::cluster::calls::AppendStaged`].
     pub(crate) async fn handle_append_staged(
         self: &Arc<Self>,
@@ -116,7 +116,7 @@ impl Broker {
         }
         let (outcomes, read_time) = result?;
         let next_bundle =
-            self.staging.get().map(|staging| staging.time_until_next_bundle()).unwrap_or_default();
+            self.process.staging().map(|staging| staging.time_until_next_bundle()).unwrap_or_default();
         Ok((encode_outcomes(&outcomes), next_bundle.saturating_sub(read_time).as_millis() as u32))
     }
 
@@ -133,7 +133,7 @@ impl Broker {
             return Err(StagedError::Busy);
         }
         let started = self.env.clock.monotonic();
-        let staged = self.staging.get().ok_or(StagedError::NoStore)?.read(&reference.location).await?;
+        let staged = self.process.staging().ok_or(StagedError::NoStore)?.read(&reference.location).await?;
         let requests = decode_requests(staged.ok_or(StagedError::Missing)?, reference.checksum)?;
         let read_time = self.env.clock.monotonic().saturating_sub(started);
         let checks: Vec<_> = requests.into_iter().map(|request| self.check_staged(request)).collect();
@@ -190,7 +190,9 @@ impl Broker {
         for (located, command) in checked.iter_mut().flat_map(|each| &mut each.admitted) {
             commands.push((&located.shard, command));
         }
-        let refused = transactions::join(self, request.version, &request.transactional_id, commands).await;
+        let refused =
+            transactions::join(&self.coordinators, request.version, &request.transactional_id, commands)
+                .await;
         for (number, each) in checked.iter_mut().filter(|each| each.admitted.is_ok()).enumerate() {
             if let Some(&code) = refused.get(&number) {
                 each.admitted = Err(BatchRejection::new(
@@ -206,7 +208,7 @@ impl Broker {
     fn locate_staged(&self, id: PartitionId) -> Result<LocatedPartition, BatchRejection> {
         let image = self.local_shards.image.load();
         let class = image.partition(id).and_then(|partition| image.class_of(partition.shard));
-        match self.topic("", Uuid(id.topic.0)) {
+        match self.metadata.topic("", Uuid(id.topic.0)) {
             Ok(topic) if class == Some(StorageClass::Object) => locate_writable(self, &topic, id.index),
             _ => Err(BatchRejection::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, "")),
         }

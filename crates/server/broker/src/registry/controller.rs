@@ -14,7 +14,7 @@ use klamm_shard::ShardError;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    Broker,
+    RegistryService,
     cluster::calls::{GetRegistryRevision, Kind, RegistryDecision, SubmitToRegistry},
 };
 
@@ -65,7 +65,7 @@ async fn retry_until_timeout<T, F: Future<Output = Result<T, ControllerCallError
     })
 }
 
-impl Broker {
+impl RegistryService {
     /// Submits a registry command to the controller. On return, this broker's image has the change, or the state that caused its refusal.
     /// So do the images of the other brokers, unless they are lagging.
     pub(crate) async fn submit_to_registry(&self, command: Command) -> Result<Outcome, HostError> {
@@ -120,7 +120,7 @@ impl Broker {
         request: &C::Request,
     ) -> Result<C::Response, ControllerCallError> {
         let image = self.local_shards.image.load();
-        let controller = image.controller().filter(|id| *id != self.id());
+        let controller = image.controller().filter(|id| *id != self.config.id);
         let (Some(peers), Some(controller)) = (self.local_shards.peers(), controller) else {
             return Err(ControllerCallError::NoController);
         };
@@ -151,15 +151,15 @@ impl Broker {
         command: Command,
     ) -> Result<RegistryDecision, ControllerCallError> {
         let cluster = self.local_shards.cluster().map_err(|_| ControllerCallError::ControllerChanged)?;
-        let claim = match self.admit_registry_command(&command).await {
+        let claim = match self.limits.admit_registry_command(&command).await {
             Ok(claim) => claim,
-            Err(error) => return Ok(RegistryDecision::Refused(self.refuse_state(&error).1)),
+            Err(error) => return Ok(RegistryDecision::Refused(self.limits.refuse_state(&error).1)),
         };
         let reply = cluster.submit_one(klamm_cluster::Command::Registry(command)).await;
         drop(claim);
         Ok(match reply? {
             Reply::Registry { outcome, revision } => {
-                self.followers.await_propagation(cluster.durable()).await;
+                self.metadata.followers.await_propagation(cluster.durable()).await;
                 RegistryDecision::Applied { outcome, revision }
             }
             Reply::LevelTooLow(error) => RegistryDecision::Refused(error.to_string()),
@@ -172,7 +172,7 @@ impl Broker {
 
     /// Returns the registry's revision on the controller, after confirming that no newer controller can have acknowledged a higher one.
     async fn confirmed_registry_revision(&self) -> Result<u64, ControllerCallError> {
-        let proven = self.read_barrier.confirm_metadata_ownership(self).await;
+        let proven = self.metadata.read_barrier.confirm_metadata_ownership(&self.metadata).await;
         proven.map_err(ControllerCallError::Unproven)?;
         Ok(self.local_shards.image.load().registry().revision())
     }

@@ -8,7 +8,7 @@ use klamm_registry::names;
 use klamm_schema::{Schema, SchemaId};
 
 use super::acl_topic_of_subject;
-use crate::{Broker, Operation, Principal, Resource};
+use crate::{Operation, Principal, RegistryService, Resource};
 
 /// Returns whether a caller may read at least one of the given subjects.
 pub type SubjectReadCheck = Box<dyn Fn(&[String]) -> bool + Send + Sync>;
@@ -38,12 +38,7 @@ pub enum SchemaLookupError {
     Unavailable(String),
 }
 
-impl Broker {
-    /// Makes record filters take their schemas from `registry`. Only the first call has an effect.
-    pub fn set_external_registry(&self, registry: Arc<dyn ExternalRegistry>) {
-        let _ = self.external_registry.set(registry);
-    }
-
+impl RegistryService {
     /// Returns a check of whether a caller may read at least one of the given subjects, or None if the cluster has no ACLs. The check
     /// audits denials.
     pub fn subject_read_check(
@@ -51,21 +46,31 @@ impl Broker {
         principal: Principal,
         address: SocketAddr,
     ) -> Option<impl Fn(&[String]) -> bool + Send + Sync + use<>> {
-        if !self.authorizer.has_acls() {
+        if !self.access.authorizer.has_acls() {
             return None;
         }
-        let broker = Arc::clone(self);
+        let service = Arc::clone(self);
         Some(move |subjects: &[String]| {
             let Some((first, others)) = subjects.split_first() else {
                 // A schema without subjects may belong to anyone. Alter on the cluster lets a user change the ACLs anyway, so it reveals
                 // nothing more.
-                return broker.authorize(&principal, address, Operation::Alter, Resource::Cluster);
+                return service.access.authorize(&principal, address, Operation::Alter, Resource::Cluster);
             };
             let may_read = |subject: &String| {
-                broker.may(&principal, address.ip(), Operation::Describe, acl_resource_of_subject(subject))
+                service.access.may(
+                    &principal,
+                    address.ip(),
+                    Operation::Describe,
+                    acl_resource_of_subject(subject),
+                )
             };
             others.iter().any(may_read)
-                || broker.authorize(&principal, address, Operation::Describe, acl_resource_of_subject(first))
+                || service.access.authorize(
+                    &principal,
+                    address,
+                    Operation::Describe,
+                    acl_resource_of_subject(first),
+                )
         })
     }
 }

@@ -13,7 +13,7 @@ use klamm_registry_api::{Action, BODY_BYTES_MAX, Host, HostError, Request, Respo
 use tokio::sync::oneshot;
 
 use crate::{
-    Broker, Operation, Principal, Resource,
+    Operation, Principal, RegistryService, Resource,
     observability::{access_log::resource_name, audit},
     request::restoring,
 };
@@ -25,8 +25,8 @@ tokio::task_local! {
 
 /// A client of the schema registry. It has been authenticated, if the listener requires that.
 pub struct Caller {
-    /// The broker that serves the request.
-    pub broker: Arc<Broker>,
+    /// The registry of the broker that serves the request.
+    pub service: Arc<RegistryService>,
     /// The client's principal.
     pub principal: Principal,
     /// The client's network address.
@@ -66,10 +66,10 @@ impl Caller {
             Some(refusal) => refusal,
             None => {
                 let work = Box::pin(klamm_registry_api::respond(self, request));
-                self.broker.within_request_quota(&self.principal, &self.client, work).await
+                self.service.limits.within_request_quota(&self.principal, &self.client, work).await
             }
         };
-        self.broker.count_registry_response(response.status);
+        self.service.count_registry_response(response.status);
         response
     }
 
@@ -77,7 +77,7 @@ impl Caller {
         if request.body.len() > BODY_BYTES_MAX {
             return Some(Response::error(413, &format!("a request may have {BODY_BYTES_MAX} bytes at most")));
         }
-        let reason = restoring::unfinished_restore_message(&self.broker)?;
+        let reason = restoring::unfinished_restore_message(&self.service.requests)?;
         Some(Response::error(503, &reason))
     }
 }
@@ -105,21 +105,21 @@ fn required_permission(action: Action, subject: Option<&str>) -> Option<(Operati
 #[async_trait]
 impl Host for Caller {
     fn registry(&self) -> Registry {
-        self.broker.local_shards.image.load().registry().clone()
+        self.service.local_shards.image.load().registry().clone()
     }
 
     fn schemas(&self) -> &SchemaCache {
-        &self.broker.schemas
+        &self.service.schemas
     }
 
     async fn catch_up(&self) -> Result<(), HostError> {
-        self.broker.catch_up_with_registry().await
+        self.service.catch_up_with_registry().await
     }
 
     async fn submit(&self, command: Command) -> Result<Outcome, HostError> {
         // The task-local may be unset, because this trait can also be called outside the task that `respond` spawns.
         HAS_SUBMITTED.try_with(|has_submitted| has_submitted.set(true)).ok();
-        self.broker.submit_to_registry(command).await
+        self.service.submit_to_registry(command).await
     }
 
     async fn offload(&self, job: &mut (dyn FnMut() + Send)) {
@@ -130,7 +130,7 @@ impl Host for Caller {
 
     fn may(&self, action: Action, subject: Option<&str>) -> bool {
         required_permission(action, subject).is_none_or(|(operation, resource)| {
-            self.broker.may(&self.principal, self.address.ip(), operation, resource)
+            self.service.access.may(&self.principal, self.address.ip(), operation, resource)
         })
     }
 
@@ -139,26 +139,33 @@ impl Host for Caller {
             required_permission(action, subject).unwrap_or((Operation::Describe, Resource::Cluster));
         let on = resource_name(resource);
         let reason = format!("{} lacks the right {} on {on}", self.principal, operation.name());
-        self.broker.log_registry_denial(&self.principal, self.address, &reason, &on);
+        self.service.audit.log_registry_denial(&self.principal, self.address, &reason, &on);
         format!("{reason}; `klamm acl allow` grants it")
     }
 
     fn audit(&self, change: &str, subject: &str) {
-        audit::registry_changed(&self.broker, &self.principal, &self.client, self.address, change, subject);
+        audit::registry_changed(
+            &self.service.audit,
+            &self.principal,
+            &self.client,
+            self.address,
+            change,
+            subject,
+        );
     }
 
     fn check_strictness_supported(&self) -> Result<(), HostError> {
-        let level = self.broker.local_shards.image.load().format_level();
+        let level = self.service.local_shards.image.load().format_level();
         let required = level.require(FormatLevel::SCHEMA_STRICTNESS, "the setting validateNewSchemas");
         required.map_err(|error| HostError::Refused(error.to_string()))
     }
 
     fn now_ms(&self) -> i64 {
-        self.broker.env.clock.wall_ms()
+        self.service.env.clock.wall_ms()
     }
 
     fn cluster_id(&self) -> Option<String> {
-        self.broker.local_shards.image.load().id().map(|id| Uuid(id).to_string())
+        self.service.local_shards.image.load().id().map(|id| Uuid(id).to_string())
     }
 }
 

@@ -5,7 +5,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use crate::Broker;
+use crate::RegistryService;
 
 /// The HTTP status codes of final (not informational) responses.
 const FINAL_HTTP_STATUSES: Range<u16> = 200..600;
@@ -32,7 +32,7 @@ pub struct RegistryMetrics {
     pub responses: Vec<(u16, u64)>,
 }
 
-impl Broker {
+impl RegistryService {
     /// Returns the metrics of the schema registry.
     pub fn registry_metrics(&self) -> RegistryMetrics {
         let counts = self.local_shards.image.load().registry().counts();

@@ -5,6 +5,8 @@
 //! | request | Kafka's request header of version 1; the method and the target, each behind a length of four bytes; the body |
 //! | response | the correlation id; HTTP's status in two bytes; the body |
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use klamm_machine::PayloadReader;
 use klamm_registry_api::Request;
@@ -32,7 +34,12 @@ pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
 fn handle(caller: private_api::Caller, request: private_api::Request) -> Option<Response> {
     let client = ClientId::new(std::str::from_utf8(&request.client_id).ok()?).name;
     let request = parse_rest_request(request.body)?;
-    let caller = Caller { broker: caller.broker, principal: caller.principal, address: caller.peer, client };
+    let caller = Caller {
+        service: Arc::clone(&caller.broker.registry),
+        principal: caller.principal,
+        address: caller.peer,
+        client,
+    };
     Some(Box::pin(async move {
         let response = caller.respond(request).await;
         vec![Bytes::copy_from_slice(&response.status.to_be_bytes()), response.body]

@@ -2,6 +2,7 @@
 
 use std::{
     net::SocketAddr,
+    ops::Deref,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -18,7 +19,7 @@ use klamm_protocol::{
 
 use super::response_memory::{Recipient, ResponseReader};
 use crate::{
-    Broker, Principal,
+    Broker, Principal, RequestService, Session,
     auth::{
         authorizer::{Operation, Resource},
         sasl::Login,
@@ -62,9 +63,9 @@ pub(crate) enum NoResponse {
     Close(String),
 }
 
-/// An incoming request: its frame, its parsed header, and the state of its connection. Each handler receives one.
+/// An incoming request: its frame, its parsed header, and the state of its connection.
 pub(crate) struct Incoming {
-    pub(crate) broker: Arc<Broker>,
+    pub(crate) requests: Arc<RequestService>,
     pub(crate) principal: Principal,
     pub(crate) login: Arc<Login>,
     /// The listener and local address that the client connected to.
@@ -90,18 +91,52 @@ pub(crate) struct Incoming {
     pub(crate) is_proxied: bool,
 }
 
+/// A request, with the service that the table of APIs names for its handler.
+pub(crate) struct Routed<'a, S> {
+    pub(crate) service: &'a Arc<S>,
+    incoming: &'a Incoming,
+    broker: &'a Arc<Broker>,
+}
+
+impl<'a, S> Routed<'a, S> {
+    pub(super) fn new(service: &'a Arc<S>, incoming: &'a Incoming, broker: &'a Arc<Broker>) -> Self {
+        Self { service, incoming, broker }
+    }
+
+    /// Opens a session in which a handler can send requests on behalf of the client.
+    pub(crate) fn open_session(&self) -> Session {
+        let Endpoint { listener, local } = self.endpoint.clone();
+        Session::open(Arc::clone(self.broker), listener, local, self.peer)
+            .with_principal(self.principal.clone())
+    }
+}
+
+impl<S> Deref for Routed<'_, S> {
+    type Target = Incoming;
+
+    fn deref(&self) -> &Incoming {
+        self.incoming
+    }
+}
+
 impl Incoming {
     pub(crate) fn recipient(&self) -> Recipient<'_> {
-        Recipient::new(&self.broker, &self.principal, self.peer.ip(), &self.client.name, &self.reader)
-            .with_login(&self.login)
+        Recipient::new(
+            &self.requests.limits,
+            &self.principal,
+            self.peer.ip(),
+            &self.client.name,
+            &self.reader,
+        )
+        .with_login(&self.login)
     }
 
     /// Awaits an event that the client asked to wait for, such as new records or other group members. This time is excluded from the
     /// request's latency, so it does not make the request count as slow.
     pub(crate) async fn wait_for<T>(&self, event: impl Future<Output = T>) -> T {
-        let started = self.broker.env.clock.monotonic();
+        let started = self.requests.env.clock.monotonic();
         let output = event.await;
-        let waited = self.broker.env.clock.monotonic().saturating_sub(started);
+        let waited = self.requests.env.clock.monotonic().saturating_sub(started);
         self.waited_us.fetch_add(u64::try_from(waited.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
         output
     }
@@ -113,7 +148,7 @@ impl Incoming {
 
     /// Creates the budget that limits the decompression of the request's batches.
     pub(crate) fn budget(&self) -> DecompressionBudget {
-        self.extra_memory.budget(self.broker.config.request_bytes_max)
+        self.extra_memory.budget(self.requests.config.request_bytes_max)
     }
 
     pub(crate) fn skip_header(&self, decoder: &mut Decoder<'_>) -> Result<(), DecodeError> {
@@ -157,16 +192,16 @@ impl Incoming {
         };
         if id == Uuid::ZERO {
             may(name)?;
-            return self.broker.topic(name, id);
+            return self.requests.metadata.topic(name, id);
         }
-        let topic = self.broker.topic(name, id)?;
+        let topic = self.requests.metadata.topic(name, id)?;
         may(topic.name.as_str()).map(|()| topic)
     }
 
     /// Returns true if this Metadata request names a missing topic, and both the request and the broker allow auto-creation.
     pub(crate) fn auto_creates_topics(&self) -> bool {
         let mut decoder = Decoder::new(&self.frame);
-        let broker = &self.broker;
+        let service = &self.requests;
         let request = self.skip_header(&mut decoder);
         let request = request.and_then(|()| MetadataRequest::decode(&mut decoder, self.version));
         let Ok(MetadataRequest { topics: Some(topics), allow_auto_topic_creation: true, .. }) = request
@@ -174,14 +209,15 @@ impl Incoming {
             return false;
         };
         let is_new = |topic: &MetadataRequestTopic<'_>| {
-            topic.name.as_deref().is_some_and(|name| broker.topic(name, Uuid::ZERO).is_err())
+            topic.name.as_deref().is_some_and(|name| service.metadata.topic(name, Uuid::ZERO).is_err())
         };
-        broker.tunables().auto_create_topics && topics.iter().any(is_new)
+        service.configs.tunables().auto_create_topics && topics.iter().any(is_new)
     }
 
     /// Returns true if the principal may create a topic with this name.
     pub(crate) fn may_create(&self, name: &str) -> bool {
-        self.may(Operation::Create, Resource::Cluster) && !self.broker.is_audit_topic(Resource::Topic(name))
+        self.may(Operation::Create, Resource::Cluster)
+            && !self.requests.access.is_audit_topic(Resource::Topic(name))
             || self.authorize(Operation::Create, Resource::Topic(name))
     }
 
@@ -191,14 +227,14 @@ impl Incoming {
         if !is_allowed {
             let request = Some((&*self.client.name, self.api));
             let requester = DeniedCaller { principal: &self.principal, address: self.peer, request };
-            self.broker.log_denial(&requester, operation, resource);
+            self.requests.audit.log_denial(&requester, operation, resource);
         }
         is_allowed
     }
 
     /// Checks a permission without auditing a denial. Use it to filter a listing, or where another permission would also suffice.
     pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.broker.may(&self.principal, self.peer.ip(), operation, resource)
+        self.requests.access.may(&self.principal, self.peer.ip(), operation, resource)
     }
 
     /// Returns the `authorized_operations` bit field of a response, with one bit for each operation that the principal may perform on the

@@ -3,6 +3,7 @@
 use std::{
     future::poll_fn,
     pin::{Pin, pin},
+    sync::Arc,
 };
 
 use klamm_protocol::{
@@ -10,18 +11,21 @@ use klamm_protocol::{
 };
 
 use crate::{
-    handlers,
+    Broker, handlers,
     request::apis::with_apis,
     request::{
-        context::{CompletedRequest, Incoming, NoResponse, ResponseAction},
+        context::{CompletedRequest, Incoming, NoResponse, ResponseAction, Routed},
         throttling::RequestTimeMeter,
     },
 };
 
 macro_rules! dispatch {
-    ($($name:ident = $handler:ident, $request:ident, overlaps: $overlaps:literal;)*) => {
+    ($($name:ident = $handler:ident, $request:ident, $service:ident, overlaps: $overlaps:literal;)*) => {
         /// Decodes a request, runs its handler, and encodes the response. The request's API and version must be served.
-        pub(crate) fn dispatch(incoming: &Incoming) -> Pin<Box<dyn Future<Output = CompletedRequest> + Send + '_>> {
+        pub(crate) fn dispatch<'a>(
+            broker: &'a Arc<Broker>,
+            incoming: &'a Incoming,
+        ) -> Pin<Box<dyn Future<Output = CompletedRequest> + Send + 'a>> {
             match incoming.api {
                 $(ApiKey::$name => Box::pin(async move {
                     let (mut decoder, mut meter) = (Decoder::new(&incoming.frame), RequestTimeMeter::of(incoming));
@@ -31,7 +35,8 @@ macro_rules! dispatch {
                         Ok(request) => request,
                         Err(error) => return refuse_undecodable(incoming, &error),
                     };
-                    let mut handling = pin!(handlers::$handler::handle(incoming, request));
+                    let routed = Routed::new(&broker.$service, incoming, broker);
+                    let mut handling = pin!(handlers::$handler::handle(&routed, request));
                     match poll_fn(|cx| meter.time(|| handling.as_mut().poll(cx))).await {
                         Ok(mut response) => {
                             meter.charge();

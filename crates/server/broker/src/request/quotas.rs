@@ -12,7 +12,7 @@ use klamm_env::Clock;
 use klamm_security::Quota;
 use parking_lot::Mutex;
 
-use crate::Broker;
+use crate::LimitService;
 
 /// The burst allowance: an idle client may use this much time's worth of its quota at once (Kafka's `quota.window.num` and
 /// `quota.window.size.seconds`).
@@ -117,7 +117,7 @@ pub(crate) fn canonical_ip_address(address: &str) -> Option<String> {
     Some(address.parse::<IpAddr>().ok()?.to_canonical().to_string())
 }
 
-impl Broker {
+impl LimitService {
     /// Returns true if the connection rate quota allows `address` one more connection now, and charges it (KIP-612).
     pub fn may_connect(&self, address: IpAddr) -> bool {
         let image = self.local_shards.image.load();

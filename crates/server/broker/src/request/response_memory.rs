@@ -19,7 +19,7 @@ use klamm_env::{Backoff, Clock};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::{Broker, Principal, auth::sasl::Login};
+use crate::{LimitService, Principal, auth::sasl::Login};
 
 /// A response up to this size fits into a socket's buffer, and is not counted.
 const UNCOUNTED_RESPONSE_BYTES_MAX: usize = 16 << 10;
@@ -68,7 +68,7 @@ pub struct ResponseReader {
 /// The client that a response is for.
 #[derive(Clone, Copy)]
 pub struct Recipient<'a> {
-    broker: &'a Broker,
+    service: &'a LimitService,
     principal: &'a Principal,
     address: IpAddr,
     client: &'a str,
@@ -202,13 +202,13 @@ impl ResponseReader {
 impl<'a> Recipient<'a> {
     /// Describes the client on a connection that awaits [`ResponseReader::evicted`].
     pub fn new(
-        broker: &'a Broker,
+        service: &'a LimitService,
         principal: &'a Principal,
         address: IpAddr,
         client: &'a str,
         reader: &'a Arc<ResponseReader>,
     ) -> Self {
-        Self { broker, principal, address, client, reader, login: None }
+        Self { service, principal, address, client, reader, login: None }
     }
 
     /// Names the Kafka connection, which an eviction closes.
@@ -219,7 +219,7 @@ impl<'a> Recipient<'a> {
     /// Creates a lease that holds no bytes yet.
     pub(crate) fn lease(self) -> ResponseLease {
         ResponseLease {
-            memory: Arc::clone(&self.broker.response_memory),
+            memory: Arc::clone(&self.service.response_memory),
             bytes: 0,
             refused_bytes: 0,
             holder: None,
@@ -239,7 +239,7 @@ impl<'a> Recipient<'a> {
 
     /// Returns the free bytes in the part of the memory where this client gets responses of any size, or None if that part is full.
     fn free_bytes(self) -> Option<usize> {
-        let memory = &self.broker.response_memory;
+        let memory = &self.service.response_memory;
         // The user, its address and its client id each get an eighth while they hold nothing.
         let mut holding = 0;
         if memory.has_holders.load(Relaxed) {
@@ -252,7 +252,7 @@ impl<'a> Recipient<'a> {
 
     /// Returns the size of a response that fits even if the client's part is full. Slow readers thus hold up only responses as large as theirs.
     fn small_bytes_max(self) -> usize {
-        let (used, limit) = self.broker.response_memory.usage();
+        let (used, limit) = self.service.response_memory.usage();
         UNCOUNTED_RESPONSE_BYTES_MAX.max((limit / 8 * 7).saturating_sub(used) / 8)
     }
 
@@ -278,7 +278,7 @@ impl<'a> Recipient<'a> {
 
     /// Closes one connection that has held memory for too long, if there is one.
     pub(crate) fn evict_slow_reader(self) {
-        let (memory, broker) = (&self.broker.response_memory, self.broker);
+        let (memory, service) = (&self.service.response_memory, self.service);
         let now = memory.clock.monotonic();
         let mut holders = memory.holders.lock();
         let mut overdue = holders.by_id.values_mut().take_while(|holder| now >= holder.since + HOLD_TIME_MAX);
@@ -289,14 +289,14 @@ impl<'a> Recipient<'a> {
         let Some((reader, login, address)) = evicted else { return };
         match login {
             Some(login) => {
-                broker
+                service
                     .local_shards
                     .connections()
                     .close_if(EVICTION_MESSAGE, |other| std::ptr::eq(other, &raw const *login));
             }
             None => reader.evicted.notify_one(),
         }
-        if broker.limit_log_limit.allows(now) {
+        if service.limit_log_limit.allows(now) {
             tracing::warn!(why = EVICTION_MESSAGE, %address, "connection closed");
         }
     }

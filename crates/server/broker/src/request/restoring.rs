@@ -3,7 +3,7 @@
 
 use klamm_protocol::ApiKey;
 
-use crate::{Broker, request::context::Incoming};
+use crate::{RequestService, request::context::Incoming};
 
 /// The APIs that administrators need during a restore. None of them reads records or changes topics or groups.
 const ALLOWED_DURING_RESTORE: [ApiKey; 15] = [
@@ -26,14 +26,14 @@ const ALLOWED_DURING_RESTORE: [ApiKey; 15] = [
 
 /// Returns the reason to refuse this request during a restore, or None if it may be served.
 pub(crate) fn refusal(incoming: &Incoming) -> Option<String> {
-    let reason = unfinished_restore_message(&incoming.broker)?;
+    let reason = unfinished_restore_message(&incoming.requests)?;
     let creates_topics = incoming.api == ApiKey::Metadata && incoming.auto_creates_topics();
     (creates_topics || !ALLOWED_DURING_RESTORE.contains(&incoming.api)).then_some(reason)
 }
 
 /// Returns a message that names the backup whose restore is unfinished, or None if there is no such restore.
-pub(crate) fn unfinished_restore_message(broker: &Broker) -> Option<String> {
-    let image = broker.local_shards.image.load();
+pub(crate) fn unfinished_restore_message(service: &RequestService) -> Option<String> {
+    let image = service.local_shards.image.load();
     let backup = image.restoring_backup()?;
     Some(format!("the restore of backup {backup} is unfinished; if `klamm restore` has ended, run it again"))
 }

@@ -108,7 +108,7 @@ const APIS_NEEDING_FRESH_STATE: [ApiKey; 4] = [
 
 /// Returns the client for calls to peers if this request must be forwarded to the controller, and None if this broker handles it.
 fn peer_client_if_forwarded(incoming: &Incoming) -> Option<PeerClient> {
-    let local_shards = &incoming.broker.local_shards;
+    let local_shards = &incoming.requests.local_shards;
     let is_for_controller = CONTROLLER_APIS.contains(&incoming.api)
         || (incoming.api == ApiKey::Metadata && incoming.auto_creates_topics());
     let is_for_controller = is_for_controller
@@ -119,7 +119,7 @@ fn peer_client_if_forwarded(incoming: &Incoming) -> Option<PeerClient> {
 
 async fn forward(incoming: &Incoming, peers: &PeerClient) -> Result<ResponseAction, PeerError> {
     // A request that is lost at a hung controller could not be sent to its successor, because it may have been executed.
-    if incoming.broker.local_shards.responsive_controller().is_none() {
+    if incoming.requests.local_shards.responsive_controller().is_none() {
         return Err(PeerError::NotSent(Unreachable::NoController));
     }
     let request = ForwardedRequest {
@@ -129,13 +129,13 @@ async fn forward(incoming: &Incoming, peers: &PeerClient) -> Result<ResponseActi
         peer: incoming.peer,
         frame: incoming.frame.clone(),
     };
-    peers.forward_to_controller(&incoming.broker.local_shards.image.load(), &request).await
+    peers.forward_to_controller(&incoming.requests.local_shards.image.load(), &request).await
 }
 
 /// Forwards the request if it is for the controller, and retries while no controller accepts it. Returns None if this broker must handle
 /// the request.
 async fn forward_if_needed(incoming: &Incoming) -> Option<CompletedRequest> {
-    let clock = &incoming.broker.env.clock;
+    let clock = &incoming.requests.env.clock;
     let (mut deadline, mut failures) = (None, 0);
     loop {
         let peers = peer_client_if_forwarded(incoming)?;
@@ -181,13 +181,13 @@ fn not_owner_error(api: ApiKey) -> ErrorCode {
 }
 
 async fn confirm_freshness(incoming: &Incoming) -> Result<(), ShardError> {
-    let broker = &incoming.broker;
     let is_for_controller = CONTROLLER_APIS.contains(&incoming.api) && !planted(Bug::AnswerOldTopics);
-    if is_for_controller && broker.local_shards.is_cut_off() {
+    if is_for_controller && incoming.requests.local_shards.is_cut_off() {
         return Err(ShardError::NotServing);
     }
     if is_for_controller || APIS_NEEDING_FRESH_STATE.contains(&incoming.api) {
-        broker.read_barrier.confirm_shard_ownership(broker).await
+        let metadata = &incoming.requests.metadata;
+        metadata.read_barrier.confirm_shard_ownership(metadata).await
     } else {
         Ok(())
     }
@@ -201,7 +201,7 @@ fn request_span(incoming: &Incoming) -> Span {
 
 /// Returns whether a broker with stale metadata should close the connection. These APIs have no error that sends a client elsewhere.
 fn must_turn_away(incoming: &Incoming) -> bool {
-    let shards = &incoming.broker.local_shards;
+    let shards = &incoming.requests.local_shards;
     let is_affected = match incoming.api {
         ApiKey::Metadata | ApiKey::FindCoordinator => true,
         // A client that gets this far spends its retries here. But no other broker can serve a single replica.
@@ -212,7 +212,7 @@ fn must_turn_away(incoming: &Incoming) -> bool {
 }
 
 /// Forwards the request to the controller, or handles it with state that is known to be current.
-async fn route_request(incoming: &Incoming) -> CompletedRequest {
+async fn route_request(broker: &Arc<Broker>, incoming: &Incoming) -> CompletedRequest {
     if must_turn_away(incoming) {
         let action = ResponseAction::Close(STALE_METADATA_MESSAGE.to_owned());
         return CompletedRequest { action, error: ErrorCode::BROKER_NOT_AVAILABLE };
@@ -221,15 +221,15 @@ async fn route_request(incoming: &Incoming) -> CompletedRequest {
         return forwarded;
     }
     match confirm_freshness(incoming).await {
-        Ok(()) => dispatch::dispatch(incoming).await,
+        Ok(()) => dispatch::dispatch(broker, incoming).await,
         Err(error) => fail_request(incoming, not_owner_error(incoming.api), &error),
     }
 }
 
 /// Routes a request. If a large response to a read does not fit into the memory for responses, it is built again once it does.
-async fn route_within_memory(incoming: &Incoming) -> CompletedRequest {
+async fn route_within_memory(broker: &Arc<Broker>, incoming: &Incoming) -> CompletedRequest {
     loop {
-        let completed = route_request(incoming).await;
+        let completed = route_request(broker, incoming).await;
         let ResponseAction::Frame(frame) = &completed.action else { return completed };
         let bytes = frame_bytes(frame);
         if incoming.recipient().has_room(bytes) || !is_repeatable(incoming.api) {
@@ -248,18 +248,17 @@ fn is_repeatable(api: ApiKey) -> bool {
 }
 
 /// Routes a request about delegation tokens. Only the client's own broker knows how the client logged in.
-async fn route_token_request(incoming: &Incoming) -> CompletedRequest {
+async fn route_token_request(broker: &Arc<Broker>, incoming: &Incoming) -> CompletedRequest {
     let routed = async {
         delegation_tokens::check_login(incoming)?;
-        let completed = route_request(incoming).await;
+        let completed = route_request(broker, incoming).await;
         // The user may have been deleted just before the token was stored, and must not learn its password.
         delegation_tokens::check_login(incoming).map(|()| completed)
     };
     routed.await.unwrap_or_else(|code| fail_request(incoming, code, &code))
 }
 
-async fn handle_request(incoming: &Incoming) -> ResponseAction {
-    let broker = &incoming.broker;
+async fn handle_request(broker: &Arc<Broker>, incoming: &Incoming) -> ResponseAction {
     let wait = incoming.throttle_delay();
     if !wait.is_zero() {
         tokio::time::sleep(wait).await;
@@ -269,16 +268,16 @@ async fn handle_request(incoming: &Incoming) -> ResponseAction {
         CompletedRequest { action: ResponseAction::Close(reason), error: ErrorCode::BROKER_NOT_AVAILABLE }
     } else if matches!(incoming.api, ApiKey::Produce | ApiKey::Fetch) {
         // These need no routing, whose large future would be copied for each request.
-        dispatch::dispatch(incoming).await
+        dispatch::dispatch(broker, incoming).await
     } else if delegation_tokens::APIS.contains(&incoming.api) {
-        Box::pin(route_token_request(incoming)).await
+        Box::pin(route_token_request(broker, incoming)).await
     } else {
-        Box::pin(route_within_memory(incoming)).await
+        Box::pin(route_within_memory(broker, incoming)).await
     };
     if let ResponseAction::Frame(frame) = &mut completed.action {
         incoming.recipient().charge(frame);
     }
-    broker.request_log.log_completed(incoming, started, &completed);
+    broker.requests.request_log.log_completed(incoming, started, &completed);
     if completed.error != ErrorCode::NONE {
         Span::current().record("otel.status_code", "ERROR").record("error", completed.error.name());
     }
@@ -311,7 +310,7 @@ impl Session {
     /// Opens the session of a new connection to `listener`. `local` is the address by which the client reached the broker.
     pub fn open(broker: Arc<Broker>, listener: Arc<Listener>, local: SocketAddr, peer: SocketAddr) -> Self {
         Self {
-            login: Arc::new(Login::new(listener.has_sasl, broker.last_revocation())),
+            login: Arc::new(Login::new(listener.has_sasl, broker.access.last_revocation())),
             broker,
             endpoint: Endpoint { listener, local },
             peer,
@@ -332,7 +331,7 @@ impl Session {
     /// Turns this into the session of a proxied client, which another broker or interface has already authenticated as `principal`.
     pub(crate) fn with_principal(self, principal: Principal) -> Self {
         Self {
-            login: Arc::new(Login::authenticated(principal, self.broker.last_revocation())),
+            login: Arc::new(Login::authenticated(principal, self.broker.access.last_revocation())),
             is_proxied: true,
             ..self
         }
@@ -346,17 +345,19 @@ impl Session {
         let Some(name) = self.endpoint.listener.principal_mapper.name(subject) else {
             let reason =
                 format!("no rule of ssl.principal.mapping.rules applies to '{subject}'; add one, or DEFAULT");
-            self.broker.log_failed_login(Some(subject), self.peer, &reason);
+            self.broker.audit.log_failed_login(Some(subject), self.peer, &reason);
             return self.login.reject_certificate();
         };
-        if name.is_empty() && self.broker.empty_name_log_limit.allows(self.broker.env.clock.monotonic()) {
+        if name.is_empty()
+            && self.broker.access.empty_name_log_limit.allows(self.broker.env.clock.monotonic())
+        {
             tracing::warn!(
                 subject,
                 "all certificates that map to an empty name are one user; check the subject and ssl.principal.mapping.rules"
             );
         }
         let principal = Principal::user(&name);
-        self.broker.log_login(&principal, self.peer, "certificate");
+        self.broker.audit.log_login(&principal, self.peer, "certificate");
         self.login.accept_certificate(principal);
     }
 
@@ -415,14 +416,17 @@ impl Session {
             Ok((served, incoming)) => {
                 // With one commit in each bundle, asynchronous commits would pile up in front of the member's heartbeats.
                 let shares_bundle =
-                    served.key == ApiKey::OffsetCommit && !self.broker.put_interval().is_zero();
+                    served.key == ApiKey::OffsetCommit && !self.broker.process.put_interval().is_zero();
                 ((served.overlaps || shares_bundle) && self.throttle_remaining().is_zero(), Ok(incoming))
             }
             Err(action) => (false, Err(action)),
         };
+        let broker = Arc::clone(&self.broker);
         let handling = async move {
             match parsed {
-                Ok(ref incoming) => handle_request(incoming).instrument(request_span(incoming)).await,
+                Ok(ref incoming) => {
+                    handle_request(&broker, incoming).instrument(request_span(incoming)).await
+                }
                 Err(action) => action,
             }
         };
@@ -450,7 +454,7 @@ impl Session {
         let (broker, login) = (Arc::clone(&self.broker), Arc::clone(&self.login));
         let (listener, peer) = (Arc::clone(&self.endpoint.listener), self.peer);
         Box::pin(async move {
-            match login.step(&broker, &listener, peer, &token).await {
+            match login.step(&broker.access, &listener, peer, &token).await {
                 Ok(SaslStep { token: None, .. }) => ResponseAction::Nothing,
                 Ok(SaslStep { token: Some(token), .. }) => {
                     let length = (token.len() as u32).to_be_bytes();
@@ -490,7 +494,7 @@ impl Session {
             return Err(self.refuse(format!("{api} came before the client logged in")));
         }
         let incoming = Incoming {
-            broker: Arc::clone(&self.broker),
+            requests: Arc::clone(&self.broker.requests),
             principal: principal.unwrap_or_else(Principal::anonymous),
             login: Arc::clone(&self.login),
             endpoint: self.endpoint.clone(),
@@ -524,13 +528,13 @@ impl Session {
             // Backups and the other commands have calls that must reach the real leader.
             None if is_klamm_client(&client) => None,
             None => broker
-                .zone_map
-                .get()
+                .process
+                .zone_map()
                 .and_then(|map| map.zone_of(&self.endpoint.listener.name, self.peer.ip())),
         };
         let unknown = client.zone.as_deref().filter(|zone| !racks().any(|rack| rack == *zone));
         if let Some(zone) = unknown
-            && broker.unknown_zone_log_limit.allows(broker.env.clock.monotonic())
+            && broker.zones.unknown_zone_log_limit.allows(broker.env.clock.monotonic())
         {
             let zone = &zone[..zone.floor_char_boundary(LOGGED_ZONE_BYTES_MAX)];
             tracing::warn!(zone, address = %self.peer, "a client's zone is no broker's rack; its records can cross zones");
@@ -543,7 +547,7 @@ impl Session {
 
     /// Logs a request that is rejected before it reaches a handler, and returns the action that closes the connection.
     fn refuse(&self, reason: String) -> ResponseAction {
-        self.broker.request_log.log_rejected_before_handler(
+        self.broker.requests.request_log.log_rejected_before_handler(
             self.broker.env.clock.monotonic(),
             &reason,
             &self.client.name,

@@ -13,7 +13,7 @@ use klamm_protocol::{ApiKey, ErrorCode};
 use klamm_security::Quota;
 
 use crate::{
-    Broker, Principal,
+    LimitService, LocalShards, Principal,
     cluster::topics::TopicError,
     iceberg::EXPORT_CLIENT_ID,
     request::{
@@ -48,7 +48,7 @@ impl<'a> RequestTimeMeter<'a> {
 
     /// Runs `work`, and adds its duration to the request's processing time.
     pub(crate) fn time<T>(&mut self, work: impl FnOnce() -> T) -> T {
-        let clock = &self.incoming.broker.env.clock;
+        let clock = &self.incoming.requests.env.clock;
         let started = self.busy.map(|_| clock.monotonic());
         let output = work();
         if let Some((busy, started)) = self.busy.as_mut().zip(started) {
@@ -72,8 +72,13 @@ impl Drop for RequestTimeMeter<'_> {
 }
 
 /// Returns the account key and the rate of the quota that applies to this user and client id, or None if there is none.
-fn account(broker: &Broker, quota: Quota, principal: &Principal, client: &str) -> Option<(AccountKey, f64)> {
-    let image = broker.local_shards.image.load();
+fn account(
+    shards: &LocalShards,
+    quota: Quota,
+    principal: &Principal,
+    client: &str,
+) -> Option<(AccountKey, f64)> {
+    let image = shards.image.load();
     if image.quotas().is_empty() || client == EXPORT_CLIENT_ID && *principal == Principal::program() {
         return None;
     }
@@ -84,7 +89,7 @@ fn account(broker: &Broker, quota: Quota, principal: &Principal, client: &str) -
     Some((key, found.rate.get()))
 }
 
-impl Broker {
+impl LimitService {
     /// Runs `work` and charges it to the request quota, for protocols whose responses have no throttle time. If the client is in debt, the
     /// work is delayed first. Each poll is charged, so a canceled request pays too.
     pub async fn within_request_quota<F: Future>(
@@ -93,7 +98,7 @@ impl Broker {
         client: &str,
         mut work: Pin<Box<F>>,
     ) -> F::Output {
-        let Some((key, rate)) = account(self, Quota::Requests, principal, client) else {
+        let Some((key, rate)) = account(&self.local_shards, Quota::Requests, principal, client) else {
             return work.await;
         };
         let clock = &self.env.clock;
@@ -139,7 +144,7 @@ impl Incoming {
 
     /// Returns the part of the connection's remaining throttle time that applies to this request's API.
     fn remaining_throttle(&self) -> Duration {
-        let remaining = self.muted.remaining(&*self.broker.env.clock);
+        let remaining = self.muted.remaining(&*self.requests.env.clock);
         match self.api {
             ApiKey::ShareFetch | ApiKey::ShareAcknowledge => remaining.min(self.brief_throttle_max()),
             _ => remaining,
@@ -187,14 +192,14 @@ impl Incoming {
     /// overdrawn. Otherwise the caller must call [`Self::settle_fetch_quota`] after the acquisition.
     pub(crate) fn try_reserve_fetch_quota(&self, bytes: usize, pause: &MutedUntil) -> bool {
         let charged = self.charge_unless_overdrawn(bytes, pause);
-        charged.inspect_err(|wait| pause.extend(self.broker.env.clock.monotonic() + *wait)).is_ok()
+        charged.inspect_err(|wait| pause.extend(self.requests.env.clock.monotonic() + *wait)).is_ok()
     }
 
     /// Refunds the reserved bytes that a share session did not acquire, and pauses the session if the client is still in debt.
     pub(crate) fn settle_fetch_quota(&self, unused_bytes: usize, pause: &MutedUntil) {
         let Some((key, rate)) = self.account(Quota::Fetch) else { return };
-        let now = self.broker.env.clock.monotonic();
-        let wait = self.broker.accounts.refund(key, unused_bytes as f64, rate, now);
+        let now = self.requests.env.clock.monotonic();
+        let wait = self.requests.limits.accounts.refund(key, unused_bytes as f64, rate, now);
         if !wait.is_zero() {
             pause.extend(now + wait);
         }
@@ -202,18 +207,18 @@ impl Incoming {
 
     /// Returns how long a share session must still wait before it acquires records. Deleting the quota ends the pause.
     pub(crate) fn remaining_fetch_pause(&self, pause: &MutedUntil) -> Duration {
-        let remaining = pause.remaining(&*self.broker.env.clock);
+        let remaining = pause.remaining(&*self.requests.env.clock);
         if remaining.is_zero() || self.has_quota(Quota::Fetch) { remaining } else { Duration::ZERO }
     }
 
     /// Charges `bytes` to the fetch quota, or returns an error if it is overdrawn. Both results hold the time to wait.
     fn charge_unless_overdrawn(&self, bytes: usize, throttled: &MutedUntil) -> Result<Duration, Duration> {
         let Some((key, rate)) = self.account(Quota::Fetch) else { return Ok(Duration::ZERO) };
-        let now = self.broker.env.clock.monotonic();
+        let now = self.requests.env.clock.monotonic();
         // Consumers that share a quota wake at the same time. Without this allowance, the fastest would starve the others.
         let debt_max =
             if throttled.has_waited(now) { THROTTLE_TIME_MAX - BURST_ALLOWANCE } else { Duration::ZERO };
-        self.broker.accounts.try_charge(key, bytes as f64, rate, now, debt_max)
+        self.requests.limits.accounts.try_charge(key, bytes as f64, rate, now, debt_max)
     }
 
     /// Refuses to create or delete partitions while the client's mutation quota is overdrawn (KIP-599).
@@ -249,18 +254,18 @@ impl Incoming {
     /// Adds `amount` to the client's quota account, and returns how long it takes to pay off the debt.
     fn record_quota_usage(&self, quota: Quota, amount: f64) -> Duration {
         let Some((key, rate)) = self.account(quota) else { return Duration::ZERO };
-        self.broker.accounts.charge(key, amount, rate, self.broker.env.clock.monotonic())
+        self.requests.limits.accounts.charge(key, amount, rate, self.requests.env.clock.monotonic())
     }
 
     /// Returns the account key and the rate of the client's quota, or None if it has none.
     fn account(&self, quota: Quota) -> Option<(AccountKey, f64)> {
-        account(&self.broker, quota, &self.principal, &self.client.name)
+        account(&self.requests.local_shards, quota, &self.principal, &self.client.name)
     }
 
     /// Delays the connection's next requests until `wait` has passed.
     fn mute(&self, wait: Duration) {
         if !wait.is_zero() {
-            self.muted.extend(self.broker.env.clock.monotonic() + wait);
+            self.muted.extend(self.requests.env.clock.monotonic() + wait);
         }
     }
 }

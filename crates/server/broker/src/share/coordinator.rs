@@ -11,7 +11,7 @@ use klamm_shard::ShardError;
 use tokio::time::timeout;
 
 use crate::{
-    Broker,
+    ShareService,
     cluster::calls::{DeliverShares, GetLogRanges},
     groups::coordinators::submit_group_command,
 };
@@ -35,7 +35,7 @@ pub(super) enum DeliveryError {
     NoSpace,
 }
 
-impl Broker {
+impl ShareService {
     /// Sends a delivery to the group's coordinator, which may be this broker, and returns its reply for each partition.
     pub(super) async fn send_share_delivery(
         &self,
@@ -43,8 +43,8 @@ impl Broker {
     ) -> Result<Vec<Delivered>, DeliveryError> {
         let shard = self.local_shards.shard_of_group(delivery.group.as_str());
         let coordinator =
-            shard.and_then(|shard| self.coordinator(shard)).ok_or(DeliveryError::NoCoordinator)?;
-        let Some(peers) = self.local_shards.peers().filter(|_| coordinator != self.id()) else {
+            shard.and_then(|shard| self.metadata.coordinator(shard)).ok_or(DeliveryError::NoCoordinator)?;
+        let Some(peers) = self.local_shards.peers().filter(|_| coordinator != self.config.id) else {
             return self.apply_share_delivery_locally(delivery).await;
         };
         let image = self.local_shards.image.load();
@@ -60,8 +60,10 @@ impl Broker {
         &self,
         delivery: DeliveryRequest,
     ) -> Result<Vec<Delivered>, DeliveryError> {
-        let groups =
-            self.coordinator_shard(delivery.group.as_str()).map_err(|_| DeliveryError::NoCoordinator)?;
+        let groups = self
+            .coordinators
+            .coordinator_shard(delivery.group.as_str())
+            .map_err(|_| DeliveryError::NoCoordinator)?;
         let command = Command { epoch: None, request: Request::Deliver(Box::new(delivery)) };
         match timeout(CALL_TIMEOUT, submit_group_command(&groups.shard, command))
             .await
@@ -88,11 +90,11 @@ impl Broker {
             let shard = image.partition(*id).map(|partition| partition.shard);
             let leader =
                 shard.filter(|shard| !self.local_shards.serves(*shard)).and_then(|shard| image.owner(shard));
-            by_leader.entry(leader.map_or(self.id(), |(leader, _)| leader)).or_default().push(*id);
+            by_leader.entry(leader.map_or(self.config.id, |(leader, _)| leader)).or_default().push(*id);
         }
         let image = &image;
         let calls = by_leader.into_iter().map(|(leader, ids)| async move {
-            let Some(peers) = self.local_shards.peers().filter(|_| leader != self.id()) else {
+            let Some(peers) = self.local_shards.peers().filter(|_| leader != self.config.id) else {
                 return self.local_log_ranges(ids);
             };
             let response =

@@ -21,7 +21,7 @@ use klamm_shard::{ReadError, ReadLimits};
 
 use super::{cursor::ShareCursor, leading::LeaderPartition};
 use crate::{
-    Broker, LogConfig, Operation,
+    LogConfig, Operation, ShareService,
     cluster::calls::CopyDeadLetters,
     config::share_settings::DeadLetterTopic,
     fetch::batches::{StoredBatch, batches},
@@ -37,7 +37,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Spawns a task that copies a partition's dead letters, unless there are none or such a task is already running.
 pub(super) fn spawn_copy_task(
-    broker: &Arc<Broker>,
+    service: &Arc<ShareService>,
     group: &GroupId,
     id: PartitionId,
     cursor: &Arc<ShareCursor>,
@@ -45,20 +45,20 @@ pub(super) fn spawn_copy_task(
     if cursor.dead_letters().is_empty() || cursor.is_archiving.swap(true, Ordering::AcqRel) {
         return;
     }
-    let (broker, group, cursor) = (Arc::clone(broker), group.clone(), Arc::clone(cursor));
+    let (service, group, cursor) = (Arc::clone(service), group.clone(), Arc::clone(cursor));
     tokio::spawn(async move {
-        if request_copy_by_owner(&broker, &group, id).await {
+        if request_copy_by_owner(&service, &group, id).await {
             return cursor.is_archiving.store(false, Ordering::Release);
         }
         let mut result = Ok(());
         while result.is_ok() && !cursor.dead_letters().is_empty() {
-            result = copy_and_archive_batch(&broker, &group, id, &cursor).await;
+            result = copy_and_archive_batch(&service, &group, id, &cursor).await;
         }
         cursor.is_archiving.store(false, Ordering::Release);
         match result {
             // More dead letters may have arrived since the loop's last check.
-            Ok(()) => spawn_copy_task(&broker, &group, id, &cursor),
-            Err(error) if broker.share_sessions.log_limit.allows(broker.env.clock.monotonic()) => {
+            Ok(()) => spawn_copy_task(&service, &group, id, &cursor),
+            Err(error) if service.share_sessions.log_limit.allows(service.env.clock.monotonic()) => {
                 tracing::warn!(%group, error = error.text(), "dead letters wait for the group's next fetch");
             }
             Err(_) => {}
@@ -68,16 +68,17 @@ pub(super) fn spawn_copy_task(
 
 /// Copies one batch of dead letters, then reports their offsets to the coordinator as archived.
 async fn copy_and_archive_batch(
-    broker: &Arc<Broker>,
+    service: &Arc<ShareService>,
     group: &GroupId,
     id: PartitionId,
     cursor: &ShareCursor,
 ) -> Result<(), ErrorCode> {
-    let (leading, settings) = (broker.leader_partition(id, false)?, broker.share_settings(group.as_str()));
+    let (leading, settings) =
+        (service.leader_partition(id, false)?, service.configs.share_settings(group.as_str()));
     let mut archived = cursor.copied.lock().clone();
     if archived.is_empty() {
         archived = copy_or_drop(
-            broker,
+            service,
             (group, &leading),
             &cursor.dead_letters(),
             settings.dead_letter_topic.as_ref(),
@@ -85,14 +86,14 @@ async fn copy_and_archive_batch(
         .await?;
         cursor.copied.lock().clone_from(&archived);
     }
-    report_archived(broker, group, PartitionDelivery { archived, ..leading.delivery() }, cursor).await?;
+    report_archived(service, group, PartitionDelivery { archived, ..leading.delivery() }, cursor).await?;
     cursor.copied.lock().clear();
     Ok(())
 }
 
 /// Sends a delivery without a member, and updates the cursor from the reply.
 async fn report_archived(
-    broker: &Broker,
+    service: &ShareService,
     group: &GroupId,
     partition: PartitionDelivery,
     cursor: &ShareCursor,
@@ -102,23 +103,25 @@ async fn report_archived(
         member: "".into(),
         session: 0,
         offer: 0,
-        rules: broker.share_settings(group.as_str()).rules,
+        rules: service.configs.share_settings(group.as_str()).rules,
         splits_batches: false,
         is_final: false,
         partitions: vec![partition],
     };
-    let sent = broker.env.clock.monotonic();
+    let sent = service.env.clock.monotonic();
     let replies =
-        broker.send_share_delivery(delivery).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+        service.send_share_delivery(delivery).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
     replies
         .iter()
-        .for_each(|reply| cursor.update_from_reply(&reply.availability, sent, broker.env.clock.monotonic()));
+        .for_each(|reply| cursor.update_from_reply(&reply.availability, sent, service.env.clock.monotonic()));
     Ok(())
 }
 
 /// The proxies of all zones learn of the same dead letters, so only the owner copies them. Returns false unless this broker is a proxy.
-async fn request_copy_by_owner(broker: &Broker, group: &GroupId, id: PartitionId) -> bool {
-    let (Some(_), Ok(Some((peers, image, owner)))) = (broker.staging.get(), broker.remote_leader(id)) else {
+async fn request_copy_by_owner(service: &ShareService, group: &GroupId, id: PartitionId) -> bool {
+    let (Some(_), Ok(Some((peers, image, owner)))) =
+        (service.process.staging(), service.metadata.remote_leader(id))
+    else {
         return false;
     };
     // After a failure, the group's next fetch repeats the call.
@@ -128,7 +131,7 @@ async fn request_copy_by_owner(broker: &Broker, group: &GroupId, id: PartitionId
     true
 }
 
-impl Broker {
+impl ShareService {
     /// Serves [`CopyDeadLetters`].
     pub(crate) async fn handle_copy_dead_letters(
         self: &Arc<Self>,
@@ -146,24 +149,24 @@ impl Broker {
 /// Copies pending records to the dead-letter topic, or drops them if no usable topic is configured. Returns the offsets that no longer need
 /// a dead letter.
 async fn copy_or_drop(
-    broker: &Arc<Broker>,
+    service: &Arc<ShareService>,
     (group, leading): (&GroupId, &LeaderPartition),
     pending: &[DeadLetterRange],
     config: Option<&DeadLetterTopic>,
 ) -> Result<Vec<Range<Offset>>, ErrorCode> {
     if let Some(config) = config {
-        match destination(broker, config) {
+        match destination(service, config) {
             Ok(topic) => {
-                return append_dead_letters(broker, (group, leading), pending, (&topic, config)).await;
+                return append_dead_letters(service, (group, leading), pending, (&topic, config)).await;
             }
             // Another user can take the letters over.
             Err(error @ DestinationError::Unauthorized) => {
-                if broker.share_sessions.log_limit.allows(broker.env.clock.monotonic()) {
+                if service.share_sessions.log_limit.allows(service.env.clock.monotonic()) {
                     tracing::error!(%group, topic = config.name, "dead letters wait until their topic is set again: the topic {error}");
                 }
                 return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
             }
-            Err(error) if broker.share_sessions.log_limit.allows(broker.env.clock.monotonic()) => {
+            Err(error) if service.share_sessions.log_limit.allows(service.env.clock.monotonic()) => {
                 let (topic, partition) = (&config.name, leading.view.id.index);
                 let offset = pending.first().map(|first| first.offsets.start);
                 tracing::error!(%group, topic, partition, offset, "records are given up without dead letters: the topic {error}");
@@ -192,19 +195,20 @@ enum DestinationError {
 }
 
 /// Looks up and validates the dead-letter topic. A group's configuration can name any topic, so the topic has to opt in.
-fn destination(broker: &Broker, config: &DeadLetterTopic) -> Result<Arc<Topic>, DestinationError> {
+fn destination(service: &ShareService, config: &DeadLetterTopic) -> Result<Arc<Topic>, DestinationError> {
     if !config.name.starts_with(&config.prefix) {
         return Err(DestinationError::MissingPrefix { prefix: config.prefix.clone() });
     }
-    if broker.audit_topic() == Some(config.name.as_str()) {
+    if service.audit.audit_topic() == Some(config.name.as_str()) {
         return Err(DestinationError::AuditTopic);
     }
-    if !config.authorize_owner(broker, Operation::Write, &config.name) {
+    if !config.authorize_owner(&service.access, Operation::Write, &config.name) {
         return Err(DestinationError::Unauthorized);
     }
-    let topic = broker.topic(&config.name, Uuid::ZERO).map_err(|_| DestinationError::UnknownTopic)?;
-    broker.require_not_mirrored(&topic).map_err(|_| DestinationError::ReadOnly)?;
-    match broker.tunables().log.with(&topic.configs).accepts_dead_letters {
+    let topic =
+        service.metadata.topic(&config.name, Uuid::ZERO).map_err(|_| DestinationError::UnknownTopic)?;
+    service.metadata.require_not_mirrored(&topic).map_err(|_| DestinationError::ReadOnly)?;
+    match service.configs.tunables().log.with(&topic.configs).accepts_dead_letters {
         true => Ok(topic),
         false => Err(DestinationError::NotEnabled),
     }
@@ -212,21 +216,21 @@ fn destination(broker: &Broker, config: &DeadLetterTopic) -> Result<Arc<Topic>, 
 
 /// Appends one batch of dead letters to `topic`. Returns the source offsets that the batch covers.
 async fn append_dead_letters(
-    broker: &Arc<Broker>,
+    service: &Arc<ShareService>,
     (group, leading): (&GroupId, &LeaderPartition),
     pending: &[DeadLetterRange],
     (topic, config): (&Topic, &DeadLetterTopic),
 ) -> Result<Vec<Range<Offset>>, ErrorCode> {
     let id = leading.view.id;
-    let source = broker.topic("", Uuid(id.topic.0))?;
-    let copies_records =
-        config.copies_records && config.authorize_owner(broker, Operation::Read, source.name.as_str());
+    let source = service.metadata.topic("", Uuid(id.topic.0))?;
+    let copies_records = config.copies_records
+        && config.authorize_owner(&service.access, Operation::Read, source.name.as_str());
     let index = id.index % i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-    broker.require_min_insync_replicas(topic, index)?;
+    service.produce.require_min_insync_replicas(topic, index)?;
     let (log, wall_ms) =
-        (broker.tunables().log.with(&topic.configs).into_owned(), broker.env.clock.wall_ms());
+        (service.configs.tunables().log.with(&topic.configs).into_owned(), service.env.clock.wall_ms());
     let mut letters = DeadLetterBatch {
-        broker,
+        service,
         destination: topic,
         log: &log,
         batch: log.batch_builder(wall_ms).map_err(|_| ErrorCode::INVALID_CONFIG)?,
@@ -254,9 +258,9 @@ async fn append_dead_letters(
     if batch.record_count() > 0 {
         let batch = offload(|| validate(single(&batch.build()?)?, &Limits::broker())).await;
         let batch = batch.map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
-        let admitted = broker.admit_stored_bytes(topic.name.as_str(), batch.bytes().len() as u64);
-        admitted.map_err(|error| broker.refuse_state(&error).0)?;
-        broker.append_internal_batch(PartitionId { topic: topic.id, index }, batch).await?;
+        let admitted = service.limits.admit_stored_bytes(topic.name.as_str(), batch.bytes().len() as u64);
+        admitted.map_err(|error| service.limits.refuse_state(&error).0)?;
+        service.produce.append_internal_batch(PartitionId { topic: topic.id, index }, batch).await?;
     }
     Ok(archived)
 }
@@ -264,7 +268,7 @@ async fn append_dead_letters(
 /// Builds one record batch for the dead-letter topic. The methods that take a range of offsets add dead letters from its start on, and
 /// return the first offset that has none yet.
 struct DeadLetterBatch<'a> {
-    broker: &'a Broker,
+    service: &'a ShareService,
     destination: &'a Topic,
     /// The destination's configuration.
     log: &'a LogConfig,
@@ -324,14 +328,14 @@ impl DeadLetterBatch<'_> {
         pending: &DeadLetterRange,
     ) -> Result<(), BatchError> {
         let payload = decompress(header.attributes.codec()?, &stored.payload(), DecompressCap::default())?;
-        let Self { broker, destination, log, .. } = *self;
-        let image = broker.local_shards.image.load();
+        let Self { service, destination, log, .. } = *self;
+        let image = service.local_shards.image.load();
         let view = RegistryView {
             registry: image.registry(),
-            cache: &broker.schemas,
+            cache: &service.registry.schemas,
             is_current: false,
-            clock: &*broker.env.clock,
-            arrived: broker.env.clock.monotonic(),
+            clock: &*service.env.clock,
+            arrived: service.env.clock.monotonic(),
             may_read: &|_| false,
         };
         let mut schemas = BatchSchemaCheck::new(view, destination.name.as_str(), log);

@@ -27,11 +27,12 @@ use super::{
     source::RecordSource,
 };
 use crate::{
+    ShareService,
     auth::authorizer::Operation,
     config::share_settings::ShareSettings,
     fetch::read::{STORAGE_READ_BYTES_MAX, UNPLANNED_READ_BYTES_MIN},
     offsets_topic,
-    request::context::Incoming,
+    request::context::Routed,
 };
 
 /// How long acknowledgements are retried while the group's coordinator does not respond.
@@ -66,7 +67,7 @@ pub(crate) type PartitionOutcomes = BTreeMap<PartitionId, PartitionOutcome>;
 
 /// The state of one ShareFetch or ShareAcknowledge request within its share session.
 pub(crate) struct ShareRequestState<'a> {
-    pub(crate) incoming: &'a Incoming,
+    pub(crate) incoming: &'a Routed<'a, ShareService>,
     pub(crate) session: &'a ShareSession,
     pub(crate) settings: &'a ShareSettings,
     /// The acknowledgements that have no outcome yet.
@@ -88,9 +89,9 @@ struct RoundPartition {
 
 impl ShareRequestState<'_> {
     pub(crate) async fn run(mut self) -> PartitionOutcomes {
-        let (incoming, clock) = (self.incoming, &self.incoming.broker.env.clock);
+        let (incoming, clock) = (self.incoming, &self.incoming.service.env.clock);
         if incoming.may_proxy() {
-            incoming.wait_for(incoming.broker.load_read_replicas(&self.proxied_shards())).await;
+            incoming.wait_for(incoming.service.replicas.load_read_replicas(&self.proxied_shards())).await;
         }
         let started = clock.monotonic();
         let (deadline, mut is_first) = (started + self.bounds.wait, true);
@@ -165,18 +166,18 @@ impl ShareRequestState<'_> {
         &self,
         requested: &[(PartitionId, bool)],
     ) -> BTreeMap<PartitionId, RemotePartition> {
-        let (broker, mut by_owner) = (&self.incoming.broker, BTreeMap::<BrokerId, Vec<_>>::new());
+        let (service, mut by_owner) = (&self.incoming.service, BTreeMap::<BrokerId, Vec<_>>::new());
         for &(id, is_fetched) in requested {
-            if broker.leader_partition(id, true).is_err()
+            if service.leader_partition(id, true).is_err()
                 && let Some((_, owner)) = self.proxied_owner(id)
             {
-                let needs_reset = is_fetched && !self.session.cursor(broker, id).has_start_offset();
+                let needs_reset = is_fetched && !self.session.cursor(service, id).has_start_offset();
                 by_owner.entry(owner).or_default().push((id, needs_reset));
             }
         }
         let mut calls = Vec::new();
         for (owner, partitions) in by_owner {
-            calls.push(remote::describe(broker, (self.session.group().as_str(), owner), partitions));
+            calls.push(remote::describe(service, (self.session.group().as_str(), owner), partitions));
         }
         join_all(calls).await.into_iter().flatten().flatten().collect()
     }
@@ -214,14 +215,14 @@ impl ShareRequestState<'_> {
                     return Ok(RecordSource::Remote(remote));
                 }
                 let replica_of = incoming.proxied_owner(&topic, id.index).map(|(shard, _)| shard);
-                let partition = incoming.broker.leader_partition(id, replica_of.is_some())?;
+                let partition = incoming.service.leader_partition(id, replica_of.is_some())?;
                 Ok(RecordSource::Local { partition, replica_of })
             });
             match source {
                 Ok(source) => parts.push(RoundPartition {
                     id,
                     source,
-                    cursor: self.session.cursor(&incoming.broker, id),
+                    cursor: self.session.cursor(&incoming.service, id),
                     is_fetched,
                 }),
                 Err(code) => {
@@ -263,7 +264,7 @@ impl ShareRequestState<'_> {
         wants_records: bool,
     ) -> Option<bool> {
         let (incoming, session) = (self.incoming, self.session);
-        let broker = &incoming.broker;
+        let service = &incoming.service;
         let FetchLimits { bytes_max: bytes, records_max, splits_batches, .. } = self.bounds;
         // Acknowledgements must not wait for memory, so a round without it only offers no records.
         let recipient = incoming.recipient();
@@ -297,7 +298,7 @@ impl ShareRequestState<'_> {
                     None
                 }
             };
-            let is_uncertain = part.cursor.is_stale(broker.env.clock.monotonic())
+            let is_uncertain = part.cursor.is_stale(service.env.clock.monotonic())
                 || part.cursor.is_unset()
                 || is_first && !part.cursor.has_start_offset();
             let has_work = offer.is_some()
@@ -324,7 +325,7 @@ impl ShareRequestState<'_> {
         }
         let delivery = session.delivery(self.settings.rules, deliveries);
         let delivery = DeliveryRequest { splits_batches, is_final: self.is_final, ..delivery };
-        let result = match session.deliver(broker, delivery).await {
+        let result = match session.deliver(service, delivery).await {
             Ok(replies) => {
                 for ((part, offer), reply) in offers.into_iter().zip(replies) {
                     has_response |= self.apply_reply(part, offer.map(|(offer, _)| offer), reply);
@@ -332,7 +333,7 @@ impl ShareRequestState<'_> {
                 Some(has_response)
             }
             Err(error) => {
-                if broker.share_sessions.log_limit.allows(broker.env.clock.monotonic()) {
+                if service.share_sessions.log_limit.allows(service.env.clock.monotonic()) {
                     tracing::warn!(group = %self.session.group(), %error, "a share group can't take or acknowledge records");
                 }
                 None
@@ -353,9 +354,9 @@ impl ShareRequestState<'_> {
         delivery: &mut PartitionDelivery,
         budget: &mut ResponseBudget,
     ) -> Result<Option<(Offer, OfferReservation)>, ErrorCode> {
-        let (RoundPartition { source, cursor, .. }, broker) = (part, &self.incoming.broker);
+        let (RoundPartition { source, cursor, .. }, service) = (part, &self.incoming.service);
         if part.is_fetched && !cursor.has_start_offset() {
-            delivery.reset_offset = source.reset_offset(broker, self.settings).await?;
+            delivery.reset_offset = source.reset_offset(service, self.settings).await?;
         }
         if !part.is_fetched || budget.records <= 0 {
             return Ok(None);
@@ -366,7 +367,7 @@ impl ShareRequestState<'_> {
         let freed = delivery.acknowledged.iter().map(|(offsets, _)| offsets.end - offsets.start);
         candidates.locks_free = freed.fold(candidates.locks_free, i64::saturating_add);
         let offer =
-            source.read_offer(broker, &candidates, (log.end, self.settings.reads_committed), budget).await?;
+            source.read_offer(service, &candidates, (log.end, self.settings.reads_committed), budget).await?;
         if offer.offered.is_empty() && offer.skipped.is_empty() {
             return Ok(None);
         }
@@ -393,7 +394,7 @@ impl ShareRequestState<'_> {
             };
             outcome.acknowledged = Some(acknowledged.map_err(refusal));
             if acknowledged.is_ok() {
-                self.incoming.broker.share_counts.acknowledged(&acknowledgements);
+                self.incoming.service.share_counts.acknowledged(&acknowledgements);
             }
         }
         if part.is_fetched && availability == PartitionAvailability::Unsubscribed {
@@ -402,7 +403,7 @@ impl ShareRequestState<'_> {
             outcome.fetch_error = Some((ErrorCode::UNKNOWN_SERVER_ERROR, Some(message)));
         }
         let Some(offer) = offer.filter(|_| !acquired.is_empty()) else { return false };
-        self.incoming.broker.share_counts.acquired(&acquired);
+        self.incoming.service.share_counts.acquired(&acquired);
         (outcome.pieces, outcome.acquired) = (offer.into_acquired_batches(&acquired), acquired);
         // Clients drop the records of a partition that has an error, so clear any error from an earlier round.
         outcome.fetch_error = None;

@@ -9,7 +9,7 @@ use klamm_records::DecompressCap;
 use klamm_shard::{PartitionView, Partitions, ReadError, TimestampQuery};
 
 use crate::{
-    Broker,
+    ShareService,
     config::share_settings::{OffsetReset, ShareSettings},
     request::errors,
 };
@@ -20,7 +20,7 @@ pub(super) struct LeaderPartition {
     pub(super) epoch: i32,
 }
 
-impl Broker {
+impl ShareService {
     /// A proxy uses its read replica. The coordinator decides each acquisition, so several brokers can offer the same partition.
     pub(super) fn leader_partition(
         &self,
@@ -30,10 +30,10 @@ impl Broker {
         if id.topic.is_zero() {
             return Err(ErrorCode::UNKNOWN_TOPIC_ID);
         }
-        let topic = self.topic("", Uuid(id.topic.0))?;
-        let located = match self.locate(Arc::clone(&topic), id.index) {
+        let topic = self.metadata.topic("", Uuid(id.topic.0))?;
+        let located = match self.metadata.locate(Arc::clone(&topic), id.index) {
             Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) if is_proxy => {
-                self.locate_in_read_replica(&topic, id.index)
+                self.metadata.locate_in_read_replica(&topic, id.index)
             }
             located => located,
         }?;

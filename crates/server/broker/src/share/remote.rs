@@ -14,7 +14,7 @@ use super::{
     offer::{Offer, ResponseBudget},
 };
 use crate::{
-    Broker,
+    ShareService,
     cluster::calls::{DescribeShareLogs, ReadShareOffer},
 };
 
@@ -36,11 +36,11 @@ pub(super) struct RemotePartition {
 
 /// Asks an owner for partitions, each with true if the group needs its reset offset. The result lacks those that the owner does not serve.
 pub(super) async fn describe(
-    broker: &Broker,
+    service: &ShareService,
     (group, owner): (&str, BrokerId),
     partitions: Vec<(PartitionId, bool)>,
 ) -> Option<BTreeMap<PartitionId, RemotePartition>> {
-    let (peers, image) = (broker.local_shards.peers()?, broker.local_shards.image.load());
+    let (peers, image) = (service.local_shards.peers()?, service.local_shards.image.load());
     let request = (group.to_owned(), Repeated(partitions));
     let Raw(response) =
         peers.call_or_relay(DescribeShareLogs, &image, owner, &request, OWNER_TIMEOUT).await.ok()?;
@@ -68,7 +68,7 @@ impl RemotePartition {
     /// Like [`Offer::read`]. Returns None if the owner does not provide the records.
     pub(super) async fn read_offer(
         &self,
-        broker: &Broker,
+        service: &ShareService,
         candidates: &OfferCandidates,
         reads_committed: bool,
         budget: &mut ResponseBudget,
@@ -84,11 +84,11 @@ impl RemotePartition {
         out.u32(budget.bytes.min(budget.stored_bytes).min(OFFER_BYTES_MAX) as u32);
         out.raw(&[reads_committed, budget.splits_batches, budget.is_first_batch].map(u8::from));
 
-        let (peers, image) = (broker.local_shards.peers()?, broker.local_shards.image.load());
+        let (peers, image) = (service.local_shards.peers()?, service.local_shards.image.load());
         let request = (self.id, finish(out));
         let Raw(response) =
             peers.call_or_relay(ReadShareOffer, &image, self.owner, &request, OWNER_TIMEOUT).await.ok()?;
-        broker.zone_counters.add_cross_zone(response.len());
+        service.zones.zone_counters.add_cross_zone(response.len());
         let offer = decode_offer(PayloadReader::new(response)).ok()?;
         budget.records -= offer.offered.iter().map(|offsets| offsets.end - offsets.start).sum::<i64>();
         budget.bytes = budget.bytes.saturating_sub(offer.bytes());
@@ -98,13 +98,13 @@ impl RemotePartition {
     }
 }
 
-impl Broker {
+impl ShareService {
     /// Serves [`DescribeShareLogs`].
     pub(crate) async fn handle_describe_share_logs(
         &self,
         (group, Repeated(partitions)): (String, Repeated<(PartitionId, bool)>),
     ) -> Result<Raw, Refusal> {
-        let (settings, mut out) = (self.share_settings(&group), PayloadWriter::default());
+        let (settings, mut out) = (self.configs.share_settings(&group), PayloadWriter::default());
         let deadline = self.env.clock.monotonic() + RESET_LOOKUP_TIME_MAX;
         for (id, needs_reset) in partitions {
             let Ok(leading) = self.leader_partition(id, false) else { continue };

@@ -12,11 +12,11 @@ use super::{
     sessions::ShareSession,
 };
 use crate::{
-    Broker,
+    ShareService,
     auth::authorizer::{Operation, Resource},
     config::share_settings::ShareSettings,
     groups,
-    request::{context::Incoming, errors},
+    request::{context::Routed, errors},
 };
 
 /// The maximum length of a share session's member id, which is the length of a UUID.
@@ -27,16 +27,16 @@ pub(crate) type Refusal = (ErrorCode, Option<String>);
 
 /// Checks that share groups are enabled in the cluster, and that the principal may perform `operation` on the group.
 pub(crate) fn check_share_access(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     operation: Operation,
     group: &str,
 ) -> Result<(), Refusal> {
-    let level = incoming.broker.local_shards.image.load().format_level();
+    let level = incoming.service.local_shards.image.load().format_level();
     let unsupported = |message: String| (ErrorCode::UNSUPPORTED_VERSION, Some(message));
     level
         .require(FormatLevel::SHARE_GROUPS, "a share group")
         .map_err(|error| unsupported(error.to_string()))?;
-    if incoming.broker.share_version() == 0 {
+    if incoming.service.configs.share_version() == 0 {
         return Err(unsupported("a share group needs share.version 1".to_owned()));
     }
     match incoming.authorize(operation, Resource::Group(group)) {
@@ -56,7 +56,7 @@ pub(crate) fn message(code: ErrorCode) -> &'static str {
 
 /// Authorizes a ShareFetch or ShareAcknowledge request, and returns its validated group id and member id.
 pub(crate) fn session_key(
-    incoming: &Incoming,
+    incoming: &Routed<'_, ShareService>,
     group: Option<&Str<'_>>,
     member: Option<&Str<'_>>,
 ) -> Result<(GroupId, MemberId), Refusal> {
@@ -67,7 +67,7 @@ pub(crate) fn session_key(
     Ok((group.into(), member.into()))
 }
 
-impl Broker {
+impl ShareService {
     /// Sends an operation on a share group's members or offsets to the group's coordinator, and returns the result.
     pub(crate) async fn call_share_coordinator(
         &self,
@@ -78,7 +78,11 @@ impl Broker {
             return Err((ErrorCode::INVALID_GROUP_ID, Some("The group id is invalid.".to_owned())));
         }
         let id = GroupId::from(group);
-        match self.ask_coordinator(group, move |token| Event::Share(token, id, operation)).await? {
+        match self
+            .coordinators
+            .ask_coordinator(group, move |token| Event::Share(token, id, operation))
+            .await?
+        {
             GroupResponse::Share(result) => {
                 result.map_err(|refusal| (groups::wire_code(refusal.error), refusal.message))
             }
@@ -93,7 +97,7 @@ pub(crate) type AcknowledgementBatches<'a> = Vec<(Offset, Offset, &'a [i8])>;
 impl<'a> ShareRequestState<'a> {
     /// Creates an exchange that only acknowledges. If the request lists a partition twice, the acknowledgements are merged.
     pub(crate) fn new<'b>(
-        (incoming, session, settings): (&'a Incoming, &'a ShareSession, &'a ShareSettings),
+        (incoming, session, settings): (&'a Routed<'a, ShareService>, &'a ShareSession, &'a ShareSettings),
         named: impl Iterator<Item = (PartitionId, AcknowledgementBatches<'b>)>,
         announces_renewal: bool,
         is_final: bool,

@@ -17,7 +17,7 @@ use klamm_protocol::ErrorCode;
 use parking_lot::Mutex;
 
 use super::{coordinator::DeliveryError, cursor::ShareCursor, dead_letters};
-use crate::{Broker, request::quotas::MutedUntil};
+use crate::{ShareService, request::quotas::MutedUntil};
 
 /// The session epoch of a request that opens a session. `FINAL_EPOCH` closes one.
 pub(crate) const OPENING_EPOCH: i32 = 0;
@@ -74,7 +74,7 @@ struct SessionState {
 /// The share sessions that one connection has opened. Dropping this value closes them.
 #[derive(Default)]
 pub(crate) struct ConnectionShareSessions {
-    opened: Mutex<Vec<(Arc<Broker>, Weak<ShareSession>)>>,
+    opened: Mutex<Vec<(Arc<ShareService>, Weak<ShareSession>)>>,
     /// The duration of acquisition locks in the connection's last ShareFetch request; 0 before the first.
     lock_ms: AtomicU32,
 }
@@ -133,14 +133,14 @@ impl ShareSessions {
     }
 }
 
-impl Broker {
+impl ShareService {
     /// Opens a share session, replacing the member's earlier session if there is one.
     pub(crate) fn open_share_session(
         self: &Arc<Self>,
         key: SessionKey,
         connection: Option<&ConnectionShareSessions>,
     ) -> Result<Arc<ShareSession>, ErrorCode> {
-        let (now, sessions_max) = (self.env.clock.monotonic(), self.share_sessions_max());
+        let (now, sessions_max) = (self.env.clock.monotonic(), self.configs.share_sessions_max());
         let mut sessions = self.share_sessions.sessions.lock();
         let earlier = sessions.remove(&key);
         if sessions.len() >= sessions_max {
@@ -213,9 +213,9 @@ impl ShareSession {
         self.state.lock().cursors.keys().copied().collect()
     }
 
-    pub(super) fn cursor(&self, broker: &Broker, id: PartitionId) -> Arc<ShareCursor> {
+    pub(super) fn cursor(&self, service: &ShareService, id: PartitionId) -> Arc<ShareCursor> {
         let mut state = self.state.lock();
-        Arc::clone(state.cursors.entry(id).or_insert_with(|| broker.share_sessions.cursor(self.group(), id)))
+        Arc::clone(state.cursors.entry(id).or_insert_with(|| service.share_sessions.cursor(self.group(), id)))
     }
 
     pub(super) fn has_unconfirmed_offers(&self, id: PartitionId) -> bool {
@@ -244,10 +244,10 @@ impl ShareSession {
     /// offer.
     pub(super) async fn deliver(
         &self,
-        broker: &Arc<Broker>,
+        service: &Arc<ShareService>,
         mut delivery: DeliveryRequest,
     ) -> Result<Vec<Delivered>, DeliveryError> {
-        delivery.offer = broker.env.entropy.u64();
+        delivery.offer = service.env.entropy.u64();
         let mut in_doubt = Vec::with_capacity(delivery.partitions.len());
         for partition in &mut delivery.partitions {
             partition.unsent = self.state.lock().unsent.remove(&partition.id).unwrap_or_default();
@@ -257,8 +257,8 @@ impl ShareSession {
                 partition.unsent.iter().copied().chain(current_offer).collect::<Vec<_>>(),
             ));
         }
-        let sent = broker.env.clock.monotonic();
-        let result = broker.send_share_delivery(delivery).await;
+        let sent = service.env.clock.monotonic();
+        let result = service.send_share_delivery(delivery).await;
         let Ok(replies) = &result else {
             let mut state = self.state.lock();
             for (id, offers) in in_doubt.into_iter().filter(|(_, offers)| !offers.is_empty()) {
@@ -268,25 +268,26 @@ impl ShareSession {
             }
             return result;
         };
-        let now = broker.env.clock.monotonic();
+        let now = service.env.clock.monotonic();
         for ((id, _), reply) in in_doubt.into_iter().zip(replies) {
-            let cursor = self.cursor(broker, id);
+            let cursor = self.cursor(service, id);
             cursor.update_from_reply(&reply.availability, sent, now);
-            dead_letters::spawn_copy_task(broker, self.group(), id, &cursor);
+            dead_letters::spawn_copy_task(service, self.group(), id, &cursor);
         }
         result
     }
 
     /// Releases the member's acquired records. If this fails, their acquisition locks expire instead.
-    async fn release(self: Arc<Self>, broker: Arc<Broker>) {
+    async fn release(self: Arc<Self>, service: Arc<ShareService>) {
         let partitions: Vec<_> = self
             .partitions_with_possible_locks()
             .into_iter()
             .map(|id| PartitionDelivery::new(id, -1, 0))
             .collect();
         if !partitions.is_empty() {
-            let delivery = self.delivery(broker.share_settings(self.group().as_str()).rules, partitions);
-            let _ = self.deliver(&broker, DeliveryRequest { is_final: true, ..delivery }).await;
+            let delivery =
+                self.delivery(service.configs.share_settings(self.group().as_str()).rules, partitions);
+            let _ = self.deliver(&service, DeliveryRequest { is_final: true, ..delivery }).await;
         }
     }
 }

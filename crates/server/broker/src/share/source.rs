@@ -13,7 +13,7 @@ use super::{
     offer::{Offer, ResponseBudget},
     remote::RemotePartition,
 };
-use crate::{Broker, config::share_settings::ShareSettings, request::errors};
+use crate::{ShareService, config::share_settings::ShareSettings, request::errors};
 
 pub(super) enum RecordSource {
     /// This broker's own shard, or its read replica of the shard `replica_of`.
@@ -46,13 +46,13 @@ impl RecordSource {
 
     pub(super) async fn reset_offset(
         &self,
-        broker: &Broker,
+        service: &ShareService,
         settings: &ShareSettings,
     ) -> Result<Option<Offset>, ErrorCode> {
         match self {
             Self::Local { partition, replica_of } => {
-                let found = partition.reset_offset(settings, broker.env.clock.steady_ms()).await;
-                found.map(Some).map_err(|code| on_read_error(broker, *replica_of, code))
+                let found = partition.reset_offset(settings, service.env.clock.steady_ms()).await;
+                found.map(Some).map_err(|code| on_read_error(service, *replica_of, code))
             }
             Self::Remote(remote) => Ok(remote.reset_offset),
         }
@@ -60,7 +60,7 @@ impl RecordSource {
 
     pub(super) async fn read_offer(
         &self,
-        broker: &Broker,
+        service: &ShareService,
         candidates: &OfferCandidates,
         (log_end, reads_committed): (Offset, bool),
         budget: &mut ResponseBudget,
@@ -68,10 +68,10 @@ impl RecordSource {
         match self {
             Self::Local { partition, replica_of } => {
                 let offer = Offer::read(partition, candidates, (log_end, reads_committed), budget).await;
-                offer.map_err(|error| on_read_error(broker, *replica_of, errors::read_error_code(&error)))
+                offer.map_err(|error| on_read_error(service, *replica_of, errors::read_error_code(&error)))
             }
             Self::Remote(remote) => {
-                let offer = Box::pin(remote.read_offer(broker, candidates, reads_committed, budget)).await;
+                let offer = Box::pin(remote.read_offer(service, candidates, reads_committed, budget)).await;
                 if offer.is_none() {
                     // The timeouts of further partitions would add up, and delay the request's acknowledgements.
                     budget.records = 0;
@@ -83,8 +83,8 @@ impl RecordSource {
 }
 
 /// Stops a read replica that can't read its store, so that the client's retry is served from the owner.
-fn on_read_error(broker: &Broker, replica_of: Option<ShardId>, code: ErrorCode) -> ErrorCode {
+fn on_read_error(service: &ShareService, replica_of: Option<ShardId>, code: ErrorCode) -> ErrorCode {
     let Some(shard) = replica_of.filter(|_| code == ErrorCode::KAFKA_STORAGE_ERROR) else { return code };
-    broker.read_replicas.fail(shard);
+    service.replicas.read_replicas.fail(shard);
     ErrorCode::NOT_LEADER_OR_FOLLOWER
 }

@@ -8,7 +8,7 @@ use klamm_model::{PartitionId, StorageClass};
 use klamm_protocol::ApiKey;
 
 use super::messages::{DiskSpace, GroupOffsets, Position, Snapshot, StorageClassUsage, TopicOffsetRanges};
-use crate::{Broker, Operation, Principal, Resource};
+use crate::{MonitoringService, Operation, Principal, Resource};
 
 /// The maximum number of partitions with lost records that a snapshot lists.
 const PARTITIONS_WITH_LOST_RECORDS_MAX: usize = 10;
@@ -53,19 +53,14 @@ pub struct FirstListener {
 /// A predicate that returns whether the caller may describe a resource.
 pub(crate) type CanDescribe<'a> = &'a (dyn Fn(Resource<'_>) -> bool + Sync);
 
-impl Broker {
-    /// Sets the callback that provides the [`HostInfo`] for snapshots. Only the first call has an effect.
-    pub fn set_host_info_provider(&self, host: impl Fn() -> HostInfo + Send + Sync + 'static) {
-        let _ = self.host.set(Box::new(host));
-    }
-
+impl MonitoringService {
     /// Returns a snapshot of this broker's metrics. The caller must already be authorized to describe the cluster.
     #[klamm_env::boxed]
     pub async fn snapshot(&self, principal: &Principal, from: IpAddr) -> Snapshot {
-        let host = self.host.get().map(|host| host()).unwrap_or_default();
+        let host = self.process.host_info().unwrap_or_default();
         let disk = self.fullest_disk(host.space).await;
         let can_describe: CanDescribe<'_> =
-            &|resource| self.may(principal, from, Operation::Describe, resource);
+            &|resource| self.access.may(principal, from, Operation::Describe, resource);
         let requests = self.request_metrics();
         let latency = |api| requests.iter().find(|of| of.api == api).map(|of| of.latency.steps.clone());
         let (storage, topics, lost_records) = self.led_partitions(can_describe);
@@ -80,7 +75,7 @@ impl Broker {
             storage,
             topics,
             groups: self.group_offsets(can_describe),
-            is_disk_full: self.is_disk_full(),
+            is_disk_full: self.metadata.is_disk_full(),
             lost_records,
             stalled_shards: self.stalled_shards(),
             ..Snapshot::default()

@@ -6,7 +6,7 @@ use klamm_model::{BrokerId, PartitionId};
 use klamm_protocol::Uuid;
 
 use super::collect::FirstListener;
-use crate::{Broker, ClusterFault, Operation, Principal, Resource};
+use crate::{ClusterFault, MonitoringService, Operation, Principal, Resource};
 
 /// The cluster's brokers and partition counts. The counts cover only the topics that the caller may describe.
 #[derive(Debug, Clone, Default)]
@@ -50,27 +50,28 @@ pub struct Member {
     pub partitions: usize,
 }
 
-impl Broker {
+impl MonitoringService {
     /// Returns the cluster's topology, limited to the topics that the principal may describe.
     pub fn topology(&self, principal: &Principal, from: IpAddr) -> Topology {
         let image = self.local_shards.image.load();
         let id = image.id().map(|id| Uuid(id).to_string());
-        let listener = self.host.get().map(|host| host().listener).unwrap_or_default();
-        let mut topology = Topology { id, listener, controller: self.controller_id(), ..Topology::default() };
+        let listener = self.process.host_info().map(|host| host.listener).unwrap_or_default();
+        let mut topology =
+            Topology { id, listener, controller: self.metadata.controller_id(), ..Topology::default() };
         topology.faults.clone_from(&self.local_shards.condition().faults);
         // The partitions of a shard have the same leader and the same replicas.
         let (mut shards, mut leaders) = (BTreeMap::new(), BTreeMap::<_, usize>::new());
         for topic in image.topics() {
             let name = topic.name.as_str();
-            if !self.may(principal, from, Operation::Describe, Resource::Topic(name)) {
+            if !self.access.may(principal, from, Operation::Describe, Resource::Topic(name)) {
                 continue;
             }
             topology.topics += 1;
-            let replicas_min = self.tunables().log.with(&topic.configs).replicas_min;
+            let replicas_min = self.configs.tunables().log.with(&topic.configs).replicas_min;
             topology.partitions += topic.partitions.len();
             for (index, location) in (0..).zip(&topic.partitions) {
                 let (leader, lacks_replica) = *shards.entry(location.shard).or_insert_with(|| {
-                    let led = self.leadership(PartitionId { topic: topic.id, index }, location);
+                    let led = self.metadata.leadership(PartitionId { topic: topic.id, index }, location);
                     let local_leader = self.local_shards.serves(location.shard).then_some(self.config.id);
                     (
                         local_leader.or(led.leader.map(|(leader, _)| leader)),

@@ -36,13 +36,14 @@ fn handle(caller: Caller, request: Request) -> Option<Response> {
 
 async fn respond(caller: Caller, is_usage_request: bool) -> Vec<Bytes> {
     let Caller { broker, principal, peer: from } = caller;
-    let (code, body) = match broker.authorize(&principal, from, Operation::Describe, Resource::Cluster) {
+    let (code, body) = match broker.access.authorize(&principal, from, Operation::Describe, Resource::Cluster)
+    {
         true if is_usage_request => {
-            let usage = Some(broker.usage(&principal, from.ip()));
+            let usage = Some(broker.monitoring.usage(&principal, from.ip()));
             (ErrorCode::NONE, Snapshot { usage, ..Snapshot::default() }.encode_to_vec())
         }
         true => {
-            let mut snapshot = broker.snapshot(&principal, from.ip()).await;
+            let mut snapshot = broker.monitoring.snapshot(&principal, from.ip()).await;
             if broker.local_shards.image.load().format_level() < FormatLevel::METRICS_HISTORY {
                 snapshot.topics.iter_mut().for_each(|topic| topic.sizes.clear());
             }

@@ -524,7 +524,7 @@ async fn every_api_authorizes_before_acting() {
     parts.cluster().unwrap().submit_one(raise).await.unwrap();
     let authorizer = Arc::new(DenyList::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
-    broker.change_topic(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.controller.change_topic(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert!(send_request(&broker, 8, &commit()).await.unwrap().topics[0].partitions[0].error_code.is_ok());
     assert!(send_request(&broker, 4, &init_transactional_producer()).await.unwrap().error_code.is_ok());
     assert!(send_request(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());
@@ -560,7 +560,7 @@ async fn any_one_required_permission_is_enough() {
     parts.cluster().unwrap().submit_one(raise).await.unwrap();
     let authorizer = Arc::new(DenyList::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
-    broker.change_topic(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.controller.change_topic(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert!(send_request(&broker, 8, &commit()).await.unwrap().topics[0].partitions[0].error_code.is_ok());
     assert!(send_request(&broker, 4, &init_transactional_producer()).await.unwrap().error_code.is_ok());
     assert!(send_request(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());

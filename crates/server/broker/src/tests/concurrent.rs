@@ -17,7 +17,7 @@ use crate::{Broker, NoAclAuthorizer, groups::coordinators::submit_group_command}
 /// Starts a broker that has the topic `secret` with two partitions.
 async fn start_broker(mut stores: Stores) -> Arc<Broker> {
     let broker = broker(stores.start().await, Arc::new(NoAclAuthorizer)).await;
-    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
+    broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     broker
 }
 

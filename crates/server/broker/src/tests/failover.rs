@@ -18,7 +18,7 @@ impl Connection {
     async fn open() -> Self {
         let local_shards = Stores::default().start().await;
         let broker = broker(local_shards.clone(), Arc::new(NoAclAuthorizer)).await;
-        broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+        broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
         let id = local_shards.image.load().topic(TOPIC).unwrap().partitions[0].shard;
         let address = SocketAddr::from(([127, 0, 0, 1], 9092));
         let session = Session::open(broker, Arc::default(), address, address);

@@ -42,7 +42,7 @@ async fn finalized(broker: &Arc<Broker>) -> Option<i16> {
     assert_eq!((supported.min_version, supported.max_version), (0, 1));
     let found = response.finalized_features.iter().find(|one| one.name == "group.version");
     let level = found.map(|one| one.max_version_level);
-    assert_eq!(broker.group_version(), level.unwrap_or(0));
+    assert_eq!(broker.configs.group_version(), level.unwrap_or(0));
     level
 }
 
@@ -83,11 +83,11 @@ async fn one_request_raises_format_level_and_group_version() {
 async fn streams_version_rises_with_its_format_level() {
     let broker = broker_at_first_format_level().await;
     update(&broker, &[RAISE]).await.unwrap();
-    assert_eq!(broker.streams_version(), 0);
+    assert_eq!(broker.configs.streams_version(), 0);
     let message = update(&broker, &[("streams.version", 1, UPGRADE)]).await.unwrap_err();
     assert!(message.contains("streams.version needs format level 3"), "{message}");
     update(&broker, &[(FormatLevel::FEATURE, FormatLevel::STREAMS_GROUPS.0, UPGRADE)]).await.unwrap();
-    assert_eq!(broker.streams_version(), 1);
+    assert_eq!(broker.configs.streams_version(), 1);
     update(&broker, &[("streams.version", 0, DOWNGRADE)]).await.unwrap();
-    assert_eq!(broker.streams_version(), 0);
+    assert_eq!(broker.configs.streams_version(), 0);
 }

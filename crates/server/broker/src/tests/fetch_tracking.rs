@@ -59,7 +59,8 @@ impl Consumer {
 
     /// Returns the shard that has all partitions.
     fn shard(&self) -> (ShardId, PartitionShard) {
-        let id = self.broker.topic("secret", klamm_protocol::Uuid::ZERO).unwrap().partitions[0].shard;
+        let id =
+            self.broker.metadata.topic("secret", klamm_protocol::Uuid::ZERO).unwrap().partitions[0].shard;
         (id, self.broker.local_shards.shard(id).unwrap())
     }
 
@@ -130,7 +131,7 @@ async fn consumer_with_a_rack_looks_up_only_the_changed_partition() {
         let mut consumer = Consumer::start().await;
         let broker = Arc::clone(&consumer.broker);
         let (id, shard) = consumer.shard();
-        broker.read_replicas.insert(id, shard.clone());
+        broker.replicas.read_replicas.insert(id, shard.clone());
         let all = FetchRequest { rack_id: rack.into(), ..request((0..PARTITIONS).map(|index| (index, 0))) };
         let set_leader = |is_leader: bool| broker.local_shards.set_shard(id, is_leader.then_some(&shard));
         // Lookups are repeated at fixed times, so one attempt of two is free of them.
@@ -154,12 +155,14 @@ async fn consumer_with_a_rack_looks_up_only_the_changed_partition() {
 
 #[tokio::test]
 async fn idle_partitions_leave_a_read_replica_that_stops_serving() {
-    let stops: [fn(&Broker, ShardId); 2] =
-        [|broker, id| broker.read_replicas.fail(id), |broker, _| broker.local_shards.set_cut_off(true)];
+    let stops: [fn(&Broker, ShardId); 2] = [
+        |broker, id| broker.replicas.read_replicas.fail(id),
+        |broker, _| broker.local_shards.set_cut_off(true),
+    ];
     for stop in stops {
         let mut consumer = Consumer::start().await;
         let (id, shard) = consumer.shard();
-        consumer.broker.read_replicas.insert(id, shard);
+        consumer.broker.replicas.read_replicas.insert(id, shard);
         consumer.broker.local_shards.set_shard(id, None);
         let all = FetchRequest { rack_id: "a".into(), ..request((0..PARTITIONS).map(|index| (index, 0))) };
         assert_all_fail(&consumer.fetch(&all).await, ErrorCode::NONE);
@@ -247,7 +250,7 @@ async fn idle_partitions_report_a_shard_that_stopped_or_left() {
 #[tokio::test]
 async fn caches_stay_within_their_memory_limit_and_end_with_their_connections() {
     let mut consumer = Consumer::start().await;
-    let (all, pool) = (consumer.become_idle().await, Arc::clone(&consumer.broker.fetch_cache_memory));
+    let (all, pool) = (consumer.become_idle().await, Arc::clone(&consumer.broker.fetch.fetch_cache_memory));
     let mut others = pool.lease();
     others.set(pool.limit());
     assert_eq!(high_watermarks(&consumer.fetch(&all).await).len(), PARTITIONS as usize);

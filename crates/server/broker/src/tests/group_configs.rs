@@ -102,7 +102,7 @@ async fn values_are_set_replaced_and_deleted() {
     change(&broker, &[(SESSION, SET, " +50000 ")]).await.unwrap();
     assert_eq!(describe_timing(&broker).await, ["5000 from 5", "50000 from 8"]);
     assert_eq!(
-        [broker.group_session_overrides("g"), broker.group_session_overrides("other")],
+        [broker.configs.group_session_overrides("g"), broker.configs.group_session_overrides("other")],
         [(Some(50_000), None), (None, None)]
     );
     assert_eq!(list_configured_groups(&broker).await, ["g"]);
@@ -116,10 +116,10 @@ async fn values_are_set_replaced_and_deleted() {
     };
     let replace = kafka::AlterConfigsRequest { resources: vec![resource], validate_only: false };
     assert_eq!(send_request(&broker, 2, &replace).await.unwrap().responses[0].error_code, ErrorCode::NONE);
-    assert_eq!(broker.group_session_overrides("g"), (None, Some(15_000)));
+    assert_eq!(broker.configs.group_session_overrides("g"), (None, Some(15_000)));
 
     change(&broker, &[(HEARTBEAT, DELETE, ""), ("no.such", DELETE, "")]).await.unwrap();
-    assert_eq!(broker.group_session_overrides("g"), (None, None));
+    assert_eq!(broker.configs.group_session_overrides("g"), (None, None));
     assert!(list_configured_groups(&broker).await.is_empty());
 }
 
@@ -158,14 +158,14 @@ async fn group_config_is_validated_against_broker_config() {
         setting("group.consumer.min.session.timeout.ms", "1000"),
         setting("group.consumer.session.timeout.ms", "8000"),
     ];
-    broker.set_tunables(Tunables { settings, ..Tunables::default() });
+    broker.configs.set_tunables(Tunables { settings, ..Tunables::default() });
     assert_eq!(describe_timing(&broker).await, ["5000 from 5", "8000 from 4"]);
 
     let too_short = Err(format!("{SESSION} must be greater than {HEARTBEAT}"));
     assert_eq!(change(&broker, &[(SESSION, SET, "5000")]).await, too_short);
     change(&broker, &[(HEARTBEAT, SET, "9000"), (SESSION, SET, "9001")]).await.unwrap();
     assert_eq!(change(&broker, &[(SESSION, DELETE, "")]).await, too_short);
-    assert_eq!(broker.group_session_overrides("g"), (Some(9001), Some(9000)));
+    assert_eq!(broker.configs.group_session_overrides("g"), (Some(9001), Some(9000)));
 }
 
 #[tokio::test]
@@ -194,7 +194,7 @@ async fn streams_group_overrides_the_brokers_values() {
         setting("group.streams.rack.aware.assignment.tags", "zone"),
         setting("group.streams.num.standby.replicas", "1"),
     ];
-    broker.set_tunables(Tunables { settings, ..Tunables::default() });
+    broker.configs.set_tunables(Tunables { settings, ..Tunables::default() });
     let operations = [
         ("streams.rack.aware.assignment.tags", SET, " a , b"),
         ("streams.num.standby.replicas", SET, "2"),
@@ -202,12 +202,12 @@ async fn streams_group_overrides_the_brokers_values() {
     ];
     change(&broker, &operations).await.unwrap();
 
-    let (own, inherited) = (broker.streams_config("g"), broker.streams_config("other"));
+    let (own, inherited) = (broker.configs.streams_config("g"), broker.configs.streams_config("other"));
     assert_eq!((own.standby_replicas, own.acceptable_recovery_lag), (2, 5_000_000_000));
     assert_eq!(own.rack_aware_tags, ["a", "b"]);
     assert_eq!((inherited.standby_replicas, inherited.acceptable_recovery_lag), (1, 10_000));
     assert_eq!(inherited.rack_aware_tags, ["zone"]);
-    let lists_lag = |group: &str| broker.group_config_rows(group).iter().any(|row| row.name == LAG);
+    let lists_lag = |group: &str| broker.configs.group_config_rows(group).iter().any(|row| row.name == LAG);
     assert!(lists_lag("g") && !lists_lag("other"), "an internal key is described only if it is set");
 }
 
@@ -216,8 +216,11 @@ async fn rebalance_protocols_can_disable_streams_groups() {
     let broker = broker_at_level(FormatLevel::STREAMS_GROUPS).await;
     for (protocols, version) in [("classic,consumer", 0), ("classic, consumer, streams", 1)] {
         let settings = vec![setting("group.coordinator.rebalance.protocols", protocols)];
-        broker.set_tunables(Tunables { settings, ..Tunables::default() });
-        assert_eq!((broker.streams_version(), broker.finalized_streams_version()), (version, 1));
+        broker.configs.set_tunables(Tunables { settings, ..Tunables::default() });
+        assert_eq!(
+            (broker.configs.streams_version(), broker.configs.finalized_streams_version()),
+            (version, 1)
+        );
     }
 }
 
@@ -228,6 +231,6 @@ async fn no_assignment_waits_for_a_disputed_clock() {
     let broker = broker_in(env, Stores::default().start().await, Arc::new(NoAclAuthorizer), None).await;
     for (agreement, interval_ms) in [(ClockAgreement::Disputed, 0), (ClockAgreement::Agreed(5), 1000)] {
         clock.set_cluster_time(agreement);
-        assert_eq!(broker.streams_config("g").assignment_interval_ms, interval_ms);
+        assert_eq!(broker.configs.streams_config("g").assignment_interval_ms, interval_ms);
     }
 }

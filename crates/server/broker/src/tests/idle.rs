@@ -86,7 +86,7 @@ async fn idle_broker_sends_no_store_requests() {
     let parts = stores.start().await;
     let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     let _retention = Retention::start(Arc::clone(&broker), Duration::from_secs(300));
-    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 3)).await.unwrap();
+    broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 3)).await.unwrap();
     assert!(append(&broker, -1, None).await.is_ok());
     let partition = OffsetCommitRequestPartition { committed_offset: 1, ..Default::default() };
     let topic =

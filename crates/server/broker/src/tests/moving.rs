@@ -39,13 +39,13 @@ async fn wait_for_move(parts: &LocalShards, class: StorageClass) -> (Offset, Off
 async fn a_log_that_starts_within_a_batch_moves() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
-    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert!(append(&broker, -1, None).await.is_ok());
     let shard = parts.image.load().partition(PARTITION).unwrap().shard;
     let start = PartitionCommand::MoveLogStart { partition: PARTITION, to: Some(1) };
     parts.shard(shard).unwrap().shard.submit_one(start).await.unwrap();
     relocate(&parts, StorageClass::Memory).await;
-    broker.wake_controller_tasks();
+    broker.controller.wake_controller_tasks();
     assert_eq!(wait_for_move(&parts, StorageClass::Memory).await, (1, 2));
 }
 
@@ -57,16 +57,16 @@ async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
         let parts = Stores::default().start().await;
         let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
         let copy_rates = CopyRates { by_broker: [(1, rate)].into(), ..CopyRates::default() };
-        broker.set_tunables(Tunables { copy_rates, ..Tunables::default() });
-        broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+        broker.configs.set_tunables(Tunables { copy_rates, ..Tunables::default() });
+        broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
         assert!(append(&broker, -1, None).await.is_ok());
         relocate(&parts, StorageClass::Memory).await;
-        broker.wake_controller_tasks();
+        broker.controller.wake_controller_tasks();
         // The batch has over 80 bytes, so at one byte per second it takes longer than this sleep plus the timeout in `wait_for_move`.
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert!(parts.image.load().move_of(PARTITION).is_some(), "{rate:?}");
         assert!(append(&broker, -1, None).await.is_ok(), "producers go on");
-        broker.set_tunables(Tunables::default());
+        broker.configs.set_tunables(Tunables::default());
         assert_eq!(wait_for_move(&parts, StorageClass::Memory).await, (0, 4));
     }
 }
@@ -75,13 +75,13 @@ async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
 async fn failed_move_is_retried_while_the_metadata_keeps_changing() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
-    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     let target = parts.image.load().first_unhomed_shard(StorageClass::Memory).unwrap();
     let served = parts.shard(target).unwrap();
     parts.set_shard(target, None);
     relocate(&parts, StorageClass::Memory).await;
     for second in 0..10 {
-        broker.wake_controller_tasks();
+        broker.controller.wake_controller_tasks();
         tokio::time::sleep(Duration::from_secs(1)).await;
         if second == 3 {
             assert!(parts.image.load().move_of(PARTITION).is_some());
@@ -95,7 +95,7 @@ async fn failed_move_is_retried_while_the_metadata_keeps_changing() {
 async fn replicas_are_listed_in_the_order_of_their_reassignment() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
-    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     let location = parts.image.load().partition(PARTITION).unwrap();
     let replicas = [1, 2, 3].map(|broker| Replica { broker, is_in_sync: true }).to_vec();
     for command in [
@@ -105,5 +105,5 @@ async fn replicas_are_listed_in_the_order_of_their_reassignment() {
     ] {
         parts.cluster().unwrap().submit_one(command).await.unwrap();
     }
-    assert_eq!(broker.leadership(PARTITION, &location).replicas, [1, 3, 2]);
+    assert_eq!(broker.metadata.leadership(PARTITION, &location).replicas, [1, 3, 2]);
 }

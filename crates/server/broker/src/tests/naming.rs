@@ -15,7 +15,7 @@ use crate::{Broker, NoAclAuthorizer, config::entries};
 /// Starts a broker that has the topic `secret` with two partitions.
 async fn start_broker() -> Arc<Broker> {
     let broker = broker(Stores::default().start().await, Arc::new(NoAclAuthorizer)).await;
-    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
+    broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     broker
 }
 

@@ -49,7 +49,7 @@ async fn write(broker: &Broker, requests: Vec<Request>) {
         .into_iter()
         .map(|request| GroupOrTransaction::Group(Command { epoch: None, request }))
         .collect();
-    broker.coordinator_shard("g").unwrap().shard.submit(commands, Ack::Durable).await.unwrap();
+    broker.coordinators.coordinator_shard("g").unwrap().shard.submit(commands, Ack::Durable).await.unwrap();
 }
 
 /// Returns a request that fetches partition 0 of each topic from the given offset.
@@ -145,7 +145,7 @@ async fn offsets_grow_across_idle_times_and_restarts() {
     write(&broker, vec![commit(0, 2, None), commit(0, 3, None)]).await;
     assert_eq!(read(&broker, end).await, ("0=3".to_owned(), end + 1), "the log was dropped");
 
-    broker.coordinator_shard("g").unwrap().shard.stop().await;
+    broker.coordinators.coordinator_shard("g").unwrap().shard.stop().await;
     broker.local_shards.cluster().unwrap().stop().await;
     let broker = start(&mut stores).await;
     let (records, later_end) = read(&broker, end + 1).await;
@@ -163,7 +163,7 @@ async fn offsets_grow_across_idle_times_and_restarts() {
 #[tokio::test(start_paused = true)]
 async fn a_waiting_fetch_wakes_for_commits_and_for_stored_records() {
     let broker = start(&mut Stores::default()).await;
-    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     let (_, end) = read(&broker, 0).await;
     let (soon, limit) = (Duration::from_secs(1), Duration::from_secs(10));
 
@@ -218,7 +218,7 @@ async fn internal_names_are_neither_created_nor_changed() {
         };
         assert_eq!((created, describe(&broker, name).await.error_code), expected, "{name}");
     }
-    assert_eq!(broker.topic_count(), 0);
+    assert_eq!(broker.metadata.topic_count(), 0);
     let mut produce = two_records(-1, None);
     produce.topic_data[0].name = NAME.into();
     let produced =
@@ -232,7 +232,7 @@ async fn a_stored_topic_hides_the_derived_one_until_it_is_deleted() {
     let broker = start(&mut Stores::default()).await;
     let (name, configs) = (TopicName::parse(NAME).unwrap(), Default::default());
     let stored = NewTopic { name, id: TOPIC, partitions: 2, class: StorageClass::Disk, configs };
-    broker.create_topic(stored).await.unwrap();
+    broker.controller.create_topic(stored).await.unwrap();
     let topic = describe(&broker, NAME).await;
     assert_eq!((topic.is_internal, topic.partitions.len()), (false, 2));
     assert_eq!(read(&broker, 0).await, (String::new(), 0));

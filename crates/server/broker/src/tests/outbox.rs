@@ -102,7 +102,7 @@ async fn partitions_are_created_after_the_caller_gives_up() {
     let parts = stores.start().await;
     let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     let closed = gate.permits.acquire().await.unwrap();
-    let create = broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1));
+    let create = broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 1));
     tokio::time::timeout(Duration::from_millis(30), create).await.expect_err("it is not durable");
     drop(closed);
     eventually(|| parts.shards().values().any(|shard| shard.view.get(PARTITION).is_some())).await;
@@ -117,7 +117,7 @@ async fn change_with_unknown_outcome_still_has_its_effects() {
     let parts = stores.start().await;
     let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     gate.unacknowledged.store(1, Ordering::Relaxed);
-    let changed = broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await;
+    let changed = broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await;
     assert_eq!(changed, Err(TopicChangeError::Shard(ShardError::NotServing)));
     eventually(|| parts.shards().values().any(|shard| shard.view.get(PARTITION).is_some())).await;
     eventually(|| parts.image.load().outbox().next().is_none()).await;
@@ -155,7 +155,8 @@ async fn creation_waits_for_a_shard_that_stalls_as_long_as_a_failover() {
         tokio::time::sleep(Duration::from_secs(11)).await;
         drop(closed);
     };
-    let (created, ()) = tokio::join!(broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)), stall);
+    let (created, ()) =
+        tokio::join!(broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)), stall);
     assert_eq!(created, Ok(ClusterReply::Created(Ok(()))));
 }
 
@@ -166,12 +167,12 @@ async fn stuck_shard_does_not_delay_other_shards() {
     let parts = stores.start().await;
     let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     let closed = gate.permits.acquire().await.unwrap();
-    let stuck = broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await;
+    let stuck = broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await;
     assert_eq!(stuck, Err(TopicChangeError::Shard(ShardError::NotServing)));
     let id = TopicId([8; 16]);
     let (name, configs) = (TopicName::parse("other").unwrap(), Default::default());
     let other = NewTopic { name, id, partitions: 1, class: StorageClass::Memory, configs };
-    let created = broker.change_topic(id, ClusterCommand::CreateTopic(other)).await;
+    let created = broker.controller.change_topic(id, ClusterCommand::CreateTopic(other)).await;
     assert_eq!(created, Ok(ClusterReply::Created(Ok(()))));
     drop(closed);
     eventually(|| parts.image.load().outbox().next().is_none()).await;
@@ -225,7 +226,7 @@ async fn a_partition_has_no_leader_until_its_shard_has_it() {
     // The topic is in the metadata, but its shard has not been notified yet.
     parts.cluster().unwrap().submit_one(new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert_eq!(leader().await, (ErrorCode::LEADER_NOT_AVAILABLE, -1));
-    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert_eq!(leader().await, (ErrorCode::NONE, 1));
 }
 
@@ -239,7 +240,7 @@ async fn producer_created_before_in_memory_topics_are_restored_counts_as_new() {
     let parts = stores.start().await;
     gate.refused.store(1, Ordering::Relaxed);
     let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
-    let producer = broker.producer_id().await.unwrap();
+    let producer = broker.controller.producer_id().await.unwrap();
     let is_back = || parts.shards().values().any(|shard| shard.view.get(PARTITION).is_some());
     assert!(!is_back(), "the first try failed");
     eventually(is_back).await;

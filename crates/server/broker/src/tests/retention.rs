@@ -13,7 +13,7 @@ use crate::NoAclAuthorizer;
 async fn raising_retention_during_a_pass_prevents_deletion() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
-    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert!(append(&broker, -1, None).await.is_ok());
     let set_retention_ms = async |ms: &str| {
         let set = ConfigChange::Set(ms.to_owned());
@@ -26,13 +26,13 @@ async fn raising_retention_during_a_pass_prevents_deletion() {
     };
 
     set_retention_ms("1000").await;
-    let mut pass = Box::pin(broker.apply_retention());
+    let mut pass = Box::pin(broker.maintenance.apply_retention());
     assert!((&mut pass).now_or_never().is_none(), "the pass yields after evaluating the partition");
     set_retention_ms("-1").await;
     pass.await;
     assert_eq!(log_start(), 0);
 
     set_retention_ms("1000").await;
-    broker.apply_retention().await;
+    broker.maintenance.apply_retention().await;
     assert_eq!(log_start(), 2);
 }

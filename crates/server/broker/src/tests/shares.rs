@@ -34,7 +34,7 @@ async fn broker_with_backlog_in(mut stores: Stores) -> Arc<Broker> {
         .await
         .unwrap();
     let broker = broker(parts, Arc::new(NoAclAuthorizer)).await;
-    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
+    broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     for number in 0..8 {
         let mut request = two_records(-1, None);
         request.topic_data[0].partition_data[0].index = number % 2;

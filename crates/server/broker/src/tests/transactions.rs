@@ -162,7 +162,7 @@ async fn wait_for_markers(broker: &Arc<Broker>) {
 
 async fn start_broker() -> Arc<Broker> {
     let broker = broker(Stores::default().start().await, Arc::new(NoAclAuthorizer)).await;
-    broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
+    broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     broker
 }
 

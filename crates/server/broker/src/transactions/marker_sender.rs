@@ -21,9 +21,9 @@ use tokio::sync::Notify;
 
 use super::deadlines::TransactionDeadlines;
 use crate::{
-    LocalShards,
+    Coordinators, LocalShards,
     cluster::{calls::EndTransactionRequest, effects::EffectError},
-    groups::coordinators::{Coordinators, submit_transaction_command},
+    groups::coordinators::submit_transaction_command,
 };
 
 /// How often open transactions are checked for timeouts.

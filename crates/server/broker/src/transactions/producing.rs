@@ -9,7 +9,7 @@ use klamm_protocol::ErrorCode;
 use klamm_transaction::Producer;
 
 use super::{JoinTransactionRequest, downgrade_error_code};
-use crate::{Broker, PartitionShard};
+use crate::{CoordinatorService, PartitionShard};
 
 /// The first Produce version in which a batch implicitly adds its partition to the transaction.
 const IMPLICIT_ADD_PARTITION_VERSION_MIN: i16 = 12;
@@ -38,7 +38,7 @@ fn producer_of(produce: &Produce) -> Option<Producer> {
 /// Sets the transaction number in each transactional batch. Returns the error codes of the batches that belong to no open transaction, by
 /// their index in `commands`.
 pub(crate) async fn join(
-    broker: &Broker,
+    service: &CoordinatorService,
     version: i16,
     id: &str,
     commands: Vec<(&PartitionShard, &mut Command)>,
@@ -68,7 +68,7 @@ pub(crate) async fn join(
                     partitions,
                     version >= IMPLICIT_ADD_PARTITION_VERSION_MIN,
                 );
-                *new.insert(broker.join_transaction(id, joining).await)
+                *new.insert(service.join_transaction(id, joining).await)
             }
         };
         match number {

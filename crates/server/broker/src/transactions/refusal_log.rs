@@ -6,7 +6,7 @@ use std::fmt;
 use klamm_protocol::{EndTxnRequest, ErrorCode};
 use klamm_transaction::{EndRefusal, Producer};
 
-use crate::request::context::Incoming;
+use crate::{CoordinatorService, request::context::Routed};
 
 enum EndTxnRefusalReason {
     NotAuthorized,
@@ -56,16 +56,16 @@ impl fmt::Display for EndTxnRefusalReason {
 /// Logs a refused EndTxn request with the coordinator's current state for its transactional id. `error` is the code that the latest version
 /// of the API would return.
 pub(crate) fn log_refused_end_txn(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: &EndTxnRequest<'_>,
     raises_epoch: bool,
     error: ErrorCode,
 ) {
-    let limit = incoming.broker.request_log.end_txn_log_limit(error);
-    let Some(count) = limit.count(incoming.broker.env.clock.monotonic()) else { return };
+    let limit = incoming.service.requests.request_log.end_txn_log_limit(error);
+    let Some(count) = limit.count(incoming.service.env.clock.monotonic()) else { return };
     let id = &*request.transactional_id;
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
-    let image = incoming.broker.coordinator_shard(id).ok().map(|shard| shard.image());
+    let image = incoming.service.coordinator_shard(id).ok().map(|shard| shard.image());
     let transactions = image.as_ref().map(|image| &image.transactions);
     let refusal =
         transactions.and_then(|all| all.check_end(id, producer, request.committed, raises_epoch).err());

@@ -21,7 +21,7 @@ const OWNER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Sends a request to an owner with the client's principal, but without its zone. Returns the response's frame.
 pub(crate) async fn send(incoming: &Incoming, owner: BrokerId, frame: Bytes) -> Option<Vec<u8>> {
-    let broker = &incoming.broker;
+    let service = &incoming.requests;
     let request = ForwardedRequest {
         principal: incoming.principal.clone(),
         listener: incoming.endpoint.listener.name.clone(),
@@ -29,22 +29,22 @@ pub(crate) async fn send(incoming: &Incoming, owner: BrokerId, frame: Bytes) -> 
         peer: incoming.peer,
         frame,
     };
-    let (peers, image) = (broker.local_shards.peers()?, broker.local_shards.image.load());
+    let (peers, image) = (service.local_shards.peers()?, service.local_shards.image.load());
     let response = tokio::select! { biased;
         response = peers.call_or_relay(ForwardToBroker, &image, owner, &request, OWNER_TIMEOUT) => response,
-        () = broker.local_shards.wait_until_not_live(owner) => return None,
+        () = service.local_shards.wait_until_not_live(owner) => return None,
     };
     let Ok(ResponseAction::Frame(segments)) = response else {
         tracing::debug!(owner, api = %incoming.api, ?response, "an owner did not respond to its proxy");
         return None;
     };
     let response = segments.concat();
-    broker.zone_counters.add_cross_zone(request.frame.len() + response.len());
+    service.zones.zone_counters.add_cross_zone(request.frame.len() + response.len());
     Some(response)
 }
 
 fn owner_of(incoming: &Incoming, topic: &str, index: i32) -> Option<BrokerId> {
-    Some(incoming.proxied_owner(&*incoming.broker.topic(topic, Uuid::ZERO).ok()?, index)?.1)
+    Some(incoming.proxied_owner(&*incoming.requests.metadata.topic(topic, Uuid::ZERO).ok()?, index)?.1)
 }
 
 async fn send_to_all(incoming: &Incoming, owners: &[Option<BrokerId>]) -> Vec<(BrokerId, Vec<u8>)> {

@@ -1,28 +1,14 @@
 //! Chooses the proxies of a zone, and decides whether this broker acts as one for a request.
 
-use std::sync::Arc;
-
 use klamm_cluster::{BrokerStatus, Cluster, Topic, TopicPartition};
 use klamm_model::{BrokerId, PartitionId, ShardId, StorageClass};
-use klamm_shard::Staging;
 
-use crate::{Broker, ZoneMap, cluster::nodes::PartitionLeadership, request::context::Incoming};
+use crate::{ZoneService, cluster::nodes::PartitionLeadership, request::context::Incoming};
 
-impl Broker {
-    /// Sets the zones of listeners and subnets. Only the first call has an effect.
-    pub fn set_zone_map(&self, map: ZoneMap) {
-        let _ = self.zone_map.set(map);
-    }
-
-    /// Enables proxies for the storage class `object`, whose store is `staging`. The cluster's format level must allow them, and a broker
-    /// with a rack must run read replicas. Only the first call has an effect.
-    pub fn enable_proxies(&self, staging: Arc<dyn Staging>) {
-        let _ = self.staging.set(staging);
-    }
-
+impl ZoneService {
     /// Whether the clients of a zone reach a shard with this owner through a proxy.
     fn needs_proxy(&self, image: &Cluster, shard: ShardId, owner: BrokerId, zone: &str) -> bool {
-        self.staging.get().is_some()
+        self.process.staging().is_some()
             && image.class_of(shard) == Some(StorageClass::Object)
             && image.broker(owner).is_some_and(|owner| owner.registration.rack.as_deref() != Some(zone))
     }
@@ -47,11 +33,11 @@ fn rendezvous_weight(shard: ShardId, broker: BrokerId) -> u64 {
 impl Incoming {
     /// Returns a partition's leader and replicas as this client sees them.
     pub(crate) fn leadership(&self, id: PartitionId, location: &TopicPartition) -> PartitionLeadership {
-        let (broker, mut leadership) = (&self.broker, self.broker.leadership(id, location));
+        let (service, mut leadership) = (&self.requests, self.requests.metadata.leadership(id, location));
         if let (Some(zone), Some((leader, _))) = (&self.client.zone, &mut leadership.leader)
-            && let image = broker.local_shards.image.load()
-            && broker.needs_proxy(&image, location.shard, *leader, zone)
-            && let Some(proxy) = broker.choose_proxy(&image, location.shard, zone)
+            && let image = service.local_shards.image.load()
+            && service.zones.needs_proxy(&image, location.shard, *leader, zone)
+            && let Some(proxy) = service.zones.choose_proxy(&image, location.shard, zone)
         {
             *leader = proxy;
             for list in [&mut leadership.replicas, &mut leadership.in_sync] {
@@ -65,20 +51,20 @@ impl Incoming {
     /// Whether this broker is in the client's zone, and can be a proxy.
     pub(crate) fn may_proxy(&self) -> bool {
         self.client.zone.is_some()
-            && self.client.zone.as_deref() == self.broker.config.rack.as_deref()
-            && self.broker.staging.get().is_some()
+            && self.client.zone.as_deref() == self.requests.config.rack.as_deref()
+            && self.requests.process.staging().is_some()
     }
 
     /// Returns a partition's shard and owner if this broker acts as its proxy. A broker that is cut off does not, because its ACLs may be
     /// stale.
     pub(crate) fn proxied_owner(&self, topic: &Topic, index: i32) -> Option<(ShardId, BrokerId)> {
-        let (broker, zone) = (&self.broker, self.client.zone.as_deref().filter(|_| self.may_proxy())?);
+        let (service, zone) = (&self.requests, self.client.zone.as_deref().filter(|_| self.may_proxy())?);
         let (shard, image) =
-            (broker.shard_of_partition(topic, index).ok()?, broker.local_shards.image.load());
+            (service.metadata.shard_of_partition(topic, index).ok()?, service.local_shards.image.load());
         let (owner, _) = image.owner(shard)?;
-        let is_proxied = !broker.local_shards.serves(shard)
-            && !broker.local_shards.is_cut_off()
-            && broker.needs_proxy(&image, shard, owner, zone);
+        let is_proxied = !service.local_shards.serves(shard)
+            && !service.local_shards.is_cut_off()
+            && service.zones.needs_proxy(&image, shard, owner, zone);
         is_proxied.then_some((shard, owner))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use crate::{Broker, request::context::Incoming};
+use crate::{ZoneService, request::context::Incoming};
 
 /// A broker's traffic since its start, in bytes. A broker without a rack counts nothing.
 #[derive(Debug, Clone, Copy, Default)]
@@ -32,7 +32,7 @@ impl ZoneCounters {
     }
 }
 
-impl Broker {
+impl ZoneService {
     /// Returns the counters of traffic between zones.
     pub fn zone_traffic(&self) -> ZoneTraffic {
         let counters = &self.zone_counters;
@@ -47,11 +47,11 @@ impl Broker {
 impl Incoming {
     /// Counts the records of a request or response. `rack` is the request's `client.rack`, or empty.
     pub(crate) fn count_zone_traffic(&self, rack: &str, bytes: impl FnOnce() -> usize) {
-        let Some(own) = self.broker.config.rack.as_deref().filter(|_| !self.is_proxied) else { return };
+        let Some(own) = self.requests.config.rack.as_deref().filter(|_| !self.is_proxied) else { return };
         let counter = match self.client.zone.as_deref().unwrap_or(rack) {
-            "" => &self.broker.zone_counters.unknown_zone,
+            "" => &self.requests.zones.zone_counters.unknown_zone,
             zone if zone == own => return,
-            _ => &self.broker.zone_counters.cross_zone,
+            _ => &self.requests.zones.zone_counters.cross_zone,
         };
         counter.fetch_add(bytes() as u64, Relaxed);
     }

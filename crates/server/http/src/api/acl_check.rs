@@ -30,6 +30,6 @@ pub(super) async fn check_access(
     Body(check): Body<Check>,
 ) -> Result<Json<AclCheckResult>, Problem> {
     let Decision { allowed, reason, host, roles, rules } =
-        caller.app.broker.check_access(&check, caller.identity.address.ip())?;
+        caller.app.broker.access.check_access(&check, caller.identity.address.ip())?;
     Ok(Json(AclCheckResult { allowed, reason, host, roles, rules: rules.iter().map(Rule::of).collect() }))
 }

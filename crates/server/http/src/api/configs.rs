@@ -99,6 +99,6 @@ pub(super) async fn reload(State(app): State<AppState>, caller: Caller) -> Resul
         return Err(Problem::new(StatusCode::FORBIDDEN, "the user may not configure the cluster"));
     }
     audit::reload_requested(&caller.identity);
-    app.broker.reload_requested.notify_one();
+    app.broker.configs.reload_requested.notify_one();
     Ok(StatusCode::ACCEPTED)
 }

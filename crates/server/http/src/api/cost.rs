@@ -16,7 +16,8 @@ use crate::{
 pub(super) async fn show_cost(caller: Caller) -> Json<CostEstimate> {
     let broker = &caller.app.broker;
     let (principal, from) = (&caller.identity.principal, caller.identity.address.ip());
-    let (local, members) = (broker.usage(principal, from), broker.topology(principal, from).members);
+    let (local, members) =
+        (broker.monitoring.usage(principal, from), broker.monitoring.topology(principal, from).members);
     let peers: Vec<i32> = members
         .iter()
         .filter(|member| member.is_live && member.id != broker.id())

@@ -42,7 +42,8 @@ struct HistoryPoint {
 /// Show the cluster's throughput, latency and lag in the last hour
 #[utoipa::path(get, path = "/api/v1/overview/history", tag = "cluster", responses((status = 200, body = History), Problem))]
 pub(super) async fn show_history(caller: Caller) -> Json<History> {
-    let history = caller.app.broker.history(&caller.identity.principal, caller.identity.address.ip());
+    let history =
+        caller.app.broker.monitoring.history(&caller.identity.principal, caller.identity.address.ip());
     let point = |Point { age_ms, throughput, lag, produce_latency, fetch_latency }| HistoryPoint {
         age_ms,
         produced_bytes: throughput.map(|rates| rates.produced_bytes),

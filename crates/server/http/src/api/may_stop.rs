@@ -23,7 +23,7 @@ pub(super) struct MayStop {
 #[utoipa::path(get, path = "/api/v1/brokers/{id}/may-stop", operation_id = "may_stop", tag = "cluster",
     params(("id" = i32, Path, description = "The broker's id")), responses((status = 200, body = MayStop), Problem))]
 pub(super) async fn check(caller: Caller, Path(id): Path<i32>) -> Result<Json<MayStop>, Problem> {
-    let verdict = caller.app.broker.may_stop(id);
+    let verdict = caller.app.broker.monitoring.may_stop(id);
     let StopVerdict { blockers, warnings } =
         verdict.ok_or_else(|| Problem::not_found(format!("the cluster has no broker {id}")))?;
     Ok(Json(MayStop { may_stop: blockers.is_empty(), blockers, warnings }))

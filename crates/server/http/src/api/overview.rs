@@ -23,7 +23,7 @@ use crate::{caller::Caller, problem::Problem};
 pub(super) async fn show(caller: Caller) -> Json<Overview> {
     let broker = &caller.app.broker;
     let (principal, from) = (&caller.identity.principal, caller.identity.address.ip());
-    let mut topology = broker.topology(principal, from);
+    let mut topology = broker.monitoring.topology(principal, from);
     let mut polled = snapshots::poll(broker, &topology.members, principal, from).await;
 
     let snapshots: Vec<_> = polled.values().flatten().collect();

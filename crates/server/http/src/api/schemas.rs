@@ -66,7 +66,7 @@ pub(super) fn registry(caller: &Caller) -> RegistryClient {
         return RegistryClient::of_cluster(caller.client());
     };
     let principal = caller.identity.principal.clone();
-    external.restricted_to(caller.app.broker.subject_read_check(principal, caller.identity.address))
+    external.restricted_to(caller.app.broker.registry.subject_read_check(principal, caller.identity.address))
 }
 
 /// Decodes one record off the I/O threads. With a cached schema, that is a single offloaded job. Otherwise the job ends when the registry

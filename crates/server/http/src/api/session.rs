@@ -82,14 +82,14 @@ pub(super) async fn begin_session(
         Credentials::Token { token } => Proof::Token(token),
     };
     let (broker, address) = (&app.broker, caller::client_address(&app, &head));
-    let identity = broker.authenticate(proof, address).await?;
-    let (cookie, session) = (&app.console.cookie, broker.issue_session(&identity).unwrap_or_default());
+    let identity = broker.access.authenticate(proof, address).await?;
+    let (cookie, session) = (&app.console.cookie, broker.access.issue_session(&identity).unwrap_or_default());
     let set_cookies = cookie.replace(&session, &head.headers, is_https(app.has_tls, &head.headers));
     let set_cookies = set_cookies
         .ok_or_else(|| Problem::bad_request("the user's name and groups do not fit into cookies"))?;
     for replaced in cookie.read(&head.headers) {
         // Ignore a failure, because a login must work without a controller. The browser drops the replaced session in any case.
-        let _ = broker.end_session(&replaced, address).await;
+        let _ = broker.access.end_session(&replaced, address).await;
     }
     Ok((AppendHeaders(set_cookies), session_response(&app, Some(&identity))).into_response())
 }
@@ -102,7 +102,7 @@ pub(super) async fn end_session(State(app): State<AppState>, head: Parts) -> Res
     let cookie = &app.console.cookie;
     let (address, mut ended) = (caller::client_address(&app, &head), Ok(()));
     for session in cookie.read(&head.headers) {
-        ended = ended.and(app.broker.end_session(&session, address).await);
+        ended = ended.and(app.broker.access.end_session(&session, address).await);
     }
     let ended = ended.map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()));
     let deleted = cookie.delete(&head.headers, is_https(app.has_tls, &head.headers));
@@ -126,7 +126,9 @@ fn session_response(app: &AppState, identity: Option<&Identity>) -> impl IntoRes
     let logins = &app.console.logins;
     let (broker, principal) = (&app.broker, identity.map(|identity| &identity.principal));
     let may = |operation, resource: Resource<'_>| {
-        identity.is_some_and(|caller| broker.may(&caller.principal, caller.address.ip(), operation, resource))
+        identity.is_some_and(|caller| {
+            broker.access.may(&caller.principal, caller.address.ip(), operation, resource)
+        })
     };
     #[cfg(feature = "sql")]
     let sql = app.sql.is_some();
@@ -137,12 +139,13 @@ fn session_response(app: &AppState, identity: Option<&Identity>) -> impl IntoRes
             .filter(|caller| caller.is_authenticated())
             .map(|caller| caller.principal.name().to_owned()),
         groups: principal.iter().flat_map(|principal| principal.group_names()).map(str::to_owned).collect(),
-        roles: principal.map(|principal| broker.roles_of(principal)).unwrap_or_default(),
+        roles: principal.map(|principal| broker.access.roles_of(principal)).unwrap_or_default(),
         login_required: logins.http_requires_login,
         password_login: logins.mechanisms.iter().any(|sasl| matches!(sasl, Sasl::Plain | Sasl::Scram(_))),
         token_login: logins.mechanisms.contains(&Sasl::Token) && logins.tokens.is_some(),
         oidc_login: app.console.provider.is_some(),
         audit_topic: broker
+            .audit
             .audit_topic()
             .filter(|topic| may(Operation::Read, Resource::Topic(topic)))
             .map(str::to_owned),

@@ -41,7 +41,7 @@ pub(super) async fn list_settings(
     caller: Caller,
     Query(query): Query<BrokerQuery>,
 ) -> Result<Json<Vec<BrokerSetting>>, Problem> {
-    let (client, tunables) = (caller.client(), caller.app.broker.tunables());
+    let (client, tunables) = (caller.client(), caller.app.broker.configs.tunables());
     let settings: BTreeMap<_, _> = tunables.settings.iter().map(|setting| (setting.name, setting)).collect();
     let for_all = client.configs(&ConfigOwner::Brokers).await?;
     let for_all: BTreeMap<_, _> = for_all.into_iter().map(|entry| (entry.name, entry.value)).collect();

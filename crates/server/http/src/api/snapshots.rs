@@ -32,7 +32,7 @@ pub(super) async fn poll(
         let client = client(broker, principal, from);
         calls.spawn(async move { (id, fetch_snapshot(&client, id).await) });
     }
-    let own = broker.snapshot(principal, from).await;
+    let own = broker.monitoring.snapshot(principal, from).await;
     let mut polled: BTreeMap<_, _> = calls.join_all().await.into_iter().collect();
     polled.insert(broker.id(), Ok(own));
     polled

@@ -24,7 +24,7 @@ pub(super) struct Figures {
 pub(super) async fn measure(caller: &Caller, topics: &[&Topic]) -> Vec<Figures> {
     // A snapshot needs Describe on the cluster, which the caller may lack. Only the figures of `topics` are taken from it.
     let (app, principal, from) = (&caller.app, Principal::program(), caller.identity.address.ip());
-    let members = app.broker.topology(&principal, from).members;
+    let members = app.broker.monitoring.topology(&principal, from).members;
     let now = app.env.clock.monotonic();
     let polled = snapshots::poll(&app.broker, &members, &principal, from).await;
     // During a handover two brokers can report a partition, which counts once.

@@ -83,7 +83,7 @@ pub(super) async fn truncate(
     if topic.internal {
         return Err(refusal(StatusCode::CONFLICT, &"it is internal"));
     }
-    if let Some(protection) = caller.app.broker.record_protection(&name) {
+    if let Some(protection) = caller.app.broker.metadata.record_protection(&name) {
         return Err(refusal(StatusCode::CONFLICT, &protection));
     }
     let mut requested = BTreeMap::new();

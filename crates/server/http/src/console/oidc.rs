@@ -114,9 +114,11 @@ async fn handle_callback(State(app): State<AppState>, head: Parts) -> Result<Res
     let (broker, is_https) = (&app.broker, is_console_https(&app, provider, &head));
     let cookie = read_attempt(&head.headers, &query.state);
     let outcome = redeem(provider, &query, cookie.as_ref()).await;
-    let set_cookies =
-        broker.accept_single_sign_on(outcome, caller::client_address(&app, &head)).and_then(|identity| {
-            let session = broker.issue_session(&identity).unwrap_or_default();
+    let set_cookies = broker
+        .access
+        .accept_single_sign_on(outcome, caller::client_address(&app, &head))
+        .and_then(|identity| {
+            let session = broker.access.issue_session(&identity).unwrap_or_default();
             let set_cookies = app.console.cookie.replace(&session, &head.headers, is_https);
             set_cookies.ok_or_else(|| {
                 let message = "the user's groups do not fit into cookies; have the provider send fewer";

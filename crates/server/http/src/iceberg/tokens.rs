@@ -59,9 +59,9 @@ async fn begin_session(app: &AppState, head: &Parts, form: &Form) -> Result<(Str
     let is_basic = authorization.is_some_and(|value| value.to_ascii_lowercase().starts_with("basic "));
     let identity = match (form.get("client_id"), form.get("client_secret")) {
         (Some(user), Some(password)) => {
-            broker.authenticate(Proof::Password { user, password }, address).await?
+            broker.access.authenticate(Proof::Password { user, password }, address).await?
         }
-        _ if is_basic => broker.authenticate_header(authorization, address).await?,
+        _ if is_basic => broker.access.authenticate_header(authorization, address).await?,
         _ => {
             let message = "send the user as client_id, and its password as client_secret";
             return Err(Problem::new(StatusCode::UNAUTHORIZED, message));
@@ -71,6 +71,7 @@ async fn begin_session(app: &AppState, head: &Parts, form: &Form) -> Result<(Str
         caller::check_host(app, head)?;
     }
     broker
+        .access
         .issue_session(&identity)
         .map(|session| (session, identity.session_lifetime_ms()))
         .ok_or_else(|| Problem::bad_request("this cluster has no logins; connect without credentials"))

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     Config,
+    process::NodeProcess,
     stores::{ReadOnlyStores, Stores},
 };
 
@@ -21,6 +22,7 @@ pub(super) fn start(
     config: &Config,
     stores: &Arc<Stores>,
     (broker, incarnation): (&Arc<Broker>, [u8; 16]),
+    process: &Arc<NodeProcess>,
     shards: &LocalShards,
     tasks: &mut JoinSet<()>,
 ) {
@@ -30,17 +32,14 @@ pub(super) fn start(
     if backends.is_empty() {
         return;
     }
-    let all = backends.clone();
-    broker.set_put_interval_source(move || {
-        all.iter().map(|backend| backend.interval()).max().unwrap_or_default()
-    });
     let log_lifetime_max = match config.klamm_erase_interval_ms {
         0 => Duration::MAX,
         ms => Duration::from_millis(ms),
     };
     let replica_stores = Arc::new(ReadOnlyStores(Arc::downgrade(stores)));
     let (has_rack, tail_bytes) = (!config.broker_rack.is_empty(), config.klamm_tail_bytes);
-    let (broker, shards) = (Arc::clone(broker), shards.clone());
+    let (replicas, id, process, shards) =
+        (Arc::clone(&broker.replicas), broker.id(), Arc::clone(process), shards.clone());
     tasks.spawn(async move {
         let mut changes = shards.image.changes();
         while shards.image.load().format_level() < FormatLevel::BUNDLES.max(FormatLevel::ZONES) {
@@ -49,12 +48,12 @@ pub(super) fn start(
             }
         }
         backends.iter().for_each(|backend| backend.start(writer_id(incarnation), log_lifetime_max));
-        let live_writers = report_live_writers(&backends, &shards, broker.id());
+        let live_writers = report_live_writers(&backends, &shards, id);
         let proxy = async move {
             let Some(staging) = staging else { return };
-            broker.enable_proxies(staging);
+            process.staging.get_or_init(|| staging);
             if has_rack {
-                broker.run_read_replicas(replica_stores, tail_bytes).await;
+                replicas.run_read_replicas(replica_stores, tail_bytes).await;
             }
         };
         join(proxy, live_writers).await;

@@ -29,6 +29,7 @@ use crate::{
     logins::{self, CredentialVerifiers},
     mirror_tokens::MirrorTokens,
     oidc::OidcProvider,
+    process::NodeProcess,
     service::KafkaService,
     storage_metrics::{self, StorageMetrics},
     stores::{Connect, OnUnreachable, ReadOnlyStores, StoreError, StorePlan, Stores, connect},
@@ -119,9 +120,9 @@ impl Klamm {
             version = env!("CARGO_PKG_VERSION"),
             address = started.listens_on(),
             data = %stores.plan,
-            topics = broker.topic_count(),
-            partitions = broker.partition_count(),
-            groups = broker.group_count(),
+            topics = broker.metadata.topic_count(),
+            partitions = broker.metadata.partition_count(),
+            groups = broker.metadata.group_count(),
             http = started.http_address().map(tracing::field::display),
             registry = started.registry_address().map(tracing::field::display),
             grpc = started.grpc_address().map(tracing::field::display),
@@ -174,52 +175,67 @@ impl Klamm {
         let broker_config =
             start.broker_config(id, &listener_configs, &CredentialVerifiers { users, tokens, kerberos })?;
         let logins = broker_config.logins.clone();
-        let broker = Broker::new(broker_config, tunables, env.clone(), authorizer, parts.clone());
-        if let Some(registry) = &external_registry {
-            broker.set_external_registry(Arc::new(FilterSchemas(registry.clone())));
-        }
+        let process = Arc::new(NodeProcess {
+            zone_map: Some(zone_map),
+            external_registry: external_registry
+                .clone()
+                .map(|registry| Arc::new(FilterSchemas(registry)) as _),
+            bundling_backends: stores.bundling_backends(),
+            ..NodeProcess::default()
+        });
+        let broker = Broker::new(
+            broker_config,
+            tunables,
+            env.clone(),
+            authorizer,
+            parts.clone(),
+            Arc::clone(&process) as _,
+        );
         let broker = Arc::new(broker);
-        tasks.spawn(Arc::clone(&broker).track_limits());
+        tasks.spawn(Arc::clone(&broker.limits).track_limits());
         if logins.http_requires_login {
-            tasks.spawn(Arc::clone(&broker).close_revoked_connections());
+            tasks.spawn(Arc::clone(&broker.access).close_revoked_connections());
         }
         if let Some(topic) = audit_topic {
-            tasks.spawn(broker.start_audit_topic(topic));
+            tasks.spawn(broker.maintenance.start_audit_topic(topic));
             stores.audit_cluster_changes(&broker);
         }
         if !config.replica_selector_class.is_empty() {
             if stores.plan.allows_read_replicas() {
                 let read_only = Arc::new(ReadOnlyStores(Arc::downgrade(&stores)));
-                tasks.spawn(Arc::clone(&broker).run_read_replicas(read_only, config.klamm_tail_bytes));
+                tasks.spawn(
+                    Arc::clone(&broker.replicas).run_read_replicas(read_only, config.klamm_tail_bytes),
+                );
             } else {
                 tracing::warn!(
                     "replica.selector.class has no effect while store.index is in SlateDB; consumers fetch from leaders"
                 );
             }
         }
-        broker.set_zone_map(zone_map);
-        bundles::start(config, &stores, (&broker, joined.incarnation()), &parts, &mut tasks);
+        bundles::start(config, &stores, (&broker, joined.incarnation()), &process, &parts, &mut tasks);
         let member = Member::start(joined, Arc::clone(&broker)).await.map_err(|error| match error {
             klamm_member::StartError::Shard { shard, why } => start.shard_error(shard, &why),
             klamm_member::StartError::Store(error) => StoreError::Refused(error.to_string()).into(),
         })?;
-        broker.set_shard_dirs(stores.shard_dirs());
+        process.shard_dirs.get_or_init(|| stores.shard_dirs());
         #[cfg(feature = "iceberg")]
         let (iceberg_metrics, temporary_tables) = crate::iceberg::start(
             config,
             &env,
             &stores,
             (&broker, &parts),
+            &process,
             external_registry.clone(),
             &mut tasks,
         )?;
         #[cfg(not(feature = "iceberg"))]
         let iceberg_metrics: klamm_http::IcebergMetrics = Arc::new(Vec::new);
 
-        broker.create_initial_users(&config.initial_users()?).await;
+        broker.access.create_initial_users(&config.initial_users()?).await;
 
         let mirror_tokens = Arc::new(MirrorTokens::new(&env, config));
         let mirroring = Mirroring::start(Arc::clone(&broker), env.clone(), mirror_tokens);
+        process.mirrors.get_or_init(|| mirroring.service());
         let advertised =
             listeners.iter().map(|(door, listener)| advertised_endpoint(door, &**listener)).collect();
         let served = listeners.into_iter().map(|(listener_config, listener)| {
@@ -242,16 +258,17 @@ impl Klamm {
         let server = Server::start(served.collect(), start.limits(), Arc::clone(&env.clock));
         let server = server.map_err(|error| StartError::Listen { address: config.listen.clone(), error })?;
         let interval = Duration::from_millis(config.log_retention_check_interval_ms);
-        let retention = Retention::start(Arc::clone(&broker), interval);
-        let compaction = Compaction::start(Arc::clone(&broker))
+        let retention = Retention::start(Arc::clone(&broker.maintenance), interval);
+        let compaction = Compaction::start(Arc::clone(&broker.maintenance))
             .with_erasure_task(Duration::from_millis(config.klamm_erase_interval_ms))
             .with_reordering_task(Duration::from_millis(config.klamm_reorder_after_ms));
         let interval = Duration::from_millis(config.remote_log_manager_task_interval_ms);
         let is_tiered = stores.plan.classes().contains(&StorageClass::Tiered);
-        let tiering = is_tiered.then(|| Tiering::start(Arc::clone(&broker), interval));
+        let tiering = is_tiered.then(|| Tiering::start(Arc::clone(&broker.maintenance), interval));
         let interval = Duration::from_millis(config.klamm_scrub_interval_ms);
-        let scrub = (!interval.is_zero())
-            .then(|| Scrub::start(Arc::clone(&broker), interval, config.klamm_scrub_bytes_per_second));
+        let scrub = (!interval.is_zero()).then(|| {
+            Scrub::start(Arc::clone(&broker.maintenance), interval, config.klamm_scrub_bytes_per_second)
+        });
         let server = Arc::new(server);
         crate::stores::disks::start_placement(&stores, &parts, &broker, &mut tasks);
         // Only health checks read the readiness, so skip it if no listener serves them.
@@ -263,13 +280,14 @@ impl Klamm {
         let dynamic_config =
             DynamicConfig::start(config.clone(), id, parts.clone(), &broker, &server, &stores);
         let disk_space = LatestDiskSpace::default();
-        broker.set_host_info_provider(storage_metrics::host_info_source(
+        let host_info = storage_metrics::host_info_source(
             &server,
             &stores,
             &disk_space,
             first_listener.as_ref(),
             advertised,
-        ));
+        );
+        process.host_info.get_or_init(|| Box::new(host_info));
         let below = Arc::new(StorageMetrics {
             stores: Arc::clone(&stores),
             disk_space: Arc::clone(&disk_space),
@@ -278,9 +296,9 @@ impl Klamm {
         #[cfg(feature = "sql")]
         let sql = SqlService::start(config, &stores.plan, &env, &broker, &parts, &certificates).await?;
         #[cfg(feature = "sql")]
-        broker.set_table_store(sql.as_ref().and_then(SqlService::table_store));
+        process.table_store.get_or_init(|| sql.as_ref().and_then(SqlService::table_store));
         #[cfg(not(feature = "sql"))]
-        broker.set_table_store(None);
+        process.table_store.get_or_init(|| None);
         let watched = AppState {
             broker: Arc::clone(&broker),
             storage_classes: stores.plan.classes(),
@@ -309,7 +327,7 @@ impl Klamm {
             http.serve(watched);
         }
         let history_interval = Duration::from_millis(config.http_history_interval_ms);
-        tasks.spawn(broker.keep_history(history_interval, http.is_some()));
+        tasks.spawn(broker.monitoring.keep_history(history_interval, http.is_some()));
         let (weak_server, weak_broker) = (Arc::downgrade(&server), Arc::downgrade(&broker));
         let folders = stores.plan.folder().into_iter().chain(stores.plan.log_folders().into_iter().skip(1));
         let folders = folders.map(|folder| (stores.disk_space(&folder), folder));

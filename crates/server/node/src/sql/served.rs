@@ -149,10 +149,9 @@ impl Host for BrokerHost {
 
     fn registry(&self, caller: &Caller) -> Option<RegistryClient> {
         let registry = self.registry.as_ref()?;
-        Some(
-            registry
-                .restricted_to(self.broker.subject_read_check(principal(caller), (caller.from, 0).into())),
-        )
+        Some(registry.restricted_to(
+            self.broker.registry.subject_read_check(principal(caller), (caller.from, 0).into()),
+        ))
     }
 
     fn allows(&self, caller: &Caller, access: Access, name: &str) -> bool {
@@ -164,18 +163,18 @@ impl Host for BrokerHost {
             Access::Alter => Operation::Alter,
             Access::Delete => Operation::Delete,
         };
-        let may = |resource| self.broker.may(&principal(caller), caller.from, operation, resource);
+        let may = |resource| self.broker.access.may(&principal(caller), caller.from, operation, resource);
         may(Resource::Topic(name)) || access == Access::Create && may(Resource::Cluster)
     }
 
     fn new_owner(&self, caller: &Caller) -> Option<String> {
         let is_stored = self.shards.image.load().format_level() >= FormatLevel::OWNERS;
-        is_stored.then(|| self.broker.owner_from_now(principal(caller), caller.from).to_string())
+        is_stored.then(|| self.broker.access.owner_from_now(principal(caller), caller.from).to_string())
     }
 
     fn is_revoked(&self, owner: &Caller, stored: Option<&str>) -> bool {
         let unrecorded = || Owner::never_revoked(principal(owner), owner.from);
-        self.broker.is_revoked_owner(&stored.map_or_else(unrecorded, Owner::parse))
+        self.broker.access.is_revoked_owner(&stored.map_or_else(unrecorded, Owner::parse))
     }
 
     fn audit(&self, caller: &Caller, change: &str, kind: &str, name: &str) {

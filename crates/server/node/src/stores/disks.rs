@@ -130,7 +130,7 @@ async fn maintain_placement(stores: Weak<Stores>, parts: LocalShards, broker: We
         let opened =
             stores.upgrade().and_then(|stores| Some((stores.replicas.clone()?, stores.demand(&image))));
         let (Some((replicas, shards)), Some(tunables)) =
-            (opened, broker.upgrade().map(|broker| broker.tunables()))
+            (opened, broker.upgrade().map(|broker| broker.configs.tunables()))
         else {
             return;
         };

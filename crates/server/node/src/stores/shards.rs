@@ -5,6 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use klamm_cluster::{Cluster, ShardRole};
+use klamm_env::Env;
 use klamm_member::{Disks, JournalEnds, MarkScope, StoreComparison, VerifyError};
 use klamm_model::{BrokerId, ShardId, Slot, StorageClass};
 use klamm_recovery::{OpenedShard, RecoveryError, RemoteStores};
@@ -163,6 +164,26 @@ impl klamm_member::Stores for Stores {
 
 #[async_trait]
 impl RemoteStores for Stores {
+    fn is_metadata_shared(&self) -> bool {
+        klamm_member::Stores::are_shared(self)
+    }
+
+    async fn labelled_cluster(&self) -> Result<Option<[u8; 16]>, VerifyError> {
+        klamm_member::Stores::verify_without_metadata(self).await
+    }
+
+    async fn check_bindings(&self, cluster: &Cluster) -> Result<(), VerifyError> {
+        klamm_member::Stores::compare(self, cluster).await.map(drop)
+    }
+
+    async fn end_marks(&self, cluster: &Cluster) -> Result<JournalEnds, VerifyError> {
+        klamm_member::Stores::marked_ends(self, cluster).await
+    }
+
+    async fn running_broker(&self, env: &Env, cluster: &Cluster) -> Option<BrokerId> {
+        klamm_member::find_running_broker(env, cluster, "").await
+    }
+
     fn classes(&self) -> Vec<StorageClass> {
         self.plan.classes()
     }

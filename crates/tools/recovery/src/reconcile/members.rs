@@ -1,7 +1,7 @@
 //! Removes the members of consumer, share and streams groups in shards that have lost entries. Membership records are deltas, so after a
 //! hole in the journal a partition or task may be assigned to no member or to two, and a share group may lack a member's topic.
 
-use klamm_broker::GroupOrTransaction;
+use klamm_coordinators::GroupOrTransaction;
 use klamm_group::GroupRecord;
 
 use crate::{Report, chain::RepairOwner, shards::RecoveredShards};

@@ -1,7 +1,7 @@
 //! Rewinds committed offsets that are beyond the end of their log. Otherwise the groups would skip the new records that reuse those
 //! offsets.
 
-use klamm_broker::GroupOrTransaction;
+use klamm_coordinators::GroupOrTransaction;
 use klamm_group::{CommittedOffset, GroupRecord};
 use klamm_model::PartitionId;
 

@@ -1,8 +1,8 @@
 //! Truncates the state of share groups to the topics and logs that remain. Otherwise a group would skip new records at offsets that it has
 //! marked as done.
 
-use klamm_broker::GroupOrTransaction;
 use klamm_cluster::Cluster;
+use klamm_coordinators::GroupOrTransaction;
 use klamm_group::{GroupId, GroupRecord, ShareChange, ShareGroup};
 use klamm_model::{PartitionId, TopicId};
 

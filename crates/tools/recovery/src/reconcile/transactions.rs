@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_broker::GroupOrTransaction;
+use klamm_coordinators::GroupOrTransaction;
 use klamm_group::{GroupRecord, Transaction as GroupTransaction};
 use klamm_machine::Machine as _;
 use klamm_model::ProducerId;

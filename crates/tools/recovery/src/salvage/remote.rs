@@ -7,13 +7,11 @@ mod survey;
 use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
-use klamm_broker::Coordinators;
-use klamm_cluster::{Cluster, ClusterRecord, Command, ShardRole};
+use klamm_cluster::{Cluster, ClusterRecord, Command, GROUP_SHARD_COUNT, ShardRole};
+use klamm_coordinators::Coordinators;
 use klamm_env::Env;
-use klamm_member::{
-    GROUP_SHARD_COUNT, Stores, VerifyError, find_running_broker, journal_evidence, with_mark,
-};
-use klamm_model::{FormatLevel, ShardId, StorageClass};
+use klamm_evidence::{JournalEnds, VerifyError, journal_evidence, with_mark};
+use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 use klamm_partition::{MovePhase, Partitions};
 use klamm_shard::Evidence;
 use klamm_store::Blobs;
@@ -30,7 +28,17 @@ const UNUSED_SHARD_IDS_MAX: u32 = 16;
 
 /// The stores of a cluster, of which at least one is remote.
 #[async_trait]
-pub trait RemoteStores: Stores {
+pub trait RemoteStores: Send + Sync + 'static {
+    /// Returns whether several brokers can reach the metadata's store.
+    fn is_metadata_shared(&self) -> bool;
+    /// Returns the id of the cluster that the stores' labels name, if they have any.
+    async fn labelled_cluster(&self) -> Result<Option<[u8; 16]>, VerifyError>;
+    /// Checks that the stores are those that the metadata records.
+    async fn check_bindings(&self, cluster: &Cluster) -> Result<(), VerifyError>;
+    /// Reads the stores' end marks.
+    async fn end_marks(&self, cluster: &Cluster) -> Result<JournalEnds, VerifyError>;
+    /// Returns a broker that is still running on these stores.
+    async fn running_broker(&self, env: &Env, cluster: &Cluster) -> Option<BrokerId>;
     /// Returns the storage classes in configuration order.
     fn classes(&self) -> Vec<StorageClass>;
     /// Returns true if the metadata or the operator confirms the store of a class, so that it is no mistyped one.
@@ -62,11 +70,11 @@ pub async fn salvage_remote(
 ) -> Result<Option<Repair>, RecoveryError> {
     let mut metadata = survey_metadata(env, &*stores).await?;
     let cluster = metadata.state.machine.clone();
-    if let Some(broker) = find_running_broker(env, &cluster, "").await {
+    if let Some(broker) = stores.running_broker(env, &cluster).await {
         return Err(RecoveryError::Running(broker));
     }
     stores.locate_shards(&cluster).await?;
-    let marks = stores.marked_ends(&cluster).await.map_err(RecoveryError::remote)?;
+    let marks = stores.end_marks(&cluster).await.map_err(RecoveryError::remote)?;
     let marked_end = with_mark(Evidence::default(), &marks, ShardId::CLUSTER).end;
     let is_old = metadata.plan.tail.as_ref().is_some_and(|tail| tail.next < marked_end);
     if is_old {
@@ -177,13 +185,13 @@ async fn survey_metadata(
 ) -> Result<ShardSurvey<Cluster>, RecoveryError> {
     let opened =
         stores.open_remains(ShardId::CLUSTER, ShardRole::Groups).await?.expect("the metadata has a store");
-    let labelled = match stores.verify_without_metadata().await {
+    let labelled = match stores.labelled_cluster().await {
         Err(error @ VerifyError::Unavailable(_)) => return Err(RecoveryError::remote(error)),
         labelled => labelled,
     };
     let known_id = labelled.as_ref().ok().copied().flatten();
     let (id, mut initial) = (known_id.unwrap_or_else(|| env.entropy.bytes16()), Cluster::default());
-    let groups = if stores.are_shared() { GROUP_SHARD_COUNT } else { 1 };
+    let groups = if stores.is_metadata_shared() { GROUP_SHARD_COUNT } else { 1 };
     let (features, initialize) =
         (initial.initial_features(), Command::Initialize { id, classes: stores.classes(), groups });
     apply_command(&mut initial, initialize);
@@ -204,7 +212,7 @@ async fn survey_metadata(
         let commands = features.into_iter().chain([Command::RaiseFormatLevel(FormatLevel::NEWEST)]);
         commands.for_each(|command| apply_command(cluster, command));
     }
-    stores.compare(cluster).await.map_err(refused)?;
+    stores.check_bindings(cluster).await.map_err(refused)?;
     Ok(survey)
 }
 

@@ -1,7 +1,7 @@
 //! Tests that shards whose journals end at different points are consistent after a repair.
 
-use klamm_broker::{Coordinators, GroupOrTransaction};
 use klamm_cluster::{Cluster, Command as ClusterCommand, Reply};
+use klamm_coordinators::{Coordinators, GroupOrTransaction};
 use klamm_env::Env;
 use klamm_group::{
     CommittedOffset, ConsumerHeartbeat, Coordinator, Event, GroupConfig, GroupRecord, Output, RequestToken,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use klamm_broker::{Coordinators, GroupOrTransaction};
+use klamm_coordinators::{Coordinators, GroupOrTransaction};
 use klamm_group::{
     Coordinator, Event, GroupConfig, GroupRecord, Output, RequestToken, ShareGroup, ShareHeartbeat,
     ShareOperation, TopicLookup, Topics,

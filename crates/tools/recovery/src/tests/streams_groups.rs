@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use klamm_broker::GroupOrTransaction;
+use klamm_coordinators::GroupOrTransaction;
 use klamm_group::{Coordinator, Event, GroupConfig, Output, RequestToken, StreamsConfig, StreamsHeartbeat};
 use klamm_machine::Machine as _;
 

@@ -13,7 +13,7 @@ use klamm_records::{BatchError, DecompressCap, Limits, ValidBatch, records_befor
 use klamm_shard::TimestampQuery;
 
 use crate::{
-    Broker, PeerClient,
+    MetadataService, PeerClient,
     cluster::calls::{FindForkCut, ForkPoint},
     request::errors,
 };
@@ -41,7 +41,7 @@ fn last_offset_outside_aborted(transactions: &Transactions, mut end: Offset) -> 
     end
 }
 
-impl Broker {
+impl MetadataService {
     /// Returns the peer client, the image and the partition's leader, or None if no other broker leads the partition.
     pub(crate) fn remote_leader(
         &self,

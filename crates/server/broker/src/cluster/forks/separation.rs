@@ -11,7 +11,7 @@ use klamm_env::StateKind;
 use klamm_model::{ShardId, StorageClass, TopicId};
 use klamm_shard::ShardError;
 
-use crate::{Broker, Operation, Owner, Resource};
+use crate::{MaintenanceService, Operation, Owner, Resource};
 
 /// The controller does not know the other brokers' memory, so it takes a longer move for one that lacks room.
 const MOVE_INTO_MEMORY_TIME_MAX: Duration = Duration::from_secs(600);
@@ -37,7 +37,7 @@ fn placements(image: &Cluster, fork: &Topic) -> Option<Vec<(i32, ShardId)>> {
     (0..).zip(&fork.partitions).map(|(index, partition)| Some((index, next(partition.shard)?))).collect()
 }
 
-impl Broker {
+impl MaintenanceService {
     /// Starts to copy the forks that hold back a compaction without the right to. It does nothing unless this broker is the controller.
     /// `moving_since` has the time since which each such fork has been moving to another pool, and so getting its copy that way.
     pub(crate) async fn separate_forks(
@@ -62,7 +62,7 @@ impl Broker {
                     let value = ConfigChange::Set(class.name().to_owned());
                     let change = ConfigsChange::Incremental(vec![(STORAGE_CLASS.to_owned(), value)]);
                     cluster.submit_one(Command::AlterConfigs { topic: fork.id, change }).await?;
-                    self.wake_controller_tasks();
+                    self.controller.wake_controller_tasks();
                 }
                 continue;
             }
@@ -76,7 +76,7 @@ impl Broker {
                 tracing::info!(topic = %fork.name, "a fork gets its own copy, so that its source can be compacted");
                 let change = ConfigsChange::Incremental(vec![(FORK_OWNER.to_owned(), ConfigChange::Delete)]);
                 cluster.submit_one(Command::AlterConfigs { topic: fork.id, change }).await?;
-                self.wake_controller_tasks();
+                self.controller.wake_controller_tasks();
             }
         }
         Ok(())
@@ -87,7 +87,8 @@ impl Broker {
         if forks.is_empty() {
             return forks;
         }
-        let (tunables, mut compacted) = (self.tunables(), BTreeMap::<String, Vec<&Arc<Topic>>>::new());
+        let (tunables, mut compacted) =
+            (self.configs.tunables(), BTreeMap::<String, Vec<&Arc<Topic>>>::new());
         for topic in image.topics().filter(|topic| tunables.log.with(&topic.configs).cleanup_compact) {
             compacted.entry(root_of(topic)).or_default().push(topic);
         }
@@ -100,7 +101,11 @@ impl Broker {
                         .iter()
                         .zip(&other.partitions)
                         .any(|(own, theirs)| own.shard == theirs.shard)
-                    && !self.owner_may(&owner, Operation::AlterConfigs, Resource::Topic(other.name.as_str()))
+                    && !self.access.owner_may(
+                        &owner,
+                        Operation::AlterConfigs,
+                        Resource::Topic(other.name.as_str()),
+                    )
             };
             compacted.get(&root_of(fork)).is_some_and(|relatives| relatives.iter().any(is_held_back))
         });

@@ -19,7 +19,7 @@ use klamm_protocol::{
 };
 use parking_lot::Mutex;
 
-use crate::{ResponseAction, Session, request::context::Incoming};
+use crate::{CoordinatorService, ResponseAction, Session, request::context::Routed};
 
 /// The maximum number of groups whose topics this broker creates at a time. Other groups start with a later heartbeat.
 const CONCURRENT_CREATIONS_MAX: usize = 32;
@@ -77,18 +77,18 @@ impl InternalTopicCreator {
     /// Starts to create a group's missing topics, unless that is in progress or has just failed. Returns the last failure.
     pub(crate) fn start(
         &self,
-        incoming: &Incoming,
+        incoming: &Routed<'_, CoordinatorService>,
         group: &str,
         topics: MissingTopics,
         heartbeat_interval: Duration,
     ) -> Option<CreationError> {
-        let broker = Arc::clone(&incoming.broker);
+        let service = Arc::clone(&incoming.service);
         let key = BuildHasherDefault::<DefaultHasher>::new().hash_one((group, incoming.principal.to_text()));
         let backoff = heartbeat_interval * RETRY_HEARTBEAT_INTERVALS;
         let last_failure = {
             let mut attempts = self.0.lock();
             let (retry_at, failure) = attempts.failures.get(&key).cloned().unzip();
-            let is_due = retry_at.is_none_or(|retry_at| retry_at <= broker.env.clock.monotonic());
+            let is_due = retry_at.is_none_or(|retry_at| retry_at <= service.env.clock.monotonic());
             if !is_due || attempts.running.len() >= CONCURRENT_CREATIONS_MAX || !attempts.running.insert(key)
             {
                 return failure;
@@ -96,17 +96,15 @@ impl InternalTopicCreator {
             failure
         };
         if let Some(refusal) = refusal(incoming, &topics) {
-            self.finish(key, Some((broker.env.clock.monotonic() + backoff, refusal.clone())));
+            self.finish(key, Some((service.env.clock.monotonic() + backoff, refusal.clone())));
             return Some(refusal);
         }
-        let (endpoint, client_id) = (incoming.endpoint.clone(), Arc::clone(&incoming.client.name));
-        let session = Session::open(Arc::clone(&broker), endpoint.listener, endpoint.local, incoming.peer)
-            .with_principal(incoming.principal.clone());
+        let (session, client_id) = (incoming.open_session(), Arc::clone(&incoming.client.name));
         tokio::spawn(async move {
             let failure = create(session, &client_id, &first_batch(topics)).await;
-            broker
+            service
                 .internal_topics
-                .finish(key, failure.map(|failure| (broker.env.clock.monotonic() + backoff, failure)));
+                .finish(key, failure.map(|failure| (service.env.clock.monotonic() + backoff, failure)));
         });
         last_failure
     }
@@ -125,7 +123,7 @@ impl InternalTopicCreator {
 }
 
 /// Returns the reason to create none of the topics: the member may not create one of them, or one is too large.
-fn refusal(incoming: &Incoming, topics: &MissingTopics) -> Option<CreationError> {
+fn refusal(incoming: &Routed<'_, CoordinatorService>, topics: &MissingTopics) -> Option<CreationError> {
     let denied = topics.keys().filter(|name| !incoming.may_create(name));
     let denied: Vec<_> = denied.take(LISTED_DENIALS_MAX).cloned().collect();
     if !denied.is_empty() {

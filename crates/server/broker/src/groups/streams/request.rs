@@ -12,7 +12,7 @@ use klamm_protocol::{
 };
 
 use super::topology::{self, MalformedTopology, SUBTOPOLOGY_ID_BYTES_MAX};
-use crate::{groups::errors::InvalidHeartbeat, request::context::Incoming};
+use crate::{CoordinatorService, groups::errors::InvalidHeartbeat, request::context::Routed};
 
 /// The maximum size of a heartbeat. Its record, with the assignments that it causes, must fit into one journal entry.
 const HEARTBEAT_BYTES_MAX: usize = 8 << 20;
@@ -59,7 +59,7 @@ type Result<T> = std::result::Result<T, InvalidStreamsHeartbeat>;
 
 /// Converts a heartbeat whose topology, if it has one, has passed [`topology::check_topic_names`].
 pub(crate) fn convert(
-    incoming: &Incoming,
+    incoming: &Routed<'_, CoordinatorService>,
     request: &StreamsGroupHeartbeatRequest<'_>,
 ) -> Result<StreamsHeartbeat> {
     check_limit(incoming.frame.len(), HEARTBEAT_BYTES_MAX, "bytes")?;
@@ -94,7 +94,7 @@ pub(crate) fn convert(
         offsets: request.task_offsets.as_deref().map(task_offsets).transpose()?,
         end_offsets: request.task_end_offsets.as_deref().map(task_offsets).transpose()?,
         requests_shutdown: request.shutdown_application,
-        config: incoming.broker.streams_config(&request.group_id),
+        config: incoming.service.configs.streams_config(&request.group_id),
     })
 }
 

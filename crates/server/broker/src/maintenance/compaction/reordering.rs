@@ -7,36 +7,36 @@ use klamm_model::{PartitionId, ShardId};
 use klamm_shard::{Keep, Reorderer};
 use tokio::time::sleep;
 
-use crate::Broker;
+use crate::MaintenanceService;
 
 /// While no segment is due, the shards are checked this many times within the age.
 const CHECKS_PER_AGE: u32 = 8;
 /// The shortest pause between two rounds over the shards.
 const ROUND_PAUSE_MIN: Duration = Duration::from_millis(50);
 
-pub(super) async fn run(broker: Arc<Broker>, age: Duration) {
+pub(super) async fn run(service: Arc<MaintenanceService>, age: Duration) {
     let mut reorderers = BTreeMap::<ShardId, Reorderer>::new();
-    let keep = |id: PartitionId| half_of_retention(&broker, id);
+    let keep = |id: PartitionId| half_of_retention(&service, id);
     loop {
-        let ids: Vec<ShardId> = broker.local_shards.shards().keys().copied().collect();
+        let ids: Vec<ShardId> = service.local_shards.shards().keys().copied().collect();
         let mut has_advanced = false;
         for id in ids {
-            let Some(shard) = broker.local_shards.shard(id) else { continue };
+            let Some(shard) = service.local_shards.shard(id) else { continue };
             let reorderer = reorderers.entry(id).or_insert_with(|| Reorderer::new(age));
             has_advanced |=
-                reorderer.step(&shard.shard, &shard.view, broker.env.clock.monotonic(), &keep).await;
+                reorderer.step(&shard.shard, &shard.view, service.env.clock.monotonic(), &keep).await;
         }
         sleep(if has_advanced { ROUND_PAUSE_MIN } else { ROUND_PAUSE_MIN.max(age / CHECKS_PER_AGE) }).await;
     }
 }
 
 /// Returns the limits within which a partition's records have at least half of their retention left; None if its topic was deleted.
-fn half_of_retention(broker: &Broker, id: PartitionId) -> Option<Keep> {
-    let (image, tunables) = (broker.local_shards.image.load(), broker.tunables());
+fn half_of_retention(service: &MaintenanceService, id: PartitionId) -> Option<Keep> {
+    let (image, tunables) = (service.local_shards.image.load(), service.configs.tunables());
     let log = tunables.log.with(&image.topic(id.topic)?.configs);
     if !log.cleanup_delete {
         return Some(Keep { since_ms: None, bytes: None });
     }
-    let since_ms = log.retention_ms.map(|age| broker.env.clock.steady_ms().saturating_sub(age / 2));
+    let since_ms = log.retention_ms.map(|age| service.env.clock.steady_ms().saturating_sub(age / 2));
     Some(Keep { since_ms, bytes: log.retention_bytes.map(|bytes| bytes / 2) })
 }

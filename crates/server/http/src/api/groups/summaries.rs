@@ -59,7 +59,7 @@ impl<'a> GroupSummaries<'a> {
         let visible =
             groups.iter().filter(|group| caller.may(Operation::Describe, Resource::Group(&group.id)));
         let mut missing: BTreeMap<_, _> = visible.map(|group| (group.id.as_str(), group)).collect();
-        for group in caller.app.broker.group_metrics() {
+        for group in caller.app.broker.monitoring.group_metrics() {
             if missing.remove(group.name.as_str()).is_some() {
                 let offsets = group.offsets.into_iter().map(|(topic, partition, offset, lag)| {
                     PartitionProgress { of: TopicPartition { topic, partition }, offset, lag }
@@ -67,7 +67,7 @@ impl<'a> GroupSummaries<'a> {
                 self.insert(group.name, Some(group.members), offsets.collect());
             }
         }
-        for group in caller.app.broker.share_group_metrics() {
+        for group in caller.app.broker.monitoring.share_group_metrics() {
             // Only a partition's leader can compute a share group's lag.
             let is_counted = group.partitions.iter().all(|one| one.lag.is_some());
             if is_counted && missing.remove(group.name.as_str()).is_some() {

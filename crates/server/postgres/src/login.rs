@@ -90,7 +90,7 @@ impl Server {
                 )))
                 .await?;
         }
-        let mut identity = self.broker.authenticate(Proof::None, peer).await;
+        let mut identity = self.broker.access.authenticate(Proof::None, peer).await;
         if identity.is_err() {
             wire.output.send(BackendMessage::Authentication(Authentication::CleartextPassword)).await?;
             if let (FrontendMessage::PasswordMessageFamily(message), Some(user)) =
@@ -102,7 +102,7 @@ impl Server {
                 } else {
                     Proof::Password { user, password }
                 };
-                identity = self.broker.authenticate(proof, peer).await;
+                identity = self.broker.access.authenticate(proof, peer).await;
             }
         }
         identity.map_err(|error| user_error("28P01", error.to_string()))

@@ -255,7 +255,7 @@ impl MirrorController {
         }
         // If the source does not tell, the topic stays selected, and the plan says that it is not mirrored.
         let mut exclusion = None;
-        if let Some(name) = self.host.broker().audit_topic()
+        if let Some(name) = self.host.broker().audit.audit_topic()
             && is_topic_selected(&stored.settings, name)
             && is_audit_topic(&source, name).await.unwrap_or(false)
         {

@@ -1,6 +1,11 @@
 //! Handles the calls of the private mirror API, and runs this broker's tasks for the cluster's mirrors.
 
-use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::Ipv4Addr,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -59,8 +64,12 @@ impl Mirroring {
             copiers: Mutex::default(),
             controls: Mutex::default(),
         });
-        service.host.register(Arc::<Service>::downgrade(&service));
         Self { _task: ScopedTask::spawn(Arc::clone(&service).run()), service }
+    }
+
+    /// Returns the handler of the calls about mirrors, which is alive as long as `self`.
+    pub fn service(&self) -> Weak<dyn mirror::Service> {
+        Arc::<Service>::downgrade(&self.service)
     }
 }
 
@@ -193,7 +202,7 @@ impl Service {
         Ok(match request {
             Request::Start { name, settings, dry_run } => {
                 let source = settings.source.bootstrap.join(",");
-                let owner = self.host.broker().new_owner(&caller.principal, caller.address.ip());
+                let owner = self.host.broker().access.new_owner(&caller.principal, caller.address.ip());
                 let plan = Box::pin(self.control(&name)?.start(*settings, owner, dry_run)).await?;
                 if !dry_run {
                     audit("started", &name, &source);
