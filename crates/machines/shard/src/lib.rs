@@ -1,8 +1,8 @@
 //! The shard runtime: queue -> decide -> replay -> append (pipelined) -> release once durable.
 //!
 //! Code map: [`Shard`] is the handle that requests go through, and `runtime` is the task behind it. Its `background` module seals files and
-//! trims the journal. `pipeline` tracks the entries in flight, `room` limits writes to a full disk, and `recovery` loads a shard
-//! if its journal agrees with the [`Evidence`].
+//! trims the journal. `scheduler` decides when requests are written, `pipeline` tracks the entries in flight, `room` limits writes to a
+//! full disk, and `recovery` loads a shard if its journal agrees with the [`Evidence`].
 //! `following` and `read_replica` read a shard that another broker owns, `checkpoint` saves snapshots and manifests, and `cleaning` deletes
 //! and merges old segments. A [`View`] is the state that readers see, and contains only durable data. The cluster's view is an [`Image`].
 //! The view of partitions is [`Partitions`], which fetches read without entering the queue. A [`Reorderer`] chooses the
@@ -25,6 +25,7 @@ mod recovery;
 mod reordering;
 mod room;
 mod runtime;
+mod scheduler;
 mod takeover_permit;
 #[cfg(test)]
 mod tests;
@@ -48,6 +49,7 @@ pub use partitions::{
 pub use read_replica::ReadReplica;
 pub use recovery::Evidence;
 pub use reordering::Reorderer;
-pub use runtime::{RecentWrites, ShardConfig};
+pub use runtime::ShardConfig;
+pub use scheduler::{RecentWrites, ResponsePacer};
 pub use takeover_permit::TakeoverPermit;
 pub use view::{PositionedRecord, PublishedEntry, ServedBytes, View};

@@ -1,8 +1,7 @@
 //! The task of a shard. [`run`] takes the shard over, serves it, and reloads it after a failed append. [`Owner::serve`] is the event
 //! loop, in which a request passes through these steps:
 //!
-//! 1. It is received from the queue, and stays pending while a batch forms (`gathering`, `group_commit`, `write_interval`,
-//!    `put_budget`, `backlog`).
+//! 1. It is received from the queue, and stays pending until the [`Scheduler`] lets its batch be written.
 //! 2. The state machine decides its commands and replays their records (`deciding`).
 //! 3. The records are appended to the journal. Several entries can be in flight (`appending`).
 //! 4. When the entry is durable, its records are published to the view and the replies are released (`appending`).
@@ -11,12 +10,8 @@
 
 mod appending;
 mod background;
-mod backlog;
 mod deciding;
-mod gathering;
-mod group_commit;
-mod put_budget;
-mod write_interval;
+mod gate;
 
 use std::{collections::VecDeque, future::poll_fn, pin::pin, sync::Arc, time::Duration};
 
@@ -24,17 +19,12 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Fu
 use klamm_env::{Backoff, Env, LogLimit, watch};
 use klamm_machine::Machine;
 use klamm_model::{BrokerId, Epoch, ShardId, Slot};
-use klamm_store::{Admission, AppendError, Claim, EntryHash, Key, Nonce, SegmentError, Segments, ShardStore};
+use klamm_store::{AppendError, Claim, EntryHash, Key, Nonce, SegmentError, Segments, ShardStore};
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::gathering::RecentWrites;
 use self::{
     background::{JobOutput, sweep_snapshots},
-    backlog::BacklogThrottle,
-    gathering::BatchLinger,
-    group_commit::GroupCommit,
-    put_budget::BudgetGate,
-    write_interval::WriteInterval,
+    gate::BudgetGate,
 };
 use crate::{
     Evidence, PartitionsView, Shard, ShardState, TakeoverPermit, View,
@@ -44,13 +34,12 @@ use crate::{
     handle::{QUEUED_REQUESTS_MAX, Request, ShardProgress},
     pipeline::{InFlightEntry, poll_written},
     recovery::{self, Loaded},
+    scheduler::{Arrival, Conditions, RecentWrites, Schedule, Scheduler},
 };
 
 /// The most requests that one iteration of the event loop receives from the queue.
 const REQUESTS_PER_RECEIVE_MAX: usize = 256;
-/// The shard stops receiving while this many requests are pending.
-const PENDING_REQUESTS_MAX: usize = 8192;
-/// How often the loop checks whether [`GroupCommit`] still holds the pending requests, if no other event wakes it.
+/// How often the loop checks whether group commit still holds the pending requests, if no other event wakes it.
 const GROUP_COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The backoff between failed loads. It grows, because each attempt costs a Takeover entry and a scan. The cap lets the shard serve within
 /// a minute of the store's recovery.
@@ -258,10 +247,7 @@ struct Owner<'a, M: Machine, V> {
     file_start: Slot,
     /// When the active file received its first records, by the monotonic clock.
     file_first_write: Option<Duration>,
-    backlog: BacklogThrottle,
-    gathering: BatchLinger,
-    group_commit: GroupCommit,
-    write_interval: WriteInterval,
+    scheduler: Scheduler,
     budget: BudgetGate,
     /// The wall time of the last entry of an earlier owner, in milliseconds.
     inherited_time_ms: i64,
@@ -278,22 +264,6 @@ struct Owner<'a, M: Machine, V> {
     cleaner: SegmentCleaner,
     checkpoint_log_limit: LogLimit,
     seal_log_limit: LogLimit,
-}
-
-/// The branches that one iteration of the event loop enables. A timer of None is disabled.
-struct LoopSchedule {
-    /// True if more requests may be received from the queue.
-    can_receive: bool,
-    /// The time until the pending requests are decided and appended.
-    flush_in: Option<Duration>,
-    /// True if group commit holds requests while no append is in flight whose completion would wake the loop.
-    polls_hold: bool,
-    /// The time until the active file is rolled because of its age.
-    roll_in: Option<Duration>,
-    /// The time for which the shard receives no requests, because sealing lags.
-    throttle: Duration,
-    /// The time until a stopping shard gives up on an unresponsive store.
-    abandon_in: Option<Duration>,
 }
 
 impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
@@ -329,11 +299,12 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             file_start,
             // Replayed entries count as written now, so they are sealed even if the shard stays idle.
             file_first_write: Some(context.env.clock.monotonic()),
-            gathering: BatchLinger::new(context.store.pace, context.config.recent_writes.clone()),
-            group_commit: GroupCommit::default(),
-            write_interval: WriteInterval::default(),
+            scheduler: Scheduler::new(
+                context.store.pace,
+                context.store.is_shared,
+                context.config.recent_writes.clone(),
+            ),
             budget,
-            backlog: BacklogThrottle::default(),
             inherited_time_ms: last_time_ms,
             trimmed,
             checkpoint: None,
@@ -371,15 +342,17 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
                 return Ok(());
             }
 
-            let LoopSchedule { can_receive, flush_in, polls_hold, roll_in, throttle, abandon_in } =
-                self.schedule(pending.len(), is_stopping);
+            let now = self.now();
+            let Schedule { can_receive, flush_in, polls_hold, throttle } = self.schedule(now, is_stopping);
+            let roll_in = self.time_until_file_age_max(now).filter(|_| !is_stopping);
+            let abandon_in = if is_stopping { self.time_until_store_timeout(now) } else { None };
             // The branches are in order of priority: work in progress completes before new requests are received. All are cancel
             // safe, because appends and jobs are stored in `self` and only polled here.
             tokio::select! { biased;
                 // The oldest entry in flight is durable, or has failed.
                 Some(result) = self.appends.next(), if !self.appends.is_empty() => {
                     result?;
-                    self.on_entry_durable(pending.len());
+                    self.on_entry_durable();
                 }
                 // An entry is written but not yet durable. Polling releases its `acks=1` replies.
                 () = poll_fn(|cx| poll_written(&mut self.in_flight, cx)), if !self.in_flight.is_empty() => {}
@@ -414,46 +387,25 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
         }
     }
 
-    /// Decides which branches the next iteration of the event loop enables, and when its timers fire.
-    fn schedule(&mut self, pending_count: usize, is_stopping: bool) -> LoopSchedule {
-        let now = self.now();
-        let can_append = self.in_flight.len() < self.context.store.pace.in_flight_max;
-        let is_idle = self.in_flight.is_empty();
-        let has_pending = pending_count > 0;
-
-        let throttle = self.backlog.delay(now, self.unsealed_excess_bytes());
-        let is_batch_full = self.gathering.is_full() || pending_count >= PENDING_REQUESTS_MAX;
-        let can_receive = !is_stopping && can_append && !is_batch_full && throttle.is_zero();
-
-        let linger = match self.budget.admission(can_append && !is_stopping) {
-            Admission::Unlimited if !is_stopping => {
-                let until_next_period = self.write_interval.remaining(now, self.gathering.bytes());
-                Some(self.gathering.remaining_linger(now, is_idle).max(until_next_period))
-            }
-            Admission::Unlimited | Admission::Granted => Some(Duration::ZERO),
-            Admission::Waiting => None,
+    /// Passes the shard's state and the gate's response to the scheduler, and returns its decision.
+    fn schedule(&mut self, now: Duration, is_stopping: bool) -> Schedule {
+        let conditions = Conditions {
+            in_flight: self.in_flight.len(),
+            is_stopping,
+            unsealed_excess_bytes: self.unsealed_excess_bytes(),
         };
-        // Group commit waits for more requests, which is pointless unless they can be received.
-        let is_held = can_receive
-            && !self.context.store.is_shared
-            && self.group_commit.should_hold_batch(now, pending_count, self.gathering.bytes(), is_idle);
-
-        LoopSchedule {
-            can_receive,
-            flush_in: linger.filter(|_| has_pending && can_append && !is_held),
-            polls_hold: has_pending && is_held && is_idle,
-            roll_in: self.time_until_file_age_max(now).filter(|_| !is_stopping),
-            throttle,
-            abandon_in: if is_stopping { self.time_until_store_timeout(now) } else { None },
-        }
+        let admission = self.budget.admission(self.scheduler.gate_call(conditions));
+        self.scheduler.decide(now, conditions, admission)
     }
 
     fn on_requests_received(&mut self, received: &[Request<M>]) {
-        self.gathering.add(received.iter().map(|request| request.pinned_bytes).sum());
-        self.budget.add(received);
-        received.iter().for_each(|request| self.write_interval.add(request.write_interval));
-        if received.iter().any(|request| request.expedites) {
-            self.gathering.expedite();
+        for request in received {
+            self.scheduler.on_request(Arrival {
+                bytes: request.pinned_bytes,
+                write_interval: request.write_interval,
+                expedites: request.expedites,
+                put: self.budget.demand(request),
+            });
         }
     }
 

@@ -112,7 +112,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     }
 
     /// Publishes the oldest entry in flight, which is now durable, and releases its replies.
-    pub(super) fn on_entry_durable(&mut self, pending_count: usize) {
+    pub(super) fn on_entry_durable(&mut self) {
         let entry = self.in_flight.pop_front().expect("each append has an entry in flight");
         assert_eq!(entry.key.slot, self.durable, "replies are released in slot order");
         self.durable = entry.key.slot.next();
@@ -121,7 +121,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         let now = self.now();
         let took = now.saturating_sub(appended);
         self.context.progress.record_durable_append(took, bytes);
-        self.group_commit.on_entry_durable(now, took, entry.waiting.len() + pending_count);
+        self.scheduler.on_entry_durable(now, took, entry.waiting.len());
         // An entry excuses a microsecond of waiting for each byte. So a backlog at 1 MB/s or more is no stall, but a trickle is.
         let excused = self.context.progress.waits_since().unwrap_or(now)
             + std::time::Duration::from_micros(bytes.into());

@@ -59,10 +59,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         &mut self,
         pending: &mut Vec<Request<M>>,
     ) -> Result<(), AppendError> {
-        let started = self.now();
-        self.gathering.on_batch_written(started);
-        self.write_interval.on_batch_written(started);
-        self.group_commit.on_batch_written(started, self.in_flight.is_empty());
+        self.scheduler.on_batch_written(self.now(), self.in_flight.len());
         self.roll_if_full().await?;
 
         let context = self.context;

@@ -3,21 +3,16 @@
 //! An idempotent producer has at most five requests in flight. If these are all large, a shard that lingers to gather more batches only
 //! limits the producer's throughput. A producer with smaller requests loses nothing by the wait, because its next requests grow larger.
 //!
-//! Under a put budget, one bundle completes all five requests. The producer would use them up again at once, and its later records would
-//! wait for two intervals. So the responses are spread over the interval.
+//! Under a put budget, the [`ResponsePacer`] spreads the responses to a producer with a full window over the put interval.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use klamm_model::ShardId;
+use klamm_shard::ResponsePacer;
 use parking_lot::Mutex;
 
-const IN_FLIGHT_MAX: usize = 5;
 /// The total size at which the in-flight requests count as full. By default, clients send up to a megabyte per request.
 const WINDOW_FULL_BYTES: usize = 3 << 20;
-/// The part of the put interval that is left for the put and the producer's next request.
-const UNPACED_TIME: Duration = Duration::from_millis(100);
-/// A producer with more in flight is limited by throughput, and its requests can add up to a put that needs no budget.
-const PACED_WINDOW_BYTES_MAX: usize = 256 << 10;
 
 /// A connection's in-flight idempotent Produce requests that are waiting for shards in remote stores.
 #[derive(Default)]
@@ -28,8 +23,7 @@ struct InFlightRequests {
     next_number: u64,
     /// The frame size and the remote shards of each in-flight request, by request number.
     waiting: BTreeMap<u64, (usize, Vec<ShardId>)>,
-    /// No response is sent before this monotonic time.
-    next_response: Duration,
+    pacer: ResponsePacer,
 }
 
 /// A guard for one in-flight request. Dropping it removes the request from the window.
@@ -56,25 +50,21 @@ impl ProduceWindow {
 
 impl InFlightGuard<'_> {
     pub(crate) fn response_delay(&self, now: Duration) -> Duration {
-        self.window.0.lock().next_response.saturating_sub(now)
+        self.window.0.lock().pacer.delay(now)
     }
 
     /// Delays the next response if the window is full, and this request has waited for the put budget.
     pub(crate) fn on_response(self, stored_at: Duration, now: Duration, put_interval: Duration) {
-        let mut requests = self.window.0.lock();
-        if requests.waiting.len() == IN_FLIGHT_MAX
-            && requests.waiting.values().map(|(bytes, _)| bytes).sum::<usize>() <= PACED_WINDOW_BYTES_MAX
-            && stored_at >= self.started + put_interval / 3
-        {
-            requests.next_response = now + put_interval.saturating_sub(UNPACED_TIME) / IN_FLIGHT_MAX as u32;
-        }
+        let InFlightRequests { waiting, pacer, .. } = &mut *self.window.0.lock();
+        let window_bytes = waiting.values().map(|(bytes, _)| *bytes);
+        pacer.on_response(now, self.started..stored_at, window_bytes, put_interval);
     }
 
     /// Returns the shards that the producer is waiting for if its window is full, and an empty list otherwise.
     pub(crate) fn shards_blocking_producer(&self) -> Vec<ShardId> {
         let requests = self.window.0.lock();
         let waiting = || requests.waiting.values();
-        if waiting().len() != IN_FLIGHT_MAX
+        if waiting().len() != ResponsePacer::IN_FLIGHT_MAX
             || waiting().map(|(bytes, _)| bytes).sum::<usize>() < WINDOW_FULL_BYTES
         {
             return Vec::new();

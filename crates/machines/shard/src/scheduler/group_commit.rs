@@ -1,5 +1,4 @@
-//! Group commit: lets a busy shard wait for the requests that its own responses trigger (`docs/adr/0035-group-commit.md`). This module does
-//! no I/O, and the caller passes in the time.
+//! Group commit: lets a busy shard wait for the requests that its own responses trigger (`docs/adr/0035-group-commit.md`).
 //!
 //! A client with a limit on requests in flight sends a new request for each response. If the first of these is written at once, the rest
 //! need another entry and another sync. So the shard waits until as many requests have arrived as it acknowledged, for at most twice the
@@ -173,18 +172,5 @@ mod tests {
     fn distant_clients_are_seldom_held() {
         let outcome = run(Load::Closed { in_flight: 20, turnaround_us: 2000 }, 100);
         assert!(outcome.delayed * 100 < outcome.requests, "{outcome:?}");
-    }
-
-    #[test]
-    fn idle_period_resets_group_commit() {
-        let (mut commit, now) = (GroupCommit::default(), Duration::from_secs(1));
-        (0..WARM_UP_ENTRIES_MIN).for_each(|_| commit.on_batch_written(now, false));
-        commit.on_entry_durable(now, Duration::from_secs(5), 2);
-        assert!(
-            commit.should_hold_batch(now, 1, 100, true)
-                && !commit.should_hold_batch(now + HOLD_TIME_MAX, 1, 100, true)
-        );
-        commit.on_batch_written(now + HOLD_TIME_MAX + IDLE_RESET_TIMEOUT, true);
-        assert!(!commit.should_hold_batch(now + HOLD_TIME_MAX + IDLE_RESET_TIMEOUT, 1, 100, false));
     }
 }
