@@ -1,6 +1,9 @@
 //! Chained tasks on a multi-threaded runtime.
 
-use std::{sync::mpsc as blocking, thread};
+use std::{
+    sync::{atomic::AtomicUsize, mpsc as blocking},
+    thread,
+};
 
 use tokio::{runtime::Runtime, sync::mpsc};
 
@@ -167,4 +170,79 @@ fn no_wake_up_is_lost_between_workers_and_blocking_threads() {
         }));
         assert_eq!(server.await.unwrap(), 40 * 500);
     });
+}
+
+/// The state that a task of the next test shares with the threads that wake it.
+#[derive(Default)]
+struct Probe {
+    waker: Mutex<Option<Waker>>,
+    is_in_poll: AtomicBool,
+    signals: AtomicUsize,
+}
+
+impl Probe {
+    /// Counts a signal, and wakes the task whether it is idle, queued, running or finished.
+    fn signal(&self) {
+        self.signals.fetch_add(1, Ordering::SeqCst);
+        let waker = self.waker.lock().clone();
+        waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+/// The tasks form a ring. In each round, a task signals its two neighbours and waits for two more signals. So wake-ups race with each
+/// other and with polls, and a task that misses its last wake-up never ends.
+#[test]
+fn sixteen_workers_lose_no_wake_up_and_never_poll_a_task_twice_at_once() {
+    const TASKS: usize = 64;
+    const ROUNDS: usize = 200;
+    let runtime = runtime::Builder::new_multi_thread().worker_threads(16).enable_time().build().unwrap();
+    let probes: Vec<Arc<Probe>> = (0..TASKS).map(|_| Arc::default()).collect();
+    let spawn = |number: usize| {
+        let probe = Arc::clone(&probes[number]);
+        let neighbours = [1, TASKS - 1].map(|step| Arc::clone(&probes[(number + step) % TASKS]));
+        let mut rounds = Box::pin(run_rounds(number, ROUNDS, Arc::clone(&probe), neighbours));
+        runtime.spawn(chained(poll_fn(move |cx| {
+            assert!(!probe.is_in_poll.swap(true, Ordering::SeqCst), "two polls overlap");
+            *probe.waker.lock() = Some(cx.waker().clone());
+            let poll = rounds.as_mut().poll(cx);
+            // Another thread gets the chance to wake the task after it has checked its signals, but before its poll ends.
+            thread::yield_now();
+            probe.is_in_poll.store(false, Ordering::SeqCst);
+            poll
+        })))
+    };
+    let tasks: Vec<_> = (0..TASKS).map(spawn).collect();
+    runtime.block_on(async {
+        for task in tasks {
+            tokio::time::timeout(Duration::from_secs(120), task).await.expect("a wake-up was lost").unwrap();
+        }
+    });
+}
+
+/// Signals the neighbours in each round, by each of the ways in which a wake-up can reach a chained task.
+async fn run_rounds(number: usize, rounds: usize, probe: Arc<Probe>, neighbours: [Arc<Probe>; 2]) {
+    for round in 1..=rounds {
+        let neighbours = neighbours.clone();
+        let signal = move || neighbours.iter().for_each(|neighbour| neighbour.signal());
+        match (number + round) % 8 {
+            0 => drop(tokio::spawn(async move { signal() })),
+            1 => drop(tokio::task::spawn_blocking(|| notify_and_continue(signal))),
+            2 => {
+                signal();
+                crate::busy(thread::yield_now);
+            }
+            3 => {
+                signal();
+                yield_to_ready_tasks().await;
+            }
+            // A slow poll outlasts its chain, and keeps the task out of the next one.
+            4 if round % 16 == 0 => {
+                thread::sleep(2 * CHAIN_TIME_MAX);
+                signal();
+            }
+            _ => signal(),
+        }
+        let has_signals = || probe.signals.load(Ordering::SeqCst) >= 2 * round;
+        poll_fn(|_| if has_signals() { Poll::Ready(()) } else { Poll::Pending }).await;
+    }
 }
