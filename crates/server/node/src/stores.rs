@@ -26,7 +26,9 @@ use std::{
 use klamm_cluster::ShardRole;
 use klamm_env::{Backoff, Env};
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
-use klamm_store::{Backend, Blobs, ConnectError, Driver, ShardStore, Usage, memory::MemoryStore};
+use klamm_store::{
+    Backend, Blobs, ConnectError, Driver, ShardStore, Usage, internal::Adapter, memory::MemoryStore,
+};
 use klamm_store_blobs::{BlobSnapshots, BlockCache, RemoteShard, shard_store};
 use klamm_store_bundles::BundlingBackend;
 use klamm_store_file::{
@@ -97,7 +99,7 @@ pub(crate) struct Stores {
     file_bytes: u64,
     sweep_percent_max: u64,
     labels: LabelState,
-    opened: Mutex<Vec<Arc<FileStore>>>,
+    opened: Mutex<Vec<Arc<Adapter<FileStore>>>>,
     /// The reason for the first fatal store failure, after which in-memory state can't be trusted. `None` while the stores are healthy.
     failure: watch::Sender<Option<String>>,
     /// This broker's Raft replicas, if the cluster stores data on its brokers' own disks.
@@ -220,7 +222,7 @@ async fn open_replicas(
     config: &Config,
     memory: &MemoryBudget,
     failure: &watch::Sender<Option<String>>,
-) -> Result<(DataFolder, SpaceMonitor, Arc<FileStore>, Arc<Replicas>), StoreError> {
+) -> Result<(DataFolder, SpaceMonitor, Arc<Adapter<FileStore>>, Arc<Replicas>), StoreError> {
     let cluster = plan.cluster.as_ref().expect("a plan with replicas has a cluster");
     let folder = DataFolder::open(&env.disk, &config.data).await?;
     let names = env.disk.list(folder.path()).await.unwrap_or_default();
@@ -539,14 +541,16 @@ impl Stores {
             StoreLocation::Remote(StorageClass::Tiered, url) => {
                 let replicas = self.replicas.as_ref().expect("its journals are on the disks of a cluster");
                 let remote = self.remote_shard(shard, replicas.driver(shard), &**replicas);
-                let store =
-                    shard_store(Arc::new(remote.with_far_store(self.backends[url].blobs())), replicas.pace());
+                let store = shard_store(
+                    Adapter::wrap(remote.with_far_store(self.backends[url].blobs())),
+                    replicas.pace(),
+                );
                 Ok(ShardStore { replication: replicas.replication(shard), ..store })
             }
             StoreLocation::Remote(_, url) => {
                 let backend = &*self.backends[url];
                 let store = shard_store(
-                    Arc::new(self.remote_shard(shard, backend.driver(shard), backend)),
+                    Adapter::wrap(self.remote_shard(shard, backend.driver(shard), backend)),
                     backend.pace(),
                 );
                 Ok(ShardStore { replication: backend.replication(shard), ..store })

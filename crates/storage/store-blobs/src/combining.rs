@@ -8,6 +8,7 @@ use klamm_model::{Offset, PartitionId, Slot};
 use klamm_store::{
     BatchAt, Merge, Pace, Place, SegmentError, SegmentId, SegmentInfo, Value,
     index::{block_bytes, check_block, decode_block, encode_blocks},
+    internal::{MayRepair, SegmentStoreError},
 };
 
 use crate::{
@@ -105,7 +106,7 @@ impl RemoteShard {
         &self,
         stored: &StoredSegment,
         merge: Option<&Merge>,
-    ) -> Result<Vec<PartBatches>, SegmentError> {
+    ) -> Result<Vec<PartBatches>, SegmentStoreError> {
         let (id, name) = (stored.info.id, self.index_name(&stored.blob_name));
         let needs = |partition, first, last| merge.is_none_or(|merge| merge.needs(partition, first, last));
         let mut extents = stored.info.decompress().extents;
@@ -115,14 +116,14 @@ impl RemoteShard {
             return Ok(by_part);
         }
         let Some(index) = self.index.get(&name).await.map_err(io)? else {
-            return Err(self.missing_blob_error(id, &name).await);
+            return Err(self.missing_blob_error(id, &name).await.into());
         };
         let at = |position: u64| position.min(index.len() as u64) as usize;
         for chunk in extents.chunks(EXTENTS_PER_YIELD) {
             for extent in chunk {
                 let block = index.slice(at(extent.index_at)..at(extent.index_at + block_bytes(extent)));
                 check_block(extent, &block, stored.data_bytes)
-                    .map_err(|error| self.unreadable_index_error(id, &name, &error))?;
+                    .map_err(|error| SegmentStoreError::of_index(id, &name, &error))?;
                 let (partition, batches) = (extent.partition, decode_block(id, &block));
                 Merge::check_index(id, extent, &batches, None)?;
                 for batch in batches {
@@ -145,7 +146,8 @@ impl RemoteShard {
         &self,
         merge: &Merge,
         inputs: &[Arc<StoredSegment>],
-    ) -> Result<Option<SegmentInfo>, SegmentError> {
+        may_repair: &MayRepair<'_>,
+    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
         let summary = |stored: &Arc<StoredSegment>| {
             let (id, slots, bytes) = (stored.info.id, stored.info.slots.clone(), stored.info.bytes);
             SegmentInfo { id, slots, bytes, extents: Vec::new() }
@@ -153,8 +155,8 @@ impl RemoteShard {
         merge.check_inputs(&inputs.iter().map(summary).collect::<Vec<_>>(), self.head())?;
         let slots = inputs[0].info.slots.start..inputs[inputs.len() - 1].info.slots.end;
         let mut output = SegmentBuilder::new(merge.output()?, slots);
-        let result = match self.add_parts(&mut output, merge, inputs).await {
-            Ok(()) => self.finish(&mut output, &merge.inputs).await,
+        let result = match self.add_parts(&mut output, merge, inputs, may_repair).await {
+            Ok(()) => self.finish(&mut output, &merge.inputs).await.map_err(SegmentStoreError::from),
             Err(error) => Err(error),
         };
         if result.is_err() {
@@ -168,12 +170,14 @@ impl RemoteShard {
         output: &mut SegmentBuilder,
         merge: &Merge,
         inputs: &[Arc<StoredSegment>],
-    ) -> Result<(), SegmentError> {
+        may_repair: &MayRepair<'_>,
+    ) -> Result<(), SegmentStoreError> {
         // Rewritten entries are joined, so that they do not become many small blobs.
         let size = |part: &Part| if part.is_entry() { Pace::ENTRY_BYTES_MAX as u64 } else { part.bytes };
         let sizes = inputs.iter().flat_map(|stored| &stored.parts).map(size);
         let part_bytes_max = sizes.max().unwrap_or(0);
-        let reads: Vec<_> = inputs.iter().map(|stored| self.kept_batches(stored, merge)).collect();
+        let reads: Vec<_> =
+            inputs.iter().map(|stored| self.kept_batches(stored, merge, may_repair)).collect();
         // Finish all reads before the first put. A read that is not polled during a put would run into its deadline.
         let mut kept = Vec::with_capacity(inputs.len());
         let mut reads = stream::iter(reads).buffered(CONCURRENT_INDEX_READS_MAX);
@@ -187,9 +191,8 @@ impl RemoteShard {
             check_offset_order(stored.info.id, &by_part, &mut last_offsets)?;
             for (part, batches) in stored.parts.iter().zip(by_part) {
                 let changed = match self.replacement_batches(merge, stored, part, &batches, &ends).await {
-                    Err(error)
-                        if error.is_damage(self)
-                            && self.repair_index_and_part(stored, Some(part)).await? =>
+                    Err(SegmentError::Damaged { id, .. })
+                        if may_repair(id) && self.repair_index_and_part(stored, Some(part)).await? =>
                     {
                         self.replacement_batches(merge, stored, part, &batches, &ends).await?
                     }
@@ -219,9 +222,12 @@ impl RemoteShard {
         &self,
         stored: &StoredSegment,
         merge: &Merge,
-    ) -> Result<Vec<PartBatches>, SegmentError> {
+        may_repair: &MayRepair<'_>,
+    ) -> Result<Vec<PartBatches>, SegmentStoreError> {
         match self.batches_by_part(stored, Some(merge)).await {
-            Err(error) if error.is_damage(self) && self.repair_index_and_part(stored, None).await? => {
+            Err(SegmentStoreError::Other(SegmentError::Damaged { id, .. }))
+                if may_repair(id) && self.repair_index_and_part(stored, None).await? =>
+            {
                 self.batches_by_part(stored, Some(merge)).await
             }
             read => read,
@@ -249,7 +255,8 @@ impl RemoteShard {
                 if merge.rewrite.contains_key(&partition) == is_rewritten {
                     let batches: Vec<BatchAt> = run.iter().map(|(_, batch)| *batch).collect();
                     let (id, ends) = (stored.info.id, ends[&partition]);
-                    is_changed |= merge.copy_batches(self, id, partition, &batches, ends, &mut sink).await?;
+                    is_changed |=
+                        merge.copy_batches_from(self, id, partition, &batches, ends, &mut sink).await?;
                 }
             }
             if !is_changed {

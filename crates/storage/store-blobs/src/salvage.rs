@@ -10,6 +10,7 @@ use klamm_model::{Epoch, PartitionId, Slot};
 use klamm_store::{
     BatchAt, BatchTime, Extent, Place, SegmentError, SegmentId,
     index::{block_bytes, check_block, decode_block},
+    internal::SegmentStoreError,
 };
 
 use crate::{
@@ -109,7 +110,11 @@ impl RemoteShard {
     ///
     /// # Errors
     /// If a store fails, or a later release wrote the index.
-    pub async fn scan_segment(&self, id: SegmentId, parse: BatchParser) -> Result<SegmentScan, SegmentError> {
+    pub async fn scan_segment(
+        &self,
+        id: SegmentId,
+        parse: BatchParser,
+    ) -> Result<SegmentScan, SegmentStoreError> {
         let stored = self.table.lock().get(id)?;
         let (mut scan, mut all) = (SegmentScan::default(), Vec::new());
         for (part, batches) in
@@ -143,7 +148,7 @@ impl RemoteShard {
         added: Vec<(PartitionId, BatchAt, Bytes)>,
         epoch: Epoch,
         parse: BatchParser,
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), SegmentStoreError> {
         self.epoch.store(epoch.0, Ordering::Relaxed);
         let id = SegmentId {
             first: slots.start,
@@ -172,7 +177,8 @@ impl RemoteShard {
         output
             .copied
             .extend(added.into_iter().map(|(partition, batch, bytes)| ((partition, batch), vec![bytes])));
-        self.finish(&mut output, &[]).await.map(drop)
+        self.finish(&mut output, &[]).await?;
+        Ok(())
     }
 
     /// Returns a part's bytes, which are empty if it is missing.
@@ -187,7 +193,7 @@ impl RemoteShard {
         stored: &StoredSegment,
         parse: BatchParser,
         faults: &mut Vec<String>,
-    ) -> Result<Vec<PartBatches>, SegmentError> {
+    ) -> Result<Vec<PartBatches>, SegmentStoreError> {
         let (id, name) = (stored.info.id, self.index_name(&stored.blob_name));
         let index = self.index.get(&name).await.map_err(io)?.unwrap_or_default();
         let (mut by_part, mut start, mut only_part) = (vec![Vec::new(); stored.parts.len()], 0, None);
@@ -195,7 +201,7 @@ impl RemoteShard {
             let block = clamped(&index, extent.index_at..extent.index_at + block_bytes(&extent));
             let batches = match check_block(&extent, &block, stored.data_bytes) {
                 Ok(()) => decode_block(id, &block),
-                Err(error) if error.is_newer() => return Err(self.unreadable_index_error(id, &name, &error)),
+                Err(error) if error.is_newer() => return Err(SegmentStoreError::of_index(id, &name, &error)),
                 Err(_) => {
                     let part = match &mut only_part {
                         Some(part) => part,

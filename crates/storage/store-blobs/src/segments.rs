@@ -8,15 +8,22 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::{TryStreamExt as _, future::try_join};
+use futures_util::{
+    TryStreamExt as _,
+    future::{BoxFuture, try_join},
+};
 use klamm_model::{Bug, Epoch, Offset, PartitionId, Slot, planted};
 use klamm_store::{
-    BatchAt, BlobError, CompressedSegment, Driver as _, DriverError, EntryKind, Extent, Header, Key, Listing,
+    BatchAt, BlobError, CompressedSegment, DriverError, EntryKind, Extent, Header, Key, Listing,
     ManifestEntry, ManifestStream, Merge, MergeSink, Name, Pace, Place, SegmentError, SegmentId, SegmentInfo,
-    Segments, SpacePressure, StorageCheck, Tiering, Value,
+    StorageCheck, Tiering, Value,
     entry::HEADER_BYTES,
     flatten,
-    index::{IndexError, block_bytes, check_block, decode_block, encode_blocks},
+    index::{block_bytes, check_block, decode_block, encode_blocks},
+    internal::{
+        JournalRead as _, MayRepair, MergeKind, SegmentCatalog, SegmentHints, SegmentMaintain, SegmentMerge,
+        SegmentRead, SegmentSeal, SegmentSpace, SegmentStoreError,
+    },
     slice, value_bytes,
 };
 
@@ -34,6 +41,15 @@ pub(crate) fn io(error: BlobError) -> SegmentError {
     SegmentError::Io(error.0)
 }
 
+/// Converts an error in a checkpoint's manifest. The error is reported for the first segment.
+fn unreadable_manifest_error(error: &ManifestEntryError) -> SegmentStoreError {
+    let (id, what) = (SegmentId::sealed(Slot(0)), error.to_string());
+    match error {
+        ManifestEntryError::Directory(_, error) if error.is_newer() => SegmentStoreError::Newer { id, what },
+        _ => SegmentError::Damaged { id, what }.into(),
+    }
+}
+
 impl RemoteShard {
     pub(crate) fn segment_name(&self, blob_name: &BlobName) -> Arc<str> {
         self.part_stores.name(blob_name)
@@ -41,28 +57,6 @@ impl RemoteShard {
 
     pub(crate) fn index_name(&self, blob_name: &BlobName) -> Arc<str> {
         format!("{}/indexes/{blob_name}", self.folder).into()
-    }
-
-    /// Converts an error in the index `name` to the released error, and records whether a later release wrote the index.
-    pub(crate) fn unreadable_index_error(
-        &self,
-        id: SegmentId,
-        name: &str,
-        error: &IndexError,
-    ) -> SegmentError {
-        if error.is_newer() {
-            self.newer.insert(id);
-        }
-        SegmentError::Damaged { id, what: format!("{name}: {error}") }
-    }
-
-    /// Like [`Self::unreadable_index_error`], for a checkpoint's manifest. The error is reported for the first segment.
-    fn unreadable_manifest_error(&self, error: &ManifestEntryError) -> SegmentError {
-        let id = SegmentId::sealed(Slot(0));
-        if matches!(error, ManifestEntryError::Directory(_, error) if error.is_newer()) {
-            self.newer.insert(id);
-        }
-        SegmentError::Damaged { id, what: error.to_string() }
     }
 
     fn start_epoch_with_table(&self, epoch: Epoch, head: Slot, table: SegmentTable) {
@@ -115,17 +109,20 @@ impl RemoteShard {
         &self,
         merge: &Merge,
         inputs: &[Arc<StoredSegment>],
-    ) -> Result<Option<SegmentInfo>, SegmentError> {
+        may_repair: &MayRepair<'_>,
+    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
         if inputs.iter().any(|stored| stored.is_multipart()) {
-            return self.merge_by_parts(merge, inputs).await;
+            return self.merge_by_parts(merge, inputs, may_repair).await;
         }
         let inputs: Vec<SegmentInfo> = inputs.iter().map(|stored| stored.info.decompress()).collect();
         merge.check_inputs(&inputs, self.head())?;
         let (id, mut sink) = (merge.output()?, MergeBuffer::default());
-        match merge.copy(self, &inputs, &mut sink).await {
-            Err(SegmentError::Damaged { id, .. }) if !self.is_newer(id) && self.heal(id).await? => {
+        match merge.copy_from(self, &inputs, &mut sink).await {
+            Err(SegmentStoreError::Other(SegmentError::Damaged { id, .. }))
+                if may_repair(id) && self.heal(id, None).await? =>
+            {
                 sink = MergeBuffer::default();
-                merge.copy(self, &inputs, &mut sink).await?;
+                merge.copy_from(self, &inputs, &mut sink).await?;
             }
             copied => copied?,
         }
@@ -133,7 +130,7 @@ impl RemoteShard {
             return Ok(None);
         }
         let slots = inputs[0].slots.start..inputs[inputs.len() - 1].slots.end;
-        self.write(id, slots, &sink.batches, sink.values, &merge.inputs).await.map(Some)
+        Ok(Some(self.write(id, slots, &sink.batches, sink.values, &merge.inputs).await?))
     }
 
     /// Deletes parts that will never belong to a segment. A failed deletion is retried before the next merge or segment deletion.
@@ -302,100 +299,72 @@ impl RemoteShard {
     }
 }
 
-#[async_trait]
-impl Segments for RemoteShard {
-    async fn tier(&self, tiering: Tiering<'_>) -> Result<(), SegmentError> {
-        match &self.tiers {
-            Some(tiers) => self.copy_and_evict(tiers, tiering).await,
-            None => Ok(()),
+impl SegmentRead for RemoteShard {
+    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentStoreError> {
+        let stored = self.table.lock().get(id)?;
+        let (name, range) =
+            (self.index_name(&stored.blob_name), extent.index_at..extent.index_at + block_bytes(extent));
+        if let Some(block) = self.read_local_index_block(&stored, &name, extent).await {
+            return Ok(decode_block(id, &block));
         }
+        let request = ReadRequest { within: range.clone(), range, total: stored.index_bytes };
+        let block = flatten(self.read_cached(&self.index, id, &name, request).await?);
+        check_block(extent, &block, stored.data_bytes)
+            .map_err(|error| SegmentStoreError::of_index(id, &name, &error))?;
+        Ok(decode_block(id, &block))
     }
 
-    fn is_newer(&self, id: SegmentId) -> bool {
-        self.newer.contains(&id)
+    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
+        if let Some(values) = self.read_local(batches).await {
+            return Ok(values);
+        }
+        let (mut values, mut entries, mut rest) =
+            (Vec::with_capacity(batches.len()), BTreeMap::new(), batches);
+        while let Some(first) = rest.first() {
+            let Place::Segment { id, position } = first.place else {
+                values.push(self.read_from_journal(first, &mut entries).await?);
+                rest = &rest[1..];
+                continue;
+            };
+            let run = self.read_contiguous_batches(id, position, rest).await?;
+            rest = &rest[run.len()..];
+            values.extend(run);
+        }
+        Ok(values)
+    }
+}
+
+impl SegmentHints for RemoteShard {
+    /// A local replica stores batches in its log, in write order.
+    fn is_interleaved(&self) -> bool {
+        self.tiers.is_none() && self.log.is_local(&self.folder)
     }
 
-    async fn heal(&self, id: SegmentId) -> Result<bool, SegmentError> {
-        let stored = self.table.lock().get(id)?;
-        self.repair_index_and_part(&stored, stored.parts.first().filter(|_| !stored.is_multipart())).await
+    fn count_in_first_part(&self, batches: &[BatchAt]) -> usize {
+        let part_range = |batch: &BatchAt| {
+            let Place::Segment { id, position } = batch.place else { return None };
+            let stored = self.table.lock().get(id).ok()?;
+            let part = &stored.parts[stored.part_at(position).ok()?];
+            Some(part.start..part.end())
+        };
+        let Some(part) = batches.first().and_then(part_range) else { return batches.len() };
+        batches.iter().take_while(|batch| part.contains(&byte_range(batch).start)).count()
     }
 
-    async fn heal_batch(&self, id: SegmentId, batch: &BatchAt) -> Result<bool, SegmentError> {
-        let Place::Segment { position, .. } = batch.place else { return self.heal(id).await };
-        let stored = self.table.lock().get(id)?;
-        self.repair_index_and_part(&stored, Some(&stored.parts[stored.part_at(position)?])).await
+    fn prefetch(&self, id: SegmentId, extent: &Extent, from: Offset) {
+        self.spawn_prefetch(id, *extent, from);
     }
 
-    fn pressure(&self) -> Option<SpacePressure> {
-        self.driver.pressure()
+    fn prefetch_scattered(&self, batches: &[BatchAt]) -> bool {
+        self.prefetch_retained(batches)
     }
 
+    fn read_ahead(&self, _: &BatchAt, _: &[(SegmentId, Extent)], _: u64) {}
+}
+
+impl SegmentSeal for RemoteShard {
     fn active_bytes(&self) -> u64 {
         self.active_bytes.load(Ordering::Relaxed)
-    }
-
-    fn room(&self) -> u64 {
-        u64::MAX
-    }
-
-    fn room_owed(&self) -> u64 {
-        u64::MAX
-    }
-
-    async fn begin(
-        &self,
-        epoch: Epoch,
-        head: Slot,
-        manifest: Vec<(Bytes, Bytes)>,
-    ) -> Result<(), SegmentError> {
-        let mut table = SegmentTable::default();
-        table.restore(manifest).map_err(|error| self.unreadable_manifest_error(&error))?;
-        self.start_epoch_with_table(epoch, head, table);
-        Ok(())
-    }
-
-    async fn begin_streamed(
-        &self,
-        epoch: Epoch,
-        head: Slot,
-        mut manifest: ManifestStream<'_>,
-    ) -> Result<(), SegmentError> {
-        let mut table = SegmentTable::default();
-        while let Some(pairs) = manifest.try_next().await? {
-            table.restore(pairs).map_err(|error| self.unreadable_manifest_error(&error))?;
-        }
-        self.start_epoch_with_table(epoch, head, table);
-        Ok(())
-    }
-
-    fn update_manifest(
-        &self,
-        head: Slot,
-        removed: &[RangeInclusive<Bytes>],
-        added: Vec<(Bytes, Bytes)>,
-    ) -> Result<bool, SegmentError> {
-        let mut table = SegmentTable::default();
-        table.restore(added).map_err(|error| self.unreadable_manifest_error(&error))?;
-        self.table.lock().update(removed, table);
-        self.start_epoch(self.epoch(), head);
-        self.driver.forget_below(head);
-        Ok(true)
-    }
-
-    fn manifest(&self, end: Slot) -> Vec<(Bytes, Bytes)> {
-        self.table.lock().manifest(end)
-    }
-
-    fn manifest_entries(&self, end: Slot) -> Vec<Arc<dyn ManifestEntry>> {
-        let below = self.table.lock().checkpoint(end);
-        below.into_iter().map(|stored| stored as Arc<dyn ManifestEntry>).collect()
-    }
-
-    fn head_moved(&self, end: Slot) {
-        self.head.fetch_max(end.0, Ordering::Relaxed);
-        self.table.lock().head_moved(end);
-        // A trim deletes, and so evicts, only the entries that are not in bundles.
-        self.entries.evict_below(end);
     }
 
     async fn roll(&self, _: Slot) -> Result<(), SegmentError> {
@@ -423,85 +392,78 @@ impl Segments for RemoteShard {
         }
         self.write(SegmentId::sealed(slots.start), slots, &batches, values, &[]).await
     }
+}
 
-    async fn list(&self) -> Result<Vec<SegmentInfo>, SegmentError> {
-        Ok(self.table.lock().current().map(|stored| stored.info.decompress()).collect())
-    }
-
-    async fn list_compressed(&self) -> Result<Vec<CompressedSegment>, SegmentError> {
-        Ok(self.table.lock().current().map(|stored| stored.info.clone()).collect())
-    }
-
-    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
-        let stored = self.table.lock().get(id)?;
-        let (name, range) =
-            (self.index_name(&stored.blob_name), extent.index_at..extent.index_at + block_bytes(extent));
-        if let Some(block) = self.read_local_index_block(&stored, &name, extent).await {
-            return Ok(decode_block(id, &block));
+impl SegmentCatalog for RemoteShard {
+    async fn begin(
+        &self,
+        epoch: Epoch,
+        head: Slot,
+        mut manifest: ManifestStream<'_>,
+    ) -> Result<(), SegmentStoreError> {
+        let mut table = SegmentTable::default();
+        while let Some(pairs) = manifest.try_next().await? {
+            table.restore(pairs).map_err(|error| unreadable_manifest_error(&error))?;
         }
-        let request = ReadRequest { within: range.clone(), range, total: stored.index_bytes };
-        let block = flatten(self.read_cached(&self.index, id, &name, request).await?);
-        check_block(extent, &block, stored.data_bytes)
-            .map_err(|error| self.unreadable_index_error(id, &name, &error))?;
-        Ok(decode_block(id, &block))
+        self.start_epoch_with_table(epoch, head, table);
+        Ok(())
     }
 
-    /// A local replica stores batches in its log, in write order.
-    fn is_interleaved(&self) -> bool {
-        self.tiers.is_none() && self.log.is_local(&self.folder)
+    fn update_manifest(
+        &self,
+        head: Slot,
+        removed: &[RangeInclusive<Bytes>],
+        added: Vec<(Bytes, Bytes)>,
+    ) -> Result<bool, SegmentStoreError> {
+        let mut table = SegmentTable::default();
+        table.restore(added).map_err(|error| unreadable_manifest_error(&error))?;
+        self.table.lock().update(removed, table);
+        self.start_epoch(self.epoch(), head);
+        self.driver.forget_below(head);
+        Ok(true)
     }
 
-    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
-        if let Some(values) = self.read_local(batches).await {
-            return Ok(values);
-        }
-        let (mut values, mut entries, mut rest) =
-            (Vec::with_capacity(batches.len()), BTreeMap::new(), batches);
-        while let Some(first) = rest.first() {
-            let Place::Segment { id, position } = first.place else {
-                values.push(self.read_from_journal(first, &mut entries).await?);
-                rest = &rest[1..];
-                continue;
-            };
-            let run = self.read_contiguous_batches(id, position, rest).await?;
-            rest = &rest[run.len()..];
-            values.extend(run);
-        }
-        Ok(values)
+    fn manifest_entries(&self, end: Slot) -> Vec<Arc<dyn ManifestEntry>> {
+        let below = self.table.lock().checkpoint(end);
+        below.into_iter().map(|stored| stored as Arc<dyn ManifestEntry>).collect()
     }
 
-    fn count_in_first_part(&self, batches: &[BatchAt]) -> usize {
-        let part_range = |batch: &BatchAt| {
-            let Place::Segment { id, position } = batch.place else { return None };
-            let stored = self.table.lock().get(id).ok()?;
-            let part = &stored.parts[stored.part_at(position).ok()?];
-            Some(part.start..part.end())
-        };
-        let Some(part) = batches.first().and_then(part_range) else { return batches.len() };
-        batches.iter().take_while(|batch| part.contains(&byte_range(batch).start)).count()
+    fn head_moved(&self, end: Slot) {
+        self.head.fetch_max(end.0, Ordering::Relaxed);
+        self.table.lock().head_moved(end);
+        // A trim deletes, and so evicts, only the entries that are not in bundles.
+        self.entries.evict_below(end);
     }
 
-    fn prefetch_scattered(&self, batches: &[BatchAt]) -> bool {
-        self.prefetch_retained(batches)
+    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentStoreError> {
+        let table = self.table.lock();
+        let listed = table.current().filter(|stored| skipped.binary_search(&stored.info.id).is_err());
+        Ok(listed.map(|stored| stored.info.clone()).collect())
     }
+}
 
-    fn prefetch(&self, id: SegmentId, extent: &Extent, from: Offset) {
-        self.spawn_prefetch(id, *extent, from);
-    }
-
+impl SegmentMerge for RemoteShard {
     fn can_combine(&self) -> bool {
         true
     }
 
-    async fn combine(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        self.delete_abandoned_parts().await?;
-        self.merge_by_parts(merge, &self.merge_inputs(merge)?).await
+    /// Sealing sorts a segment by partition already.
+    async fn next_unsorted(&self, _: Range<Slot>) -> Result<Option<SegmentInfo>, SegmentStoreError> {
+        Ok(None)
     }
 
-    async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+    async fn merge(
+        &self,
+        merge: &Merge,
+        kind: MergeKind,
+        may_repair: &MayRepair<'_>,
+    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
         self.delete_abandoned_parts().await?;
         let inputs = self.merge_inputs(merge)?;
-        let merged = self.merge_stored(merge, &inputs).await?;
+        if kind == MergeKind::Combine {
+            return self.merge_by_parts(merge, &inputs, may_repair).await;
+        }
+        let merged = self.merge_stored(merge, &inputs, may_repair).await?;
         if let Some((first, last)) = inputs.first().zip(inputs.last()).filter(|_| !merge.rewrite.is_empty()) {
             self.erase_leftovers(&(first.info.slots.start..last.info.slots.end)).await;
         }
@@ -512,7 +474,7 @@ impl Segments for RemoteShard {
         self.table.lock().replaced()
     }
 
-    async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
+    async fn delete_segment(&self, id: SegmentId) -> Result<(), SegmentError> {
         self.delete_abandoned_parts().await?;
         let Ok(stored) = self.table.lock().get(id) else { return Ok(()) };
         if stored.info.slots.end > self.head() {
@@ -540,17 +502,45 @@ impl Segments for RemoteShard {
         self.cache.evict(&self.index_name(&stored.blob_name), stored.index_bytes);
         Ok(())
     }
+}
 
-    async fn check(&self) -> Result<StorageCheck, SegmentError> {
-        self.check_except(&[]).await
-    }
-
-    async fn check_except(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentError> {
+impl SegmentMaintain for RemoteShard {
+    async fn check_except(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentStoreError> {
         Ok(self.compare_with_stores(dead, &self.list_entries_if_any_is_retained().await?).await?.0)
     }
 
     async fn sweep(&self) -> Result<(), SegmentError> {
         self.sweep_leftovers().await
+    }
+
+    async fn tier(&self, tiering: Tiering<'_>) -> Result<(), SegmentStoreError> {
+        match &self.tiers {
+            Some(tiers) => self.copy_and_evict(tiers, tiering).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn heal(&self, id: SegmentId, batch: Option<&BatchAt>) -> Result<bool, SegmentError> {
+        let stored = self.table.lock().get(id)?;
+        let part = match batch.map(|batch| batch.place) {
+            Some(Place::Segment { position, .. }) => Some(&stored.parts[stored.part_at(position)?]),
+            _ => stored.parts.first().filter(|_| !stored.is_multipart()),
+        };
+        self.repair_index_and_part(&stored, part).await
+    }
+}
+
+impl SegmentSpace for RemoteShard {
+    fn make_room(&self, _: u64) -> Option<BoxFuture<'_, ()>> {
+        None
+    }
+
+    fn room(&self) -> u64 {
+        u64::MAX
+    }
+
+    fn room_owed(&self) -> u64 {
+        u64::MAX
     }
 }
 

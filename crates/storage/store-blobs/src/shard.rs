@@ -1,6 +1,7 @@
 //! The journal's driver for remote stores. It wraps the store's own driver, and caches the newest entries in memory.
 
 use std::{
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicU32, AtomicU64, Ordering},
@@ -8,11 +9,13 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
+use bytes::Bytes;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
-    BlobInfo, Blobs, Driver, DriverError, Listing, Name, NewerSet, PutError, SegmentId, Small, Value,
-    WriteGate, Written, value_bytes,
+    BlobInfo, Blobs, Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value,
+    WriteGate, Written,
+    internal::{JournalAppend, JournalRead, JournalTrim},
+    value_bytes,
 };
 use parking_lot::Mutex;
 
@@ -42,8 +45,6 @@ pub struct RemoteShard {
     pub(crate) abandoned: Mutex<Vec<String>>,
     /// The near and far stores behind `log`, if the shard is tiered.
     pub(crate) tiers: Option<Arc<Tiers>>,
-    /// The segments in whose index a read has found a format of a later release.
-    pub(crate) newer: NewerSet<SegmentId>,
     /// The blobs of batches that earlier owners left behind; None until this owner has listed them.
     pub(crate) leftovers: Mutex<Option<Vec<BlobInfo>>>,
     pub(crate) sweep_percent_max: u64,
@@ -70,7 +71,6 @@ impl RemoteShard {
             index,
             cache,
             folder,
-            newer: NewerSet::default(),
             entries,
             table,
             active_bytes,
@@ -106,17 +106,7 @@ impl RemoteShard {
     }
 }
 
-#[async_trait]
-impl Driver for RemoteShard {
-    async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
-        self.driver.put(name, value.clone(), written).await?;
-        if let Name::Entry(key) = name {
-            self.active_bytes.fetch_add(value_bytes(&value) as u64, Ordering::Relaxed);
-            self.entries.insert(key, &value);
-        }
-        Ok(())
-    }
-
+impl JournalRead for RemoteShard {
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
         let Name::Entry(key) = name else { return self.driver.get(name).await };
         if let Some(value) = self.entries.get(key) {
@@ -141,13 +131,12 @@ impl Driver for RemoteShard {
         Ok(small)
     }
 
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
-        let confirmed = self.driver.confirm(name, prefix).await;
-        if !matches!(confirmed, Ok(true)) {
-            // Evict the entry, because after a failover this key may hold a different one.
-            self.entries.evict(&[name]);
-        }
-        confirmed
+    fn gets_ahead(&self) -> usize {
+        self.driver.gets_ahead()
+    }
+
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+        self.driver.get_entry_range(key, range).await
     }
 
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
@@ -158,6 +147,44 @@ impl Driver for RemoteShard {
         }
     }
 
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+        let confirmed = self.driver.confirm(name, prefix).await;
+        if !matches!(confirmed, Ok(true)) {
+            // Evict the entry, because after a failover this key may hold a different one.
+            self.entries.evict(&[name]);
+        }
+        confirmed
+    }
+}
+
+impl JournalAppend for RemoteShard {
+    async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
+        self.driver.put(name, value.clone(), written).await?;
+        if let Name::Entry(key) = name {
+            self.active_bytes.fetch_add(value_bytes(&value) as u64, Ordering::Relaxed);
+            self.entries.insert(key, &value);
+        }
+        Ok(())
+    }
+
+    fn gate(&self) -> Option<Arc<dyn WriteGate>> {
+        self.driver.gate()
+    }
+
+    fn append_max(&self, bytes: usize) -> Option<Duration> {
+        self.driver.append_max(bytes)
+    }
+
+    async fn rest(&self, failures: u32) {
+        self.driver.rest(failures).await;
+    }
+
+    fn pressure(&self) -> Option<SpacePressure> {
+        self.driver.pressure()
+    }
+}
+
+impl JournalTrim for RemoteShard {
     async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         match listing {
             Listing::EntriesBelow(end) => self.list_trimmable_entries(end).await,
@@ -170,19 +197,11 @@ impl Driver for RemoteShard {
         self.driver.delete(names).await
     }
 
-    fn gate(&self) -> Option<Arc<dyn WriteGate>> {
-        self.driver.gate()
+    fn forget_below(&self, slot: Slot) {
+        self.driver.forget_below(slot);
     }
 
-    fn gets_ahead(&self) -> usize {
-        self.driver.gets_ahead()
-    }
-
-    fn append_max(&self, bytes: usize) -> Option<Duration> {
-        self.driver.append_max(bytes)
-    }
-
-    async fn rest(&self, failures: u32) {
-        self.driver.rest(failures).await;
+    fn can_retain(&self, key: Key) -> bool {
+        self.driver.can_retain(key)
     }
 }

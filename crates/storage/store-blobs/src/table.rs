@@ -212,7 +212,8 @@ impl SegmentTable {
     }
 
     /// Calls [`SegmentTable::checkpoint`], and encodes the segments as manifest pairs.
-    pub(crate) fn manifest(&mut self, end: Slot) -> Vec<ManifestPair> {
+    #[cfg(test)]
+    fn manifest(&mut self, end: Slot) -> Vec<ManifestPair> {
         let below = self.checkpoint(end);
         below.iter().map(|stored| (Bytes::copy_from_slice(&stored.key), stored.value())).collect()
     }

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use klamm_model::{Bug, PartitionId, planted};
 use klamm_store::{
     BatchCheck, BlobError, BlobInfo, Blobs, Extent, Keep, KeepOf, Place, SegmentError, Tiering, Value,
+    internal::SegmentStoreError,
 };
 use parking_lot::Mutex;
 
@@ -222,7 +223,7 @@ impl RemoteShard {
         &self,
         tiers: &Tiers,
         tiering: Tiering<'_>,
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), SegmentStoreError> {
         let segments: Vec<_> =
             self.table.lock().current().filter(|stored| stored.data_bytes > 0).cloned().collect();
         let names_of = |stored: &Arc<StoredSegment>| -> Vec<Arc<str>> {
@@ -248,7 +249,7 @@ impl RemoteShard {
                     Ok(None) => continue,
                     Ok(Some(bytes)) => tiers.put_far(name, bytes).await.map_err(io)?,
                     // The segment was replaced. Any of its parts that are still needed are copied with its successor.
-                    Err(SegmentError::Gone(_)) => break,
+                    Err(SegmentStoreError::Other(SegmentError::Gone(_))) => break,
                     // One failed part must not block the copying of the others.
                     Err(error) => {
                         result = Err(error);
@@ -287,7 +288,7 @@ impl RemoteShard {
         number: usize,
         batches: &mut Option<Vec<PartBatches>>,
         check: BatchCheck,
-    ) -> Result<Option<Bytes>, SegmentError> {
+    ) -> Result<Option<Bytes>, SegmentStoreError> {
         let (id, part) = (stored.info.id, &stored.parts[number]);
         let name = self.segment_name(&part.blob_name);
         for is_repaired in [false, true] {
@@ -309,7 +310,7 @@ impl RemoteShard {
                 break;
             }
         }
-        Err(SegmentError::Damaged { id, what: "it stays on the disks, and is not copied".to_owned() })
+        Err(SegmentError::Damaged { id, what: "it stays on the disks, and is not copied".to_owned() }.into())
     }
 }
 

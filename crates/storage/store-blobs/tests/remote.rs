@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use klamm_model::ShardId;
 use klamm_store::{
     Blobs, Driver, Name, Written, flatten,
+    internal::Adapter,
     memory::{MemoryBlobs, MemoryStore},
     suite::{self, Harness},
 };
@@ -20,7 +21,7 @@ struct RemoteHarness {
 
 #[async_trait]
 impl Harness for RemoteHarness {
-    type Driver = RemoteShard;
+    type Driver = Adapter<RemoteShard>;
     const KEEPS_WHAT_IT_READ: bool = true;
 
     async fn fresh() -> Self {
@@ -28,9 +29,9 @@ impl Harness for RemoteHarness {
     }
 
     /// Creates a new handle on the same stores, as another process would.
-    async fn handle(&self) -> Arc<RemoteShard> {
+    async fn handle(&self) -> Arc<Adapter<RemoteShard>> {
         let (driver, log) = (Arc::clone(&self.journal) as _, Arc::clone(&self.log) as Arc<dyn Blobs>);
-        Arc::new(RemoteShard::new(
+        Adapter::wrap(RemoteShard::new(
             suite::SHARD,
             driver,
             log,
@@ -62,7 +63,13 @@ async fn journal() {
 async fn cached_entries_do_not_survive_a_failover() {
     fn connect(store: Arc<dyn Driver>) -> Arc<dyn Driver> {
         let blobs: Arc<dyn Blobs> = Arc::new(MemoryBlobs::default());
-        Arc::new(RemoteShard::new(suite::SHARD, store, Arc::clone(&blobs), blobs, BlockCache::new(1 << 20)))
+        Adapter::wrap(RemoteShard::new(
+            suite::SHARD,
+            store,
+            Arc::clone(&blobs),
+            blobs,
+            BlockCache::new(1 << 20),
+        ))
     }
     suite::all_passed(&suite::failover_outcomes(connect).await);
 }
@@ -146,16 +153,51 @@ async fn a_sweep_of_an_implausible_share_stops() {
     }
     for (percent, left) in [(50, 5), (100, 0)] {
         let journal = Arc::new(klamm_store::memory::MemoryStore::default());
-        let shard = RemoteShard::new(
-            ShardId(7),
-            journal,
-            Arc::clone(&blobs),
-            Arc::clone(&blobs),
-            BlockCache::new(1 << 20),
-        )
-        .with_sweep_percent_max(percent);
+        let shard = Adapter::wrap(
+            RemoteShard::new(
+                ShardId(7),
+                journal,
+                Arc::clone(&blobs),
+                Arc::clone(&blobs),
+                BlockCache::new(1 << 20),
+            )
+            .with_sweep_percent_max(percent),
+        );
         shard.begin(Epoch(2), Slot(9), Vec::new()).await.unwrap();
         shard.sweep().await.unwrap();
         assert_eq!(blobs.list("shard-0007").await.unwrap().len(), left);
+    }
+}
+
+#[tokio::test]
+async fn index_of_a_later_version_is_not_damage() {
+    use klamm_model::{Epoch, PartitionId, Slot, TopicId};
+    use klamm_store::{
+        BatchAt, BatchTime, Key, Place, SegmentError, Segments as _,
+        entry::{HEADER_BYTES, crc32c},
+    };
+    for is_newer in [true, false] {
+        let (remote, key) = (RemoteHarness::default(), Key { epoch: Epoch(1), slot: Slot(0) });
+        let shard = remote.handle().await;
+        let entry = vec![vec![0; HEADER_BYTES].into(), "batch".into()];
+        shard.put(Name::Entry(key), entry, Written::ignore()).await.unwrap();
+        let place = Place::Journal { key, at: 0 };
+        let batch = BatchAt { base_offset: 0, last_offset: 0, time: BatchTime::Unknown, place, bytes: 5 };
+        let partition = PartitionId { topic: TopicId([1; 16]), index: 0 };
+        let segment = shard.seal(Slot(0)..Slot(1), vec![(partition, batch)]).await.unwrap();
+
+        let name = remote.index.list("shard-0007").await.unwrap().remove(0).name;
+        let mut block = remote.index.get(&name).await.unwrap().unwrap().to_vec();
+        let (body, checksum) = block.split_last_chunk_mut::<4>().unwrap();
+        body[3] += 1; // The last byte of the magic number is the version.
+        if is_newer {
+            *checksum = crc32c([&*body]).to_be_bytes();
+        }
+        remote.index.delete(std::slice::from_ref(&name)).await.unwrap();
+        remote.index.put(&name, vec![block.into()]).await.unwrap();
+
+        let error = shard.index(segment.id, &segment.extents[0]).await.unwrap_err();
+        assert!(matches!(error, SegmentError::Damaged { .. }), "{error}");
+        assert_eq!(error.is_damage(&*shard), !is_newer, "{error}");
     }
 }

@@ -9,7 +9,7 @@ use klamm_env::Clock;
 use klamm_model::ShardId;
 use klamm_store::{
     Backend, BlobError, Blobs, ConnectError, Driver, DriverError, Pace, StagedLocation, Staging,
-    StagingWriter, Usage,
+    StagingWriter, Usage, internal::Adapter,
 };
 use parking_lot::Mutex;
 use tokio::{sync::watch, task::JoinSet};
@@ -65,7 +65,7 @@ impl BundlingBackend {
     /// # Errors
     /// If the store fails, or a later release wrote a bundle.
     pub async fn unchained_driver(&self, shard: ShardId) -> Result<Arc<dyn Driver>, DriverError> {
-        Ok(Arc::new(UnchainedDriver::open(Arc::clone(&self.shared), shard).await?))
+        Ok(Adapter::wrap(UnchainedDriver::open(Arc::clone(&self.shared), shard).await?))
     }
 
     /// Sets the mean time between small puts. With zero, shards put their entries directly.
@@ -99,7 +99,7 @@ impl Backend for BundlingBackend {
         if shard == ShardId::CLUSTER {
             return self.shared.backend.driver(shard);
         }
-        Arc::new(BundlingDriver::new(Arc::clone(&self.shared), shard))
+        Adapter::wrap(BundlingDriver::new(Arc::clone(&self.shared), shard))
     }
 
     fn pace(&self) -> Pace {

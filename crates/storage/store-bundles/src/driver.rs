@@ -11,13 +11,14 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use klamm_model::{Bug, FormatLevel, ShardId, Slot, planted};
 use klamm_store::{
     Carrier, Driver, DriverError, EntryKind, Head, Header, Journal as _, Key, LARGE_PUT_BYTES, Listing, Name,
-    PutError, Small, SpacePressure, Staged, Value, WriteGate, Written, flatten, value_bytes,
+    PutError, Small, SpacePressure, Staged, Value, WriteGate, Written, flatten,
+    internal::{Adapter, JournalAppend, JournalRead, JournalTrim, small},
+    value_bytes,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -110,9 +111,22 @@ fn header(entry: &Value) -> Option<Header> {
     Header::decode(entry.first()?).ok()
 }
 
+/// Confirms a direct value, in which a link may precede `prefix`. The link is read from the store, because a failover can outdate an index.
+pub(crate) async fn confirm_direct(
+    direct: &dyn Driver,
+    name: Name,
+    prefix: &[u8],
+) -> Result<bool, DriverError> {
+    if direct.confirm(name, prefix).await? {
+        return Ok(true);
+    }
+    let Some(link) = direct.get(name).await?.and_then(|value| split_link(value).0) else { return Ok(false) };
+    direct.confirm(name, &flatten(add_link(Some(link), vec![Bytes::copy_from_slice(prefix)]))).await
+}
+
 /// Reads the key of a shard's head from the store.
 pub(crate) async fn read_head(shared: &Arc<Shared>, shard: ShardId) -> Result<Option<Key>, DriverError> {
-    let journal = Carrier::new(Arc::new(BundlingDriver::new(Arc::clone(shared), shard)), shard);
+    let journal = Carrier::new(Adapter::wrap(BundlingDriver::new(Arc::clone(shared), shard)), shard);
     let head = journal.head().await.map_err(|error| DriverError::new("read a head marker", error))?;
     Ok(head.map(|head| Key { epoch: head.key_epoch, slot: head.slot }))
 }
@@ -272,8 +286,60 @@ impl BundlingDriver {
     }
 }
 
-#[async_trait]
-impl Driver for BundlingDriver {
+impl JournalRead for BundlingDriver {
+    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+        if let Name::Entry(key) = name {
+            self.index_up_to(key).await?;
+        }
+        if let Some(value) = self.get_indexed(name).await? {
+            return Ok(Some(value));
+        }
+        Ok(match (self.direct.get(name).await?, name) {
+            // An empty value makes the journal report damage, where an absent one would end it.
+            (None, Name::Entry(key)) if self.index.lock().may_be_damaged(key) => Some(Value::new()),
+            (value, _) => value.map(|value| self.take_link(name, value)),
+        })
+    }
+
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+        if let Some(value) = self.get_indexed(name).await? {
+            return Ok(small(Some(value), bytes_max));
+        }
+        Ok(match self.direct.get_small(name, bytes_max).await? {
+            Small::Value(Some(value)) => Small::Value(Some(self.take_link(name, value))),
+            // Rule 5: a read ahead can't prove absence, so the caller has to repeat it in its turn.
+            Small::Value(None) | Small::Larger => Small::Larger,
+        })
+    }
+
+    fn gets_ahead(&self) -> usize {
+        self.direct.gets_ahead()
+    }
+
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+        self.direct.get_entry_range(key, range).await
+    }
+
+    /// Includes bundled entries only for `EntriesFrom`, and only those of that key's log. They can prove the loss of an earlier bundle.
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+        let mut names = self.direct.list(listing).await?;
+        let Listing::EntriesFrom(from) = listing else { return Ok(names) };
+        let Some(log) = self.index.lock().log_of(from) else { return Ok(names) };
+        self.index_whole_log(log).await?;
+        names.extend(self.index.lock().entries.range(from..).map(|(key, _)| Name::Entry(*key)));
+        names.sort_unstable();
+        names.dedup();
+        Ok(names)
+    }
+
+    /// A bundle that can be read is durable ([`klamm_store::Blobs::can_create`]).
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+        let is_bundled = matches!(name, Name::Entry(key) if self.index.lock().entries.contains_key(&key));
+        Ok(is_bundled || confirm_direct(&*self.direct, name, prefix).await?)
+    }
+}
+
+impl JournalAppend for BundlingDriver {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         let header = header(&value);
         if let Some(Header { kind: EntryKind::Records, key, payload_bytes: 1.., .. }) = header {
@@ -302,58 +368,24 @@ impl Driver for BundlingDriver {
         Ok(())
     }
 
-    fn can_retain(&self, key: Key) -> bool {
-        // The writer starts at the format level that also allows retained entries.
-        const _: () = assert!(FormatLevel::BUNDLES.0 >= FormatLevel::RETAINED_ENTRIES.0);
-        let is_allowed = self.shared.state.lock().is_started;
-        is_allowed && self.index.lock().unlinked.contains(&key) && self.direct.can_retain(key)
+    fn gate(&self) -> Option<Arc<dyn WriteGate>> {
+        Some(Arc::clone(&self.gate) as _)
     }
 
-    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
-        self.direct.get_entry_range(key, range).await
+    fn append_max(&self, bytes: usize) -> Option<Duration> {
+        self.direct.append_max(bytes)
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
-        if let Name::Entry(key) = name {
-            self.index_up_to(key).await?;
-        }
-        if let Some(value) = self.get_indexed(name).await? {
-            return Ok(Some(value));
-        }
-        Ok(match (self.direct.get(name).await?, name) {
-            // An empty value makes the journal report damage, where an absent one would end it.
-            (None, Name::Entry(key)) if self.index.lock().may_be_damaged(key) => Some(Value::new()),
-            (value, _) => value.map(|value| self.take_link(name, value)),
-        })
+    async fn rest(&self, failures: u32) {
+        self.direct.rest(failures).await;
     }
 
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
-        if let Some(value) = self.get_indexed(name).await? {
-            return Ok(if value_bytes(&value) > bytes_max {
-                Small::Larger
-            } else {
-                Small::Value(Some(value))
-            });
-        }
-        Ok(match self.direct.get_small(name, bytes_max).await? {
-            Small::Value(Some(value)) => Small::Value(Some(self.take_link(name, value))),
-            // Rule 5: a read ahead can't prove absence, so the caller has to repeat it in its turn.
-            Small::Value(None) | Small::Larger => Small::Larger,
-        })
+    fn pressure(&self) -> Option<SpacePressure> {
+        self.direct.pressure()
     }
+}
 
-    /// Includes bundled entries only for `EntriesFrom`, and only those of that key's log. They can prove the loss of an earlier bundle.
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
-        let mut names = self.direct.list(listing).await?;
-        let Listing::EntriesFrom(from) = listing else { return Ok(names) };
-        let Some(log) = self.index.lock().log_of(from) else { return Ok(names) };
-        self.index_whole_log(log).await?;
-        names.extend(self.index.lock().entries.range(from..).map(|(key, _)| Name::Entry(*key)));
-        names.sort_unstable();
-        names.dedup();
-        Ok(names)
-    }
-
+impl JournalTrim for BundlingDriver {
     async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         let now = self.shared.clock.monotonic();
         let missing = self.direct_names.lock().missing_listing(listing, now);
@@ -370,10 +402,6 @@ impl Driver for BundlingDriver {
         Ok(())
     }
 
-    fn gate(&self) -> Option<Arc<dyn WriteGate>> {
-        Some(Arc::clone(&self.gate) as _)
-    }
-
     fn forget_below(&self, slot: Slot) {
         let mut index = self.index.lock();
         index.entries.retain(|key, _| key.slot >= slot);
@@ -384,19 +412,10 @@ impl Driver for BundlingDriver {
         }
     }
 
-    fn pressure(&self) -> Option<SpacePressure> {
-        self.direct.pressure()
-    }
-
-    fn gets_ahead(&self) -> usize {
-        self.direct.gets_ahead()
-    }
-
-    fn append_max(&self, bytes: usize) -> Option<Duration> {
-        self.direct.append_max(bytes)
-    }
-
-    async fn rest(&self, failures: u32) {
-        self.direct.rest(failures).await;
+    fn can_retain(&self, key: Key) -> bool {
+        // The writer starts at the format level that also allows retained entries.
+        const _: () = assert!(FormatLevel::BUNDLES.0 >= FormatLevel::RETAINED_ENTRIES.0);
+        let is_allowed = self.shared.state.lock().is_started;
+        is_allowed && self.index.lock().unlinked.contains(&key) && self.direct.can_retain(key)
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of journals over bundles, with several brokers on one in-memory store and a paused clock.
 
+mod contract;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
@@ -23,7 +25,7 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const LOG_LIFETIME: Duration = Duration::from_secs(120);
 
 struct Store {
-    journals: Mutex<BTreeMap<ShardId, Arc<MemoryStore>>>,
+    journals: Mutex<BTreeMap<ShardId, Arc<dyn Driver>>>,
     blobs: Arc<MemoryBlobs>,
     started: Instant,
 }
@@ -35,7 +37,7 @@ impl Backend for Store {
     }
 
     fn driver(&self, shard: ShardId) -> Arc<dyn Driver> {
-        Arc::clone(self.journals.lock().entry(shard).or_default()) as _
+        Arc::clone(self.journals.lock().entry(shard).or_insert_with(|| Arc::new(MemoryStore::default())))
     }
 
     fn blobs(&self) -> Arc<dyn Blobs> {

@@ -1,14 +1,18 @@
 //! A driver that finds a shard's entries in all bundle logs, without following links. Checks and salvages use it, because a damaged
 //! journal may have lost its links.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use klamm_model::ShardId;
-use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Value, Written};
+use klamm_model::{ShardId, Slot};
+use klamm_store::{
+    Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value, WriteGate, Written,
+    internal::{JournalAppend, JournalRead, JournalTrim, entry_range, small},
+};
 
 use crate::{
+    driver::confirm_direct,
     format::{DecodeError, FOLDER, LogId, SEAL, split_link},
     reader::driver_error,
     state::Shared,
@@ -50,12 +54,7 @@ impl UnchainedDriver {
     }
 }
 
-#[async_trait]
-impl Driver for UnchainedDriver {
-    async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
-        self.direct.put(name, value, written).await
-    }
-
+impl JournalRead for UnchainedDriver {
     /// A direct value takes precedence, because Takeovers are direct.
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
         if let Some(value) = self.direct.get(name).await? {
@@ -64,6 +63,18 @@ impl Driver for UnchainedDriver {
         let Name::Entry(key) = name else { return Ok(None) };
         let Some((log, number, range)) = self.bundled.get(&key).cloned() else { return Ok(None) };
         Ok(self.shared.reader.entry(log, number, range).await?.map(|entry| vec![entry]))
+    }
+
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+        Ok(small(self.get(name).await?, bytes_max))
+    }
+
+    fn gets_ahead(&self) -> usize {
+        1
+    }
+
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+        Ok(self.get(Name::Entry(key)).await?.map(|entry| entry_range(entry, range)))
     }
 
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
@@ -79,7 +90,44 @@ impl Driver for UnchainedDriver {
         Ok(names)
     }
 
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+        let is_bundled = matches!(name, Name::Entry(key) if self.bundled.contains_key(&key));
+        Ok(confirm_direct(&*self.direct, name, prefix).await? || is_bundled)
+    }
+}
+
+impl JournalAppend for UnchainedDriver {
+    async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
+        self.direct.put(name, value, written).await
+    }
+
+    fn gate(&self) -> Option<Arc<dyn WriteGate>> {
+        None
+    }
+
+    fn append_max(&self, _: usize) -> Option<Duration> {
+        None
+    }
+
+    async fn rest(&self, _: u32) {}
+
+    fn pressure(&self) -> Option<SpacePressure> {
+        None
+    }
+}
+
+impl JournalTrim for UnchainedDriver {
+    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+        self.list(listing).await
+    }
+
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
         self.direct.delete(names).await
+    }
+
+    fn forget_below(&self, _: Slot) {}
+
+    fn can_retain(&self, _: Key) -> bool {
+        false
     }
 }

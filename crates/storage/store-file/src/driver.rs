@@ -1,13 +1,16 @@
-//! The journal's `Driver` over local files. A key below the head marker counts as taken forever, so a late Takeover never lands in a
+//! The journal's driver over local files. A key below the head marker counts as taken forever, so a late Takeover never lands in a
 //! trimmed slot. The driver can guarantee this because one process has exclusive use of the directory, and knows all its contents.
 
-use async_trait::async_trait;
+use std::{ops::Range, sync::Arc, time::Duration};
+
 use bytes::Bytes;
 use klamm_model::Slot;
 use klamm_store::{
-    Driver, DriverError, Header, Key, Listing, Name, PutError, Value, Written,
+    DriverError, Header, Key, Listing, Name, PutError, Small, SpacePressure, Value, WriteGate, Written,
     entry::{EntryError, HEADER_BYTES, PAYLOAD_BYTES_MAX},
-    flatten, value_bytes,
+    flatten,
+    internal::{JournalAppend, JournalRead, JournalTrim, entry_range, small},
+    value_bytes,
 };
 use tokio::sync::oneshot;
 
@@ -19,15 +22,7 @@ use crate::{
     writer::Put,
 };
 
-#[async_trait]
-impl Driver for FileStore {
-    async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
-        match name {
-            Name::Entry(key) => self.put_entry(key, value, written).await,
-            Name::Head(slot) => self.put_head(slot, value, written).await,
-        }
-    }
-
+impl JournalRead for FileStore {
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
         let key = match name {
             Name::Entry(key) => key,
@@ -56,6 +51,18 @@ impl Driver for FileStore {
         }
     }
 
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+        Ok(small(self.get(name).await?, bytes_max))
+    }
+
+    fn gets_ahead(&self) -> usize {
+        1
+    }
+
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+        Ok(self.get(Name::Entry(key)).await?.map(|entry| entry_range(entry, range)))
+    }
+
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         if listing == Listing::Heads {
             return Ok(self.shared.heads.lock().keys().map(|slot| Name::Head(*slot)).collect());
@@ -70,6 +77,40 @@ impl Driver for FileStore {
         }
         keys.sort_unstable();
         Ok(keys.into_iter().map(Name::Entry).collect())
+    }
+
+    /// A local disk does not fail over, and opening the shard makes all recovered data durable.
+    async fn confirm(&self, _: Name, _: &[u8]) -> Result<bool, DriverError> {
+        Ok(true)
+    }
+}
+
+impl JournalAppend for FileStore {
+    async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
+        match name {
+            Name::Entry(key) => self.put_entry(key, value, written).await,
+            Name::Head(slot) => self.put_head(slot, value, written).await,
+        }
+    }
+
+    fn gate(&self) -> Option<Arc<dyn WriteGate>> {
+        None
+    }
+
+    fn append_max(&self, _: usize) -> Option<Duration> {
+        None
+    }
+
+    async fn rest(&self, _: u32) {}
+
+    fn pressure(&self) -> Option<SpacePressure> {
+        self.shared.options.space.as_ref()?.pressure()
+    }
+}
+
+impl JournalTrim for FileStore {
+    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+        self.list(listing).await
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
@@ -90,6 +131,12 @@ impl Driver for FileStore {
             self.shared.catalog.lock().remove_keys(&keys);
         }
         Ok(())
+    }
+
+    fn forget_below(&self, _: Slot) {}
+
+    fn can_retain(&self, _: Key) -> bool {
+        false
     }
 }
 

@@ -14,6 +14,7 @@ use klamm_model::PartitionId;
 use klamm_store::{
     BatchAt, Extent, Merge, MergeSink, Place, SegmentError, SegmentId, SegmentInfo,
     index::{encode_blocks, encode_directory},
+    internal::SegmentStoreError,
 };
 
 use crate::{FileStore, error::is_disk_full, format::trailer::Trailer, shared::Shared};
@@ -53,17 +54,17 @@ impl FileStore {
         &self,
         merge: &Merge,
         purpose: MergePurpose,
-    ) -> Result<Option<SegmentInfo>, SegmentError> {
+    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
         let guard = Arc::clone(&self.merge_lock).lock_owned().await;
         if let Some(reason) = self.shared.writer.lock().stop_reason.clone() {
-            return Err(SegmentError::Io(reason));
+            return Err(SegmentError::Io(reason).into());
         }
         let inputs = self.read_input_infos(merge).await?;
         let path = self.shared.journal_dir().join(TEMPORARY_FILE);
         let mut writer =
             MergeWriter::create(Arc::clone(&self.shared), path, merge.output()?, purpose).await?;
-        let copied = match merge.copy(self, &inputs, &mut writer).await {
-            Ok(()) => writer.write_partition_index_block().await,
+        let copied = match merge.copy_from(self, &inputs, &mut writer).await {
+            Ok(()) => writer.write_partition_index_block().await.map_err(SegmentStoreError::from),
             error => error,
         };
         if copied.is_err() || writer.directory.is_empty() {
@@ -88,7 +89,7 @@ impl FileStore {
         };
         if let Err(error) = finished {
             writer.remove().await;
-            return Err(error);
+            return Err(error.into());
         }
         // Commit in a separate task, so that the caller can't cancel between the file's rename and its insertion into the catalog.
         let committed = tokio::spawn(async move {
@@ -99,7 +100,7 @@ impl FileStore {
         Ok(Some(SegmentInfo { id, slots, bytes, extents }))
     }
 
-    async fn read_input_infos(&self, merge: &Merge) -> Result<Vec<SegmentInfo>, SegmentError> {
+    async fn read_input_infos(&self, merge: &Merge) -> Result<Vec<SegmentInfo>, SegmentStoreError> {
         let mut inputs = Vec::with_capacity(merge.inputs.len());
         for id in &merge.inputs {
             let trailer = self.shared.catalog.lock().segment(*id).cloned();

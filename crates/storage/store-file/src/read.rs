@@ -13,7 +13,10 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use klamm_env::{File, OpenMode};
 use klamm_model::Slot;
-use klamm_store::{BatchAt, Extent, Place, SegmentError, SegmentId, Value, entry::HEADER_BYTES, index};
+use klamm_store::{
+    BatchAt, Extent, Place, SegmentError, SegmentId, Value, entry::HEADER_BYTES, index,
+    internal::SegmentStoreError,
+};
 use parking_lot::Mutex;
 use quick_cache::{
     OptionsBuilder, Weighter,
@@ -201,7 +204,7 @@ impl FileStore {
         id: SegmentId,
         extent: &Extent,
         directory_at: u64,
-    ) -> Result<Bytes, SegmentError> {
+    ) -> Result<Bytes, SegmentStoreError> {
         let name = (id, extent.index_at);
         if let Some(block) = self.reader.blocks.get(&name) {
             return Ok(block);
@@ -214,11 +217,7 @@ impl FileStore {
             SegmentError::Io(format!("cannot read {} at byte {}: {error}", path.display(), extent.index_at))
         })?;
         index::check_block(extent, &block, directory_at).map_err(|error| {
-            self.shared.unreadable_index_error(
-                id,
-                &format!("its index block at byte {}", extent.index_at),
-                &error,
-            )
+            SegmentStoreError::of_index(id, &format!("its index block at byte {}", extent.index_at), &error)
         })?;
         self.reader.cache_index_block(id, extent, block.clone());
         Ok(block)

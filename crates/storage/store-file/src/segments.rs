@@ -1,17 +1,28 @@
-//! Implements `Segments`. Sealing appends an index to a complete journal file, which makes the file a segment. The index is durable before
-//! the trailer is written, so a file with a trailer is intact. After a crash before that point, the file is scanned and sealed again.
+//! Implements the segment traits. Sealing appends an index to a complete journal file, which makes the file a segment. The index is durable
+//! before the trailer is written, so a file with a trailer is intact. After a crash before that point, the file is scanned and sealed
+//! again.
 
-use std::{io, io::IoSlice, ops::Range, sync::Arc, sync::atomic::Ordering};
+use std::{
+    io,
+    io::IoSlice,
+    ops::{Range, RangeInclusive},
+    sync::Arc,
+    sync::atomic::Ordering,
+};
 
-use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture};
 use klamm_env::File;
-use klamm_model::{PartitionId, Slot};
+use klamm_model::{Epoch, Offset, PartitionId, Slot};
 use klamm_store::{
-    BatchAt, CompressedSegment, Extent, Merge, Place, SegmentError, SegmentId, SegmentInfo, Segments,
-    SpacePressure, Value,
+    BatchAt, CompressedSegment, Extent, ManifestEntry, ManifestStream, Merge, Place, SegmentError, SegmentId,
+    SegmentInfo, StorageCheck, Tiering, Value,
     entry::HEADER_BYTES,
     index::{decode_block, decode_directory, encode_blocks, encode_directory},
+    internal::{
+        MayRepair, MergeKind, SegmentCatalog, SegmentHints, SegmentMaintain, SegmentMerge, SegmentRead,
+        SegmentSeal, SegmentSpace, SegmentStoreError,
+    },
 };
 use tokio::sync::oneshot;
 
@@ -30,30 +41,41 @@ const INDEX_BYTES_PER_YIELD: usize = 256 << 10;
 const BATCHES_PER_YIELD: usize = 4096;
 const CONCURRENT_DIRECTORY_READS_MAX: usize = 16;
 
-#[async_trait]
-impl Segments for FileStore {
+impl SegmentRead for FileStore {
+    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentStoreError> {
+        let directory_at = self.shared.catalog.lock().segment(id).map(|trailer| trailer.directory_at);
+        let block = self.read_index_block(id, extent, directory_at.ok_or(SegmentError::Gone(id))?).await?;
+        Ok(decode_block(id, &block))
+    }
+
+    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
+        self.read_batches(batches).await
+    }
+}
+
+impl SegmentHints for FileStore {
+    fn is_interleaved(&self) -> bool {
+        true
+    }
+
+    fn count_in_first_part(&self, batches: &[BatchAt]) -> usize {
+        batches.len()
+    }
+
+    fn prefetch(&self, _: SegmentId, _: &Extent, _: Offset) {}
+
+    fn prefetch_scattered(&self, _: &[BatchAt]) -> bool {
+        false
+    }
+
+    fn read_ahead(&self, last: &BatchAt, extents: &[(SegmentId, Extent)], bytes: u64) {
+        self.start_read_ahead(last, extents, bytes);
+    }
+}
+
+impl SegmentSeal for FileStore {
     fn active_bytes(&self) -> u64 {
         self.shared.active_bytes.load(Ordering::Relaxed)
-    }
-
-    fn pressure(&self) -> Option<SpacePressure> {
-        self.shared.options.space.as_ref()?.pressure()
-    }
-
-    fn make_room(&self, bytes: u64) -> Option<BoxFuture<'_, ()>> {
-        let receiver = self.shared.submit_reservation(bytes)?;
-        Some(receiver.map(drop).boxed())
-    }
-
-    fn room(&self) -> u64 {
-        if self.shared.allocation_paused.load(Ordering::Relaxed) {
-            self.shared.allocation_retry.notify_one();
-        }
-        self.shared.room.load(Ordering::Relaxed)
-    }
-
-    fn room_owed(&self) -> u64 {
-        self.shared.room_owed.load(Ordering::Relaxed)
     }
 
     async fn roll(&self, at: Slot) -> Result<(), SegmentError> {
@@ -107,24 +129,37 @@ impl Segments for FileStore {
         self.shared.allocation_retry.notify_one();
         Ok(SegmentInfo { id, slots, bytes, extents })
     }
+}
 
-    async fn list(&self) -> Result<Vec<SegmentInfo>, SegmentError> {
+impl SegmentCatalog for FileStore {
+    /// The directory lists the segments, so the manifest is read only to report its errors.
+    async fn begin(
+        &self,
+        _: Epoch,
+        _: Slot,
+        mut manifest: ManifestStream<'_>,
+    ) -> Result<(), SegmentStoreError> {
+        while manifest.try_next().await?.is_some() {}
+        Ok(())
+    }
+
+    fn update_manifest(
+        &self,
+        _: Slot,
+        _: &[RangeInclusive<Bytes>],
+        _: Vec<(Bytes, Bytes)>,
+    ) -> Result<bool, SegmentStoreError> {
+        Ok(false)
+    }
+
+    fn manifest_entries(&self, _: Slot) -> Vec<Arc<dyn ManifestEntry>> {
+        Vec::new()
+    }
+
+    fn head_moved(&self, _: Slot) {}
+
+    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentStoreError> {
         // Wait for a merge that is committing: it holds this lock until its segment is in the catalog, even if its caller was canceled.
-        let _guard = self.merge_lock.lock().await;
-        let segments = self.shared.catalog.lock().segments();
-        let reads: Vec<_> =
-            segments.into_iter().map(|(id, trailer)| self.read_segment_info(id, trailer)).collect();
-        let infos: Vec<Option<SegmentInfo>> =
-            futures_util::stream::iter(reads).buffered(CONCURRENT_DIRECTORY_READS_MAX).try_collect().await?;
-        Ok(infos.into_iter().flatten().collect())
-    }
-
-    async fn list_compressed(&self) -> Result<Vec<CompressedSegment>, SegmentError> {
-        self.list_except(&[]).await
-    }
-
-    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
-        // Wait for a merge that is committing, as `list` does.
         let _guard = self.merge_lock.lock().await;
         let mut segments = self.shared.catalog.lock().segments();
         segments.retain(|(id, _)| skipped.binary_search(id).is_err());
@@ -134,46 +169,34 @@ impl Segments for FileStore {
             futures_util::stream::iter(reads).buffered(CONCURRENT_DIRECTORY_READS_MAX).try_collect().await?;
         Ok(infos.into_iter().flatten().collect())
     }
+}
 
-    fn is_newer(&self, id: SegmentId) -> bool {
-        self.shared.newer_segments.contains(&id)
+impl SegmentMerge for FileStore {
+    fn can_combine(&self) -> bool {
+        false
     }
 
-    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
-        let directory_at = self.shared.catalog.lock().segment(id).map(|trailer| trailer.directory_at);
-        let block = self.read_index_block(id, extent, directory_at.ok_or(SegmentError::Gone(id))?).await?;
-        Ok(decode_block(id, &block))
-    }
-
-    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
-        self.read_batches(batches).await
-    }
-
-    fn is_interleaved(&self) -> bool {
-        true
-    }
-
-    async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        self.merge_segments(merge, MergePurpose::Clean).await
-    }
-
-    fn read_ahead(&self, last: &BatchAt, extents: &[(SegmentId, Extent)], bytes: u64) {
-        self.start_read_ahead(last, extents, bytes);
-    }
-
-    async fn next_unsorted(&self, slots: Range<Slot>) -> Result<Option<SegmentInfo>, SegmentError> {
+    async fn next_unsorted(&self, slots: Range<Slot>) -> Result<Option<SegmentInfo>, SegmentStoreError> {
         self.find_unsorted(slots).await
     }
 
-    async fn reorder(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        self.reorder_segment(merge).await
+    async fn merge(
+        &self,
+        merge: &Merge,
+        kind: MergeKind,
+        _: &MayRepair<'_>,
+    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
+        match kind {
+            MergeKind::Copy | MergeKind::Combine => self.merge_segments(merge, MergePurpose::Clean).await,
+            MergeKind::Reorder => self.reorder_segment(merge).await,
+        }
     }
 
     fn replaced(&self) -> Vec<SegmentId> {
         self.shared.catalog.lock().replaced()
     }
 
-    async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
+    async fn delete_segment(&self, id: SegmentId) -> Result<(), SegmentError> {
         let _guard = self.seal_lock.lock().await;
         self.shared.wait_until_durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
         self.record_deletions(Some(id)).await?;
@@ -202,6 +225,44 @@ impl Segments for FileStore {
         self.shared.options.measure_soon();
         self.shared.allocation_retry.notify_one();
         Ok(())
+    }
+}
+
+impl SegmentMaintain for FileStore {
+    async fn check_except(&self, _: &[SegmentId]) -> Result<StorageCheck, SegmentStoreError> {
+        let segments = self.list_except(&[]).await?;
+        let bytes = segments.iter().map(|info| info.bytes).sum();
+        Ok(StorageCheck { segments: segments.len(), bytes, ..StorageCheck::default() })
+    }
+
+    async fn sweep(&self) -> Result<(), SegmentError> {
+        Ok(())
+    }
+
+    async fn tier(&self, _: Tiering<'_>) -> Result<(), SegmentStoreError> {
+        Ok(())
+    }
+
+    async fn heal(&self, _: SegmentId, _: Option<&BatchAt>) -> Result<bool, SegmentError> {
+        Ok(false)
+    }
+}
+
+impl SegmentSpace for FileStore {
+    fn make_room(&self, bytes: u64) -> Option<BoxFuture<'_, ()>> {
+        let receiver = self.shared.submit_reservation(bytes)?;
+        Some(receiver.map(drop).boxed())
+    }
+
+    fn room(&self) -> u64 {
+        if self.shared.allocation_paused.load(Ordering::Relaxed) {
+            self.shared.allocation_retry.notify_one();
+        }
+        self.shared.room.load(Ordering::Relaxed)
+    }
+
+    fn room_owed(&self) -> u64 {
+        self.shared.room_owed.load(Ordering::Relaxed)
     }
 }
 
@@ -252,7 +313,7 @@ impl FileStore {
         &self,
         id: SegmentId,
         trailer: Trailer,
-    ) -> Result<Option<CompressedSegment>, SegmentError> {
+    ) -> Result<Option<CompressedSegment>, SegmentStoreError> {
         let info = self.read_segment_info(id, trailer).await?;
         Ok(info.as_ref().map(CompressedSegment::new))
     }
@@ -263,19 +324,19 @@ impl FileStore {
         &self,
         id: SegmentId,
         trailer: Trailer,
-    ) -> Result<Option<SegmentInfo>, SegmentError> {
+    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
         let damaged = |what| SegmentError::Damaged { id, what };
         let file = match self.handle(id).await {
             Ok(file) => file,
             Err(ReadError::Gone) => return Ok(None),
-            Err(ReadError::Exhausted(what)) => return Err(SegmentError::Io(what)),
-            Err(ReadError::Io(what)) => return Err(damaged(what)),
+            Err(ReadError::Exhausted(what)) => return Err(SegmentError::Io(what).into()),
+            Err(ReadError::Io(what)) => return Err(damaged(what).into()),
         };
         let read = file.read_at(trailer.directory_at, trailer.directory_bytes as usize).await;
         let path = self.shared.segment_path(id);
         let bytes = read.map_err(|error| damaged(format!("cannot read {}: {error}", path.display())))?;
         let extents = decode_directory(&bytes, trailer.directory_at)
-            .map_err(|error| self.shared.unreadable_index_error(id, "its directory", &error))?;
+            .map_err(|error| SegmentStoreError::of_index(id, "its directory", &error))?;
         let bytes = trailer.file_bytes();
         Ok(Some(SegmentInfo { id, slots: trailer.slots, bytes, extents }))
     }

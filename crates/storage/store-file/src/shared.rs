@@ -12,7 +12,7 @@ use std::{
 
 use klamm_env::{Disk, File, Gate};
 use klamm_model::{ShardId, Slot};
-use klamm_store::{Key, NewerSet, PutError, SegmentError, SegmentId, index::IndexError};
+use klamm_store::{Key, PutError, SegmentId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -55,9 +55,6 @@ pub(crate) struct Shared {
     pub(crate) room: AtomicU64,
     pub(crate) room_owed: AtomicU64,
     pub(crate) syncs: AtomicU64,
-    /// The segments and snapshot chunks in which a read found the format of a newer release.
-    pub(crate) newer_segments: NewerSet<SegmentId>,
-    pub(crate) newer_chunks: NewerSet<String>,
 }
 
 /// An error from waiting for staged entries to become durable.
@@ -75,19 +72,6 @@ pub(crate) enum SyncError {
 impl Shared {
     pub(crate) fn journal_dir(&self) -> PathBuf {
         self.folder.join("journal")
-    }
-
-    /// Converts an error in `part` of a segment's index to the released error, and records whether a later release wrote the index.
-    pub(crate) fn unreadable_index_error(
-        &self,
-        id: SegmentId,
-        part: &str,
-        error: &IndexError,
-    ) -> SegmentError {
-        if error.is_newer() {
-            self.newer_segments.insert(id);
-        }
-        SegmentError::Damaged { id, what: format!("{part}: {error}") }
     }
 
     /// Returns the path of the journal file that starts at slot `first`.

@@ -125,8 +125,6 @@ impl FileStore {
             room: AtomicU64::new(0),
             room_owed: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
-            newer_segments: klamm_store::NewerSet::default(),
-            newer_chunks: klamm_store::NewerSet::default(),
         });
         shared.publish_gauges(&shared.writer.lock());
         shared.flush_needed.notify_one();

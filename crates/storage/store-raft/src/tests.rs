@@ -7,7 +7,9 @@ use std::{path::Path, pin::pin, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use klamm_env::Env;
 use klamm_model::Slot;
-use klamm_store::{AppendError, Head, Journal, ReadError, ShardStore, Tail, TrimError, Written};
+use klamm_store::{
+    AppendError, Head, Journal, ReadError, ShardStore, Tail, TrimError, Written, internal::Adapter,
+};
 use klamm_store_file::{FileStore, OpenedStore, Options};
 use klamm_testing::TempDir;
 use openraft::{
@@ -40,10 +42,10 @@ async fn log(folder: &Path) -> OpenedStore {
 
 struct Builder;
 
-impl StoreBuilder<Types, GroupLog, GroupStateMachine, (TempDir, Arc<FileStore>)> for Builder {
+impl StoreBuilder<Types, GroupLog, GroupStateMachine, (TempDir, Arc<Adapter<FileStore>>)> for Builder {
     async fn build(
         &self,
-    ) -> Result<((TempDir, Arc<FileStore>), GroupLog, GroupStateMachine), StorageError<Types>> {
+    ) -> Result<((TempDir, Arc<Adapter<FileStore>>), GroupLog, GroupStateMachine), StorageError<Types>> {
         let folder = TempDir::fast();
         let opened = log(folder.path()).await;
         let claim = claim(SHARED_LOG_SHARD_ID, 1, [1; 16], 0);
@@ -74,7 +76,7 @@ async fn group(
     folder: &Path,
     start: u8,
     wrap: impl FnOnce(Arc<dyn Journal>) -> Arc<dyn Journal>,
-) -> (Arc<FileStore>, GroupLog) {
+) -> (Arc<Adapter<FileStore>>, GroupLog) {
     let (OpenedStore { store, files, .. }, index) =
         (log(folder).await, Arc::new(Mutex::new(GroupIndex::default())));
     let store = ShardStore { journal: wrap(Arc::clone(&store.journal)), ..store };

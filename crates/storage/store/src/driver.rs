@@ -133,7 +133,27 @@ pub enum Small {
     Larger,
 }
 
+/// Returns the result of `get_small` for a value that was read in full.
+#[doc(hidden)]
+pub fn small(value: Option<Value>, bytes_max: usize) -> Small {
+    match value {
+        Some(value) if value_bytes(&value) > bytes_max => Small::Larger,
+        value => Small::Value(value),
+    }
+}
+
+/// Returns a byte range of an entry that was read in full, truncated at its end.
+#[doc(hidden)]
+pub fn entry_range(entry: Value, range: Range<u64>) -> Bytes {
+    let entry = flatten(entry);
+    let [start, end] = [range.start, range.end].map(|at| at.min(entry.len() as u64) as usize);
+    entry.slice(start..end)
+}
+
 /// A key-value store for one shard's journal entries and head markers.
+///
+/// This trait is closed: it gains no more methods. Its defaults suit a driver that calls a store directly. A driver that wraps another one
+/// must forward all methods.
 #[async_trait]
 pub trait Driver: Send + Sync + 'static {
     /// Puts a value if the name is absent. The value is durable when this returns `Ok`. Any number of puts may be in flight. A store that
@@ -177,9 +197,7 @@ pub trait Driver: Send + Sync + 'static {
 
     /// Returns a byte range of a retained entry, truncated at its end, or `None` if the entry is absent.
     async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
-        let Some(entry) = self.get(Name::Entry(key)).await?.map(flatten) else { return Ok(None) };
-        let [start, end] = [range.start, range.end].map(|at| at.min(entry.len() as u64) as usize);
-        Ok(Some(entry.slice(start..end)))
+        Ok(self.get(Name::Entry(key)).await?.map(|entry| entry_range(entry, range)))
     }
 
     /// Returns `Some` while the store's disks are short of space.
@@ -189,10 +207,7 @@ pub trait Driver: Send + Sync + 'static {
 
     /// Like `get`, but discards a value that is larger than `bytes_max`. This bounds the memory that read-ahead uses.
     async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
-        Ok(match self.get(name).await? {
-            Some(value) if value_bytes(&value) > bytes_max => Small::Larger,
-            value => Small::Value(value),
-        })
+        Ok(small(self.get(name).await?, bytes_max))
     }
 
     /// Returns the maximum number of concurrent gets of consecutive entries. A store with high latency returns more than one.

@@ -8,6 +8,7 @@
 //! - [`acquire`] takes over a shard for a new owner.
 //! - [`Segments`] and [`Snapshots`] store the data that checkpoints refer to. [`Merge`] rewrites segments.
 //! - [`ExtentList`] holds extents in memory, compressed.
+//! - `internal` has the small traits that Klamm's own stores and wrappers implement, and the adapter that serves the traits above.
 //! - [`memory`] implements all of this in memory.
 //! - [`suite`] contains the tests that every carrier must pass.
 
@@ -25,6 +26,8 @@ mod fault;
 mod gate;
 mod head;
 pub mod index;
+#[doc(hidden)]
+pub mod internal;
 mod journal;
 mod manifest;
 pub mod memory;

@@ -8,7 +8,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Offset, PartitionId, Slot};
 
-use crate::{BatchAt, BatchTime, Extent, SegmentError, SegmentId, SegmentInfo, Segments, flatten};
+use crate::{
+    BatchAt, BatchTime, Extent, SegmentError, SegmentId, SegmentInfo, Segments, Value, flatten,
+    internal::{SegmentRead, SegmentStoreError},
+};
 
 /// The approximate number of bytes that a merge reads, checks and writes at a time.
 const COPY_CHUNK_BYTES: u64 = 256 << 10;
@@ -115,6 +118,17 @@ impl Merge {
         inputs: &[SegmentInfo],
         sink: &mut dyn MergeSink,
     ) -> Result<(), SegmentError> {
+        self.copy_from(&ReleasedSource(store), inputs, sink).await.map_err(SegmentStoreError::into_released)
+    }
+
+    /// Like [`Merge::copy`], for the internal traits. It is not a stable interface.
+    #[doc(hidden)]
+    pub async fn copy_from<S: SegmentRead>(
+        &self,
+        store: &S,
+        inputs: &[SegmentInfo],
+        sink: &mut dyn MergeSink,
+    ) -> Result<(), SegmentStoreError> {
         let mut previous: Option<(PartitionId, Offset)> = None;
         for (id, extent) in self.extents(inputs) {
             let mut batches = store.index(id, &extent).await?;
@@ -126,7 +140,7 @@ impl Merge {
             batches.retain(|batch| self.needs(partition, batch.base_offset, batch.last_offset));
             if let Some((first, last)) = batches.first().zip(batches.last()) {
                 let ends = [first.base_offset, last.base_offset];
-                self.copy_batches(store, id, partition, &batches, ends, sink).await?;
+                self.copy_batches_from(store, id, partition, &batches, ends, sink).await?;
             }
         }
         Ok(())
@@ -168,6 +182,20 @@ impl Merge {
         ends: [Offset; 2],
         sink: &mut dyn MergeSink,
     ) -> Result<bool, SegmentError> {
+        self.copy_batches_from(&ReleasedSource(store), id, partition, batches, ends, sink).await
+    }
+
+    /// Like [`Merge::copy_batches`], for the internal traits. It is not a stable interface.
+    #[doc(hidden)]
+    pub async fn copy_batches_from<S: SegmentRead>(
+        &self,
+        store: &S,
+        id: SegmentId,
+        partition: PartitionId,
+        batches: &[BatchAt],
+        ends: [Offset; 2],
+        sink: &mut dyn MergeSink,
+    ) -> Result<bool, SegmentError> {
         let damaged = |what: String| SegmentError::Damaged { id, what };
         let rewrite = self.rewrite.get(&partition);
         let (mut rest, mut is_changed) = (batches, false);
@@ -199,6 +227,19 @@ impl Merge {
             rest = after;
         }
         Ok(is_changed)
+    }
+}
+
+/// An implementation of the released trait, as the source of a merge. Its errors pass through unchanged.
+struct ReleasedSource<'a, S>(&'a S);
+
+impl<S: Segments> SegmentRead for ReleasedSource<'_, S> {
+    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentStoreError> {
+        Ok(self.0.index(id, extent).await?)
+    }
+
+    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
+        self.0.read(batches).await
     }
 }
 

@@ -1,8 +1,8 @@
 //! Distinguishes data that a later release wrote from damaged data. The former is intact, so it must never be repaired or deleted
 //! (`docs/adr/0025`).
 //!
-//! The released errors of the store traits have one variant, `Damaged`, for both, and can't gain another. So a store records the cause in a
-//! [`NewerSet`] before it returns the error, and callers query it through the traits' `is_newer` methods.
+//! The released errors of the store traits have one variant, `Damaged`, for both, and can't gain another. Their `is_newer` methods give the
+//! cause. Only [`crate::Carrier`] and the adapter of the internal traits keep a [`NewerSet`] for that; Klamm's stores return typed errors.
 
 use std::{borrow::Borrow, collections::BTreeSet};
 

@@ -210,6 +210,8 @@ pub struct StorageCheck {
 }
 
 /// Manages a shard's journal files, and the segments into which they are sealed and merged.
+///
+/// This trait is closed: it gains no more methods. An implementation that wraps another one must forward all methods.
 #[async_trait]
 pub trait Segments: Send + Sync + 'static {
     /// Initializes the store for a new owner in `epoch`. The journal starts at `head`, and `manifest` is the list of segments in the

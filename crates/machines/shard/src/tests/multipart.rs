@@ -302,20 +302,20 @@ fn parse_batch(bytes: &Bytes) -> Option<klamm_store::BatchAt> {
 
 #[tokio::test(start_paused = true)]
 async fn parts_are_found_and_repaired_without_a_manifest() {
-    use klamm_store::Segments as _;
+    use klamm_store::{Segments as _, internal::Adapter};
     let remote = RemoteStores::default();
     remote.fill(|round| round.to_string()).await;
     remote.combine().await.shard.stop().await;
     let lost = remote.names("segments").await.into_iter().nth(5).unwrap();
     remote.blobs.delete(&[lost]).await.unwrap();
     let (journal, blobs) = (Arc::new(MemoryStore::default()), Arc::clone(&remote.blobs) as Arc<dyn Blobs>);
-    let shard = klamm_store_blobs::RemoteShard::new(
+    let shard = Adapter::wrap(klamm_store_blobs::RemoteShard::new(
         SHARD,
         journal,
         Arc::clone(&blobs),
         blobs,
         BlockCache::new(1 << 20),
-    );
+    ));
     assert!(shard.load_remaining_segments(Vec::new(), &|_| true, parse_batch).await.unwrap().1.is_empty());
     for expected_faults in [1, 0] {
         let (mut batches, mut faults) = (0, 0);

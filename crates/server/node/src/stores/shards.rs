@@ -9,7 +9,7 @@ use klamm_env::Env;
 use klamm_member::{Disks, JournalEnds, MarkScope, StoreComparison, VerifyError};
 use klamm_model::{BrokerId, ShardId, Slot, StorageClass};
 use klamm_recovery::{OpenedShard, RecoveryError, RemoteStores};
-use klamm_store::{Backend, Blobs, ShardStore};
+use klamm_store::{Backend, Blobs, ShardStore, internal::Adapter};
 use tokio::time::timeout;
 
 use super::{
@@ -218,7 +218,7 @@ impl RemoteStores for Stores {
                 }
                 None => self.backends[url].driver(shard),
             };
-            remains = Some(Arc::new(self.remote_shard(shard, driver, &*self.backends[url])));
+            remains = Some(Adapter::wrap(self.remote_shard(shard, driver, &*self.backends[url])));
         }
         Ok(store.map(|store| OpenedShard { store, remains }))
     }

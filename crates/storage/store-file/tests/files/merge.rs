@@ -19,6 +19,7 @@ use klamm_env::{Disk, File, FolderLock, OpenMode, OsDisk};
 use klamm_model::{PartitionId, Slot, TopicId};
 use klamm_store::{
     BatchAt, BatchTime, Merge, Place, SegmentError, SegmentId, SegmentInfo, Segments, flatten,
+    internal::Adapter,
 };
 use klamm_store_file::{FileStore, OpenedStore};
 use parking_lot::Mutex;
@@ -195,7 +196,7 @@ fn merge(infos: &[SegmentInfo]) -> Merge {
 }
 
 /// Checks that each retained batch is present exactly once, with the right bytes.
-async fn check_retained_batches(store: &FileStore) {
+async fn check_retained_batches(store: &Adapter<FileStore>) {
     let list = Segments::list(store).await.unwrap();
     for (number, from) in [(1, 3), (2, 12)] {
         let mut offsets = Vec::new();

@@ -13,7 +13,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_env::Env;
 use klamm_model::{FormatLevel, Slot};
-use klamm_store::{AppendError, Entry, Head, Journal, ReadError, Tail, TrimError, Written, flatten};
+use klamm_store::{
+    AppendError, Entry, Head, Journal, ReadError, Tail, TrimError, Written, flatten, internal::Adapter,
+};
 use klamm_store_file::FileStore;
 use klamm_testing::TempDir;
 use openraft::RaftSnapshotBuilder as _;
@@ -62,7 +64,7 @@ struct Replica {
     /// The segment's bytes.
     expected: Bytes,
     entry_reads: Arc<AtomicUsize>,
-    _store: Arc<FileStore>,
+    _store: Arc<Adapter<FileStore>>,
     folder: TempDir,
 }
 

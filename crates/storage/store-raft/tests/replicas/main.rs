@@ -16,7 +16,7 @@ use std::{
 
 use klamm_env::{Disk, Env, Listener, OsDisk};
 use klamm_model::{Epoch, FormatLevel, ShardId};
-use klamm_store::{Backend, Claim, Journal, Nonce, ShardStore, acquire};
+use klamm_store::{Backend, Claim, Journal, Nonce, ShardStore, acquire, internal::Adapter};
 use klamm_store_file::{FileStore, OpenedStore, Options};
 use klamm_store_raft::{SHARED_LOG_SHARD_ID, Settings, open};
 use klamm_testing::{TempDir, servers::free_port};
@@ -64,7 +64,7 @@ async fn log(folder: &Path) -> OpenedStore {
 /// A running broker of the test cluster.
 struct Broker {
     backend: Arc<dyn Backend>,
-    files: Arc<FileStore>,
+    files: Arc<Adapter<FileStore>>,
     log: Arc<dyn Journal>,
 }
 

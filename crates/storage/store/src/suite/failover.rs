@@ -89,6 +89,7 @@ impl Driver for SimulatedPrimary {
 
 /// The fixture of a failover scenario: an owner that has written `T1 a`, and a second broker's client of the same journal.
 struct FailoverFixture {
+    connect: DriverFactory,
     primary: Arc<SimulatedPrimary>,
     owner: Owner,
     journal: Arc<dyn Journal>,
@@ -104,7 +105,7 @@ impl FailoverFixture {
         let (journal, other) = (open(), open());
         let mut owner = Owner::take_over(&*journal, 1, 0).await;
         owner.append(&*journal, "a").await;
-        Self { primary, owner, journal, other }
+        Self { connect, primary, owner, journal, other }
     }
 
     async fn append_without_standby(&mut self) -> Result<(), AppendError> {
@@ -112,8 +113,10 @@ impl FailoverFixture {
         self.journal.append(self.owner.records("b"), Written::ignore()).await
     }
 
+    /// Reads the journal through a new client, because the driver under test may store values in a form of its own.
     async fn stored(&self) -> String {
-        describe(&*journal_over(&self.primary)).await
+        let driver = (self.connect)(Arc::<SimulatedPrimary>::clone(&self.primary));
+        describe(&*journal_over(&Arc::new(driver))).await
     }
 }
 

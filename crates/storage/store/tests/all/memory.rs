@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use klamm_store::{
     Blobs, Driver, DriverError, Listing, Name, PutError, Value, Written, flatten,
     memory::{MemoryBlobs, MemoryStore},
-    suite::{Harness, all_passed, failover_outcomes, outcomes},
+    suite::{Harness, Held, Lossy, all_passed, failover_outcomes, outcomes},
 };
 
 struct Memory(Arc<MemoryStore>);
@@ -115,6 +115,8 @@ async fn blobs() {
 #[tokio::test]
 async fn failover_scenarios_pass() {
     all_passed(&failover_outcomes(|store| store).await);
+    all_passed(&failover_outcomes(|store| Held::new(Arc::new(store))).await);
+    all_passed(&failover_outcomes(|store| Lossy::new(Arc::new(store))).await);
 }
 
 /// A faulty driver that does not forward `confirm`, and so treats every readable value as durable.

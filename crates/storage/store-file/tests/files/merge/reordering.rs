@@ -4,14 +4,14 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use klamm_env::Env;
 use klamm_model::Slot;
-use klamm_store::{SegmentError, Segments, index::block_bytes};
+use klamm_store::{SegmentError, Segments, index::block_bytes, internal::Adapter};
 use klamm_store_file::{FileStore, Options, SpaceMonitor};
 
 use super::{check_retained_batches, journal_file_names, merge, open, write_three_segments};
 use crate::temp::{Temp, small_files};
 
 /// Reorders all segments that the store offers, and deletes the inputs. Returns their number.
-async fn reorder_all(store: &FileStore) -> Result<usize, SegmentError> {
+async fn reorder_all(store: &Adapter<FileStore>) -> Result<usize, SegmentError> {
     let mut count = 0;
     while let Some(info) = store.next_unsorted(Slot(0)..Slot(u64::MAX)).await? {
         let id = info.id;

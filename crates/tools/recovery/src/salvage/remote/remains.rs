@@ -8,7 +8,9 @@ use std::{
 use klamm_machine::SnapshotPair;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_shard::{Checkpoint, chunk_pairs, chunk_position, is_chunk_intact};
-use klamm_store::{Driver as _, Entry, EntryKind, Head, Key, Listing, Name, Snapshots, Value, flatten};
+use klamm_store::{
+    Driver as _, Entry, EntryKind, Head, Key, Listing, Name, Snapshots, Value, flatten, internal::Adapter,
+};
 use klamm_store_blobs::{RemoteShard, is_manifest_pair};
 
 use crate::RecoveryError;
@@ -30,7 +32,7 @@ pub(super) struct Remains {
 }
 
 /// Reads a value that was listed. No broker runs, so a store that does not return it is failing.
-async fn get_listed(shard: &RemoteShard, name: Name) -> Result<Value, RecoveryError> {
+async fn get_listed(shard: &Adapter<RemoteShard>, name: Name) -> Result<Value, RecoveryError> {
     let value = shard.get(name).await.map_err(RecoveryError::remote)?;
     value.ok_or_else(|| {
         RecoveryError::remote(format_args!("the store lists {name:?}, but does not return it"))
@@ -39,7 +41,7 @@ async fn get_listed(shard: &RemoteShard, name: Name) -> Result<Value, RecoveryEr
 
 /// Reads an entry. Returns None if it is damaged.
 pub(super) async fn read_entry(
-    shard: &RemoteShard,
+    shard: &Adapter<RemoteShard>,
     id: ShardId,
     key: Key,
 ) -> Result<Option<Entry>, RecoveryError> {
@@ -52,7 +54,7 @@ pub(super) async fn read_entry(
 impl Remains {
     /// Reads the remains below the slot `end`.
     pub(super) async fn read(
-        shard: &RemoteShard,
+        shard: &Adapter<RemoteShard>,
         id: ShardId,
         snapshots: &dyn Snapshots,
         end: Slot,

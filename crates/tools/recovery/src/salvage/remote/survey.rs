@@ -8,6 +8,7 @@ use klamm_partition::Partitions;
 use klamm_shard::{Evidence, LiveOffsets, inspect};
 use klamm_store::{
     BatchAt, CompressedSegment, Entry, EntryHash, Fault, Key, Place, SegmentId, Segments as _, flatten,
+    internal::Adapter,
 };
 use klamm_store_blobs::RemoteShard;
 
@@ -107,7 +108,7 @@ impl<M: LenientReplay> ShardSurvey<M> {
 
     async fn replay(
         &mut self,
-        remote: &RemoteShard,
+        remote: &Adapter<RemoteShard>,
         commits: &mut CommittedTransactions,
     ) -> Result<(), RecoveryError> {
         let (id, end) = (self.id, self.plan.tail.as_ref().map(|tail| tail.next.slot));
@@ -158,7 +159,7 @@ impl<M: LenientReplay> ShardSurvey<M> {
 
     async fn visit_segment(
         &mut self,
-        remote: &RemoteShard,
+        remote: &Adapter<RemoteShard>,
         segment: CompressedSegment,
         is_in_snapshot: bool,
     ) -> Result<(), RecoveryError> {
@@ -202,7 +203,7 @@ impl<M: LenientReplay> ShardSurvey<M> {
 
     async fn replay_batches(
         &mut self,
-        remote: &RemoteShard,
+        remote: &Adapter<RemoteShard>,
         partition: PartitionId,
         batches: &[BatchAt],
     ) -> Result<(), RecoveryError> {
@@ -227,7 +228,7 @@ impl<M: LenientReplay> ShardSurvey<M> {
     /// Replays the entries from the next slot up to `end`, and plans segments for their batches.
     async fn replay_entries(
         &mut self,
-        remote: &RemoteShard,
+        remote: &Adapter<RemoteShard>,
         entries: &BTreeMap<Slot, Key>,
         end: Slot,
         commits: &mut CommittedTransactions,

@@ -1,0 +1,23 @@
+//! The traits that Klamm's own stores and wrappers implement. They are not a stable interface.
+//!
+//! Invariant: no method of these traits has a default, so a wrapper that omits one does not compile.
+//!
+//! The released traits [`Driver`](crate::Driver), [`Segments`](crate::Segments) and [`Snapshots`](crate::Snapshots) are closed, and
+//! [`Adapter`] serves them. A method here has the contract of the released method of the same name, unless it has documentation of its own.
+
+mod adapter;
+mod chunks;
+mod journal;
+mod read_only;
+mod segments;
+
+pub use adapter::Adapter;
+pub use chunks::{ChunkStore, ChunkStoreError};
+pub use journal::{JournalAppend, JournalRead, JournalStore, JournalTrim};
+pub use read_only::{JournalSource, ReadOnlyDriver};
+pub use segments::{
+    MayRepair, MergeKind, SegmentCatalog, SegmentHints, SegmentMaintain, SegmentMerge, SegmentRead,
+    SegmentSeal, SegmentSpace, SegmentStore, SegmentStoreError,
+};
+
+pub use crate::driver::{entry_range, small};
