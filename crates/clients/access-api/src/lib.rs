@@ -13,10 +13,10 @@ pub use client::{AccessClient, Error};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The API key and its only version. The key (the bytes `KA`) is far outside the range of Kafka's keys.
-pub const API: (i16, i16) = (0x4b41, 0);
+/// The API key and its only version.
+pub const API: (i16, i16) = klamm_client::PrivateApiKey::Access.with_version();
 /// The client id that callers must use: ApiVersions advertises this API only to such clients.
-pub const CLIENT_ID: &str = "klamm-access";
+pub const CLIENT_ID: &str = klamm_client::PrivateApiKey::Access.client_name();
 
 /// A request of the access API. Role names have no `Role:` prefix, and members are principals.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -34,12 +34,12 @@ pub use import::{
     RestoreWarnings, WriteFile,
 };
 
-/// The API key. It is the bytes `KL`, far outside the range of Kafka's keys.
-pub const API_KEY: i16 = 0x4b4c;
+/// The API key.
+pub const API_KEY: i16 = klamm_client::PrivateApiKey::Backup.with_version().0;
 /// The only version of the API.
-pub const API_VERSION: i16 = 0;
+pub const API_VERSION: i16 = klamm_client::PrivateApiKey::Backup.with_version().1;
 /// The client id that callers must use: ApiVersions advertises this API only to such clients.
-pub const CLIENT_ID: &str = "klamm-backup";
+pub const CLIENT_ID: &str = klamm_client::PrivateApiKey::Backup.client_name();
 /// The maximum size of the batches or file data in one call, unless a single batch is larger.
 pub const PAYLOAD_BYTES_MAX: usize = 8 << 20;
 

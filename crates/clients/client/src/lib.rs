@@ -86,6 +86,8 @@ pub use fetcher::{Fetched, Fetcher, Isolation};
 pub use group::{GroupConsumer, GroupEvent, GroupMetadata, GroupOptions, GroupProtocol};
 pub use klamm_filter::{Filter, FilterError};
 pub use klamm_kerberos::{CredentialSource, Initiator};
+#[doc(hidden)]
+pub use klamm_protocol::PrivateApiKey;
 pub use klamm_protocol::{ApiKey, ErrorCode};
 pub use klamm_records::{Codec, Compression};
 #[cfg(feature = "tls")]

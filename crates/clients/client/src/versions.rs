@@ -8,7 +8,7 @@ use klamm_protocol::ApiKey;
 pub(crate) const API_VERSIONS_VERSION_MAX: i16 = 4;
 
 /// The key and the version of the private API of Klamm's schema registry.
-pub(crate) const REGISTRY_API: (i16, i16) = (0x4b52, 0);
+pub(crate) const REGISTRY_API: (i16, i16) = klamm_protocol::PrivateApiKey::Registry.with_version();
 
 /// The lowest and highest version that a broker supports, by API key.
 #[derive(Debug, Clone, Default)]

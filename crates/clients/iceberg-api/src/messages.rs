@@ -7,9 +7,9 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 /// The API's key and version.
-pub const API: (i16, i16) = (0x4b54, 0);
+pub const API: (i16, i16) = klamm_client::PrivateApiKey::Iceberg.with_version();
 /// The client id that callers must use: ApiVersions advertises this API only to such clients.
-pub const CLIENT_ID: &str = "klamm-iceberg";
+pub const CLIENT_ID: &str = klamm_client::PrivateApiKey::Iceberg.client_name();
 
 /// A request, which any broker handles.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use crate::{API, Failure, FailureKind, MirrorStatus, Plan, Promotion, Request, Settings, Verification};
 
 /// The client id that callers must use: ApiVersions advertises this API only to such clients.
-pub const CLIENT_ID: &str = "klamm-mirror";
+pub const CLIENT_ID: &str = klamm_client::PrivateApiKey::Mirror.client_name();
 
 /// The timeout of one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);

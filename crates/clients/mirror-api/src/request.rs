@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Settings;
 
-/// The API key and its only version. The key (the bytes `KI`) is far outside the range of Kafka's keys.
-pub const API: (i16, i16) = (0x4b49, 0);
+/// The API key and its only version.
+pub const API: (i16, i16) = klamm_client::PrivateApiKey::Mirror.with_version();
 
 /// A request of the mirror API. The methods of [`MirrorClient`](crate::MirrorClient) document the variants.
 #[derive(Debug, Clone, Serialize, Deserialize)]

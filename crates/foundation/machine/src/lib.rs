@@ -2,11 +2,17 @@
 //! record. Only `replay` changes the state. The codecs of records and snapshots are here too, so that a shard can store them without
 //! knowing their meaning.
 
+mod codec;
 mod payload;
 
 use bytes::Bytes;
 use klamm_model::{Epoch, Slot};
 
+#[doc(hidden)]
+pub use codec::field_bytes_min;
+pub use codec::{Codec, Format, TrueIfOne};
+#[doc(hidden)]
+pub use klamm_model::record_format_level_use;
 pub use payload::{Corrupt, PayloadReader, PayloadWriter, SHARED_BYTES_MIN, WritePosition};
 
 /// The epoch and the time at which a state machine decides a command. The machine has no other access to either.

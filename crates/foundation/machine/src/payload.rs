@@ -91,6 +91,11 @@ impl PayloadWriter {
         self.arena.extend_from_slice(&value.to_be_bytes());
     }
 
+    /// Writes the count of a list, for [`PayloadReader::count`].
+    pub fn count(&mut self, count: usize) {
+        self.u32(u32::try_from(count).expect("a list has fewer than 2^32 items"));
+    }
+
     /// Copies `bytes` into the payload, without a length prefix.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.arena.put_slice(bytes);
@@ -176,6 +181,11 @@ impl PayloadReader {
     /// Returns the next byte without consuming it, or `None` at the end.
     pub fn peek(&self) -> Option<u8> {
         self.0.first().copied()
+    }
+
+    /// Like [`Self::peek`], but the end is an error.
+    pub fn peek_tag(&self) -> Result<u8, Corrupt> {
+        self.peek().ok_or(Corrupt::Malformed("cut short"))
     }
 
     /// Reads the next `bytes` bytes without copying them.

@@ -7,45 +7,31 @@
 //! The numbers and encodings of released calls never change, because brokers of different releases share a cluster during an upgrade.
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{PartitionId, ShardId, Slot};
+use klamm_machine::{Codec, Corrupt, Format, PayloadReader, PayloadWriter};
 
 use crate::PeerError;
-
-/// The encoding of a request or response in the service `S`, which is the enum of a [`calls!`](crate::calls) table.
-///
-/// The parameter lets a service define encodings for the types of other crates. Integers are big-endian, a string is prefixed with its
-/// length, and a tuple is its fields in order.
-pub trait WireEncoding<S>: Sized {
-    /// Appends the value to a body.
-    fn write_to(&self, out: &mut PayloadWriter);
-
-    /// Reads the value. Any bytes after it stay in `input`.
-    ///
-    /// # Errors
-    /// If the bytes are truncated or invalid.
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt>;
-}
 
 /// One kind of call between brokers. [`calls!`](crate::calls) implements it.
 pub trait Call: Copy {
     /// The enum of the table that declares the call.
     type Service;
+    /// The format in which the request and the response are encoded.
+    type Format: Format;
     /// The type of the request's body.
-    type Request: WireEncoding<Self::Service>;
+    type Request: Codec<Self::Format>;
     /// The type of the response's body.
-    type Response: WireEncoding<Self::Service>;
+    type Response: Codec<Self::Format>;
     /// The number that identifies the call on the wire.
     const KIND: u16;
 
     /// Encodes the body of a request.
     fn encode_request(request: &Self::Request) -> Bytes {
-        encode::<Self::Service, _>(request)
+        encode::<Self::Format, _>(request)
     }
 
     /// Encodes the body of a response.
     fn encode_response(response: &Self::Response) -> Bytes {
-        encode::<Self::Service, _>(response)
+        encode::<Self::Format, _>(response)
     }
 
     /// Decodes the body of a request.
@@ -53,7 +39,7 @@ pub trait Call: Copy {
     /// # Errors
     /// If the body is truncated or invalid.
     fn decode_request(mut input: PayloadReader) -> Result<Self::Request, Corrupt> {
-        <Self::Request as WireEncoding<Self::Service>>::read_from(&mut input)
+        Self::Format::get(&mut input)
     }
 
     /// Decodes the body of a response.
@@ -61,22 +47,25 @@ pub trait Call: Copy {
     /// # Errors
     /// [`PeerError::BadResponse`] if the body is truncated or invalid.
     fn decode_response(body: Bytes) -> Result<Self::Response, PeerError> {
-        <Self::Response as WireEncoding<Self::Service>>::read_from(&mut PayloadReader::new(body))
-            .map_err(PeerError::BadResponse)
+        Self::Format::get(&mut PayloadReader::new(body)).map_err(PeerError::BadResponse)
     }
 }
 
 /// Declares the calls of one service.
 ///
 /// Each row, `Name = number: Request => Response`, becomes a unit struct that implements [`Call`], and a variant of the enum. Two rows
-/// with the same number do not compile. The request and response types must be at least as visible as the enum.
+/// with the same number do not compile. The [`Format`] after `in` has the layouts of the request and response types. It and they must be at
+/// least as visible as the enum.
 ///
 /// ```
 /// use klamm_peer::Call;
 ///
+/// pub enum CallFormat {}
+/// impl klamm_machine::Format for CallFormat {}
+///
 /// klamm_peer::calls! {
 ///     /// The calls of a counter.
-///     pub enum Kind {
+///     pub enum Kind in CallFormat {
 ///         /// Adds to the counter, and returns the sum.
 ///         Add = 1: u32 => u64,
 ///         /// Sets the counter to zero.
@@ -89,8 +78,10 @@ pub trait Call: Copy {
 /// ```
 ///
 /// ```compile_fail,E0081
+/// # pub enum CallFormat {}
+/// # impl klamm_machine::Format for CallFormat {}
 /// klamm_peer::calls! {
-///     pub enum Kind {
+///     pub enum Kind in CallFormat {
 ///         Add = 1: u32 => u64,
 ///         Reset = 1: () => (),
 ///     }
@@ -100,7 +91,7 @@ pub trait Call: Copy {
 macro_rules! calls {
     (
         $(#[$service_meta:meta])*
-        $vis:vis enum $service:ident {
+        $vis:vis enum $service:ident in $format:ty {
             $($(#[$meta:meta])* $name:ident = $number:literal : $request:ty => $response:ty),+ $(,)?
         }
     ) => {
@@ -139,6 +130,7 @@ macro_rules! calls {
 
             impl $crate::Call for $name {
                 type Service = $service;
+                type Format = $format;
                 type Request = $request;
                 type Response = $response;
                 const KIND: u16 = $number;
@@ -166,9 +158,9 @@ where
     Ok(C::encode_response(&response))
 }
 
-fn encode<S, T: WireEncoding<S>>(value: &T) -> Bytes {
+fn encode<F, T: Codec<F>>(value: &T) -> Bytes {
     let mut out = PayloadWriter::default();
-    value.write_to(&mut out);
+    value.put(&mut out);
     join_pieces(out)
 }
 
@@ -178,79 +170,21 @@ fn join_pieces(out: PayloadWriter) -> Bytes {
     if pieces.len() > 1 { pieces.concat().into() } else { pieces.pop().unwrap_or_default() }
 }
 
-/// Implements [`WireEncoding`] for each listed type, for every service.
-macro_rules! wire {
-    ($($type:ty: |$value:ident, $out:ident| $write:expr, |$input:ident| $read:expr;)+) => {$(
-        impl<S> WireEncoding<S> for $type {
-            fn write_to(&self, $out: &mut PayloadWriter) {
-                let $value = self;
-                $write;
-            }
-
-            fn read_from($input: &mut PayloadReader) -> Result<Self, Corrupt> {
-                $read
-            }
-        }
-    )+};
-}
-
-wire! {
-    bool: |value, out| out.u8(u8::from(*value)), |input| input.u8().map(|byte| byte != 0);
-    u32: |value, out| out.u32(*value), |input| input.u32();
-    i32: |value, out| out.i32(*value), |input| input.i32();
-    u64: |value, out| out.u64(*value), |input| input.u64();
-    i64: |value, out| out.i64(*value), |input| input.i64();
-    String: |value, out| out.bytes(value.as_bytes()), |input| input.text();
-    Bytes: |value, out| out.bytes(value), |input| input.bytes();
-    ShardId: |value, out| out.u32(value.0), |input| input.u32().map(ShardId);
-    Slot: |value, out| out.u64(value.0), |input| input.u64().map(Slot);
-    PartitionId: |value, out| out.raw(&value.to_bytes()), |input| input.array().map(PartitionId::from_bytes);
-}
-
-impl<S> WireEncoding<S> for () {
-    fn write_to(&self, _: &mut PayloadWriter) {}
-
-    fn read_from(_: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok(())
-    }
-}
-
-impl<S, A: WireEncoding<S>, B: WireEncoding<S>> WireEncoding<S> for (A, B) {
-    fn write_to(&self, out: &mut PayloadWriter) {
-        self.0.write_to(out);
-        self.1.write_to(out);
-    }
-
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok((A::read_from(input)?, B::read_from(input)?))
-    }
-}
-
-impl<S, A: WireEncoding<S>, B: WireEncoding<S>, C: WireEncoding<S>> WireEncoding<S> for (A, B, C) {
-    fn write_to(&self, out: &mut PayloadWriter) {
-        self.0.write_to(out);
-        self.1.write_to(out);
-        self.2.write_to(out);
-    }
-
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok((A::read_from(input)?, B::read_from(input)?, C::read_from(input)?))
-    }
-}
-
 /// A list of values that extends to the end of a body, so it needs no count.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repeated<T>(pub Vec<T>);
 
-impl<S, T: WireEncoding<S>> WireEncoding<S> for Repeated<T> {
-    fn write_to(&self, out: &mut PayloadWriter) {
-        self.0.iter().for_each(|value| value.write_to(out));
+impl<F: Format, T: Codec<F>> Codec<F> for Repeated<T> {
+    const BYTES_MIN: usize = 0;
+
+    fn put(&self, out: &mut PayloadWriter) {
+        self.0.iter().for_each(|value| value.put(out));
     }
 
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let mut values = Vec::new();
         while input.remaining() > 0 {
-            values.push(T::read_from(input)?);
+            values.push(T::get(input)?);
         }
         Ok(Self(values))
     }
@@ -260,12 +194,14 @@ impl<S, T: WireEncoding<S>> WireEncoding<S> for Repeated<T> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Raw(pub Bytes);
 
-impl<S> WireEncoding<S> for Raw {
-    fn write_to(&self, out: &mut PayloadWriter) {
+impl<F: Format> Codec<F> for Raw {
+    const BYTES_MIN: usize = 0;
+
+    fn put(&self, out: &mut PayloadWriter) {
         out.shared(&self.0);
     }
 
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         input.take(input.remaining()).map(Self)
     }
 }
@@ -275,8 +211,12 @@ mod tests {
     use super::*;
     use crate::Refusal;
 
+    enum CallFormat {}
+
+    impl Format for CallFormat {}
+
     calls! {
-        enum Kind {
+        enum Kind in CallFormat {
             Sum = 7: (bool, Repeated<u32>) => u64,
         }
     }

@@ -27,7 +27,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use call::{Call, Raw, Repeated, WireEncoding, serve};
+pub use call::{Call, Raw, Repeated, serve};
 pub use crash::{Crash, CrashDetector};
 pub use error::{PeerError, Refusal, TransportError, UnknownKind, Unreachable};
 pub use handler::{PeerHandler, Response};

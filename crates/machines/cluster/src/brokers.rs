@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
+use klamm_machine::Decision;
 use klamm_model::{BrokerId, Epoch, ShardId, StorageClass};
 
 use crate::{Cluster, ClusterRecord, Reply, ShardRole, UnregisterError};
@@ -53,26 +53,6 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-pub(crate) fn encode_listeners(out: &mut PayloadWriter, listeners: &[Endpoint]) {
-    out.u32(listeners.len() as u32);
-    for endpoint in listeners {
-        out.bytes(endpoint.listener.as_bytes());
-        out.bytes(endpoint.host.as_bytes());
-        out.u32(endpoint.port.into());
-    }
-}
-
-pub(crate) fn decode_listeners(input: &mut PayloadReader) -> Result<Vec<Endpoint>, Corrupt> {
-    let count = input.count(12)?;
-    let endpoint =
-        |_| Ok(Endpoint { listener: input.text()?, host: input.text()?, port: decode_port(input)? });
-    (0..count).map(endpoint).collect()
-}
-
-fn decode_port(input: &mut PayloadReader) -> Result<u16, Corrupt> {
-    u16::try_from(input.u32()?).map_err(|_| Corrupt::Malformed("a broker's port"))
-}
-
 /// A registered broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broker {
@@ -107,67 +87,6 @@ impl Broker {
 pub struct IdTaken {
     /// The peer address of the broker that has the id.
     pub peer: String,
-}
-
-impl Registration {
-    pub(crate) fn encode(&self, out: &mut PayloadWriter) {
-        out.i32(self.id);
-        out.raw(&self.incarnation);
-        out.bytes(self.host.as_bytes());
-        out.u32(self.port.into());
-        out.bytes(self.peer.as_bytes());
-        out.bytes(self.rack.as_deref().unwrap_or_default().as_bytes());
-        out.bytes(self.version.as_bytes());
-    }
-
-    pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok(Self {
-            id: input.i32()?,
-            incarnation: input.array()?,
-            host: input.text()?,
-            port: decode_port(input)?,
-            peer: input.text()?,
-            rack: Some(input.text()?).filter(|rack| !rack.is_empty()),
-            version: input.text()?,
-            listeners: Vec::new(),
-        })
-    }
-
-    /// Encodes the registration for a call between brokers.
-    pub fn to_bytes(&self) -> bytes::Bytes {
-        let mut out = PayloadWriter::default();
-        self.encode(&mut out);
-        encode_listeners(&mut out, &self.listeners);
-        out.finish().concat().into()
-    }
-
-    /// Decodes the output of [`Self::to_bytes`].
-    ///
-    /// # Errors
-    /// If the bytes are not a valid registration.
-    pub fn from_bytes(bytes: bytes::Bytes) -> Result<Self, Corrupt> {
-        let mut input = PayloadReader::new(bytes);
-        let mut registration = Self::decode(&mut input)?;
-        registration.listeners = decode_listeners(&mut input)?;
-        input.finish().map(|()| registration)
-    }
-}
-
-pub(crate) fn broker_status_tag(status: BrokerStatus) -> u8 {
-    match status {
-        BrokerStatus::Live => 0,
-        BrokerStatus::Leaving => 1,
-        BrokerStatus::Fenced => 2,
-    }
-}
-
-pub(crate) fn broker_status_from_tag(tag: u8) -> Result<BrokerStatus, Corrupt> {
-    match tag {
-        0 => Ok(BrokerStatus::Live),
-        1 => Ok(BrokerStatus::Leaving),
-        2 => Ok(BrokerStatus::Fenced),
-        _ => Err(Corrupt::Unknown("an unknown broker state")),
-    }
 }
 
 impl Cluster {

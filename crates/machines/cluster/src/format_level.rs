@@ -5,7 +5,7 @@
 
 use std::{fmt, ops::RangeInclusive};
 
-use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
+use klamm_machine::Decision;
 use klamm_model::{BrokerId, FormatLevel, LevelTooLow, NEWER_RELEASE_PHRASE, ShardId};
 
 use crate::{
@@ -145,21 +145,6 @@ impl fmt::Display for RaiseError {
                 )
             }
         }
-    }
-}
-
-pub(crate) fn encode(out: &mut PayloadWriter, level: FormatLevel) {
-    out.i32(level.0.into());
-}
-
-/// Decodes a format level. It fails for a level of a later release, which stops every reader of shard 0 at this point.
-pub(crate) fn decode(input: &mut PayloadReader) -> Result<FormatLevel, Corrupt> {
-    match i16::try_from(input.i32()?).map(FormatLevel) {
-        Ok(level) if level > FormatLevel::NEWEST => {
-            Err(Corrupt::Unknown("the cluster has an unknown format level"))
-        }
-        Ok(level) if level > FormatLevel::FIRST => Ok(level),
-        _ => Err(Corrupt::Malformed("a format level")),
     }
 }
 

@@ -7,6 +7,7 @@
 pub mod assignment;
 pub mod balancing;
 mod brokers;
+mod codec;
 mod command;
 mod configure;
 mod forking;
@@ -37,6 +38,7 @@ mod tests;
 pub mod topic_config;
 
 pub use brokers::{Broker, BrokerStatus, Endpoint, IdTaken, Registration};
+pub use codec::ClusterFormat;
 pub use command::{
     AddPartitionsError, Command, ConfigChange, ConfigError, ConfigsChange, CreateError, ListItems, NewTopic,
     Reply, UnregisterError,
@@ -47,7 +49,7 @@ pub use mirrors::{Mirror, MirrorChange, MirrorPhase, MirrorSettings, MirroredTop
 pub use moving::PartitionMove;
 pub use owners::ConfigOwner;
 pub use pools::Pool;
-pub use record::{ClusterRecord, decode_replicas, encode_replicas};
+pub use record::ClusterRecord;
 pub use revocations::{Revocation, Revocations};
 pub use security::SecurityChange;
 pub use state::{Cluster, Effect, EffectKind, Shard, ShardRole, Topic, TopicPartition};

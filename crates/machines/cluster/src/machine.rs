@@ -3,9 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{
-    Corrupt, DecideContext, Decision, Machine, PayloadWriter, ReplayContext, SnapshotPair, SpaceError,
-};
+use klamm_machine::{Corrupt, DecideContext, Decision, Machine, ReplayContext, SnapshotPair, SpaceError};
 use klamm_model::{Offset, PartitionId, ShardId, StorageClass, TopicId};
 
 use crate::{
@@ -304,9 +302,7 @@ impl Machine for Cluster {
             Command::OrderReplicas(orders) => Some(replica_order::space_bytes(orders)),
             Command::AlterSecurity(changes) if changes.iter().all(SecurityChange::is_removal) => None,
             Command::AlterSecurity(changes) | Command::AddFirstUser(changes) => {
-                let mut out = PayloadWriter::default();
-                changes.iter().for_each(|change| change.encode(&mut out));
-                Some(64 + out.len() as u64)
+                Some(64 + changes.iter().map(|change| change.to_bytes().len() as u64).sum::<u64>())
             }
             Command::Registry(command) => command.space_bytes().map(|bytes| bytes.saturating_add(1)),
             Command::Mirror(name, change) => Some(change.space_bytes(name)),

@@ -7,15 +7,15 @@ use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
-use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
-use klamm_model::{FormatLevel, TopicId, record_format_level_use};
+use klamm_machine::Decision;
+use klamm_model::{FormatLevel, TopicId};
 
 use crate::{Cluster, ClusterRecord, Reply, Topic};
 
-const SET_MIRROR_TAG: u8 = 1;
-const REMOVE_MIRROR_TAG: u8 = 2;
-const MIRRORED_TOPIC_TAG: u8 = 3;
-const IMPORTED_TAG: u8 = 4;
+// The first bytes of the snapshot keys within a mirror.
+const SETTINGS_KEY_TAG: u8 = 1;
+const TOPIC_KEY_TAG: u8 = 3;
+const IMPORTED_KEY_TAG: u8 = 4;
 
 /// A mirror's source and the data that it copies, in an encoding that is opaque to this crate. It contains secrets.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -86,62 +86,6 @@ pub enum MirrorChange {
 }
 
 impl MirrorChange {
-    pub(crate) fn encode(&self, mirror: &str, out: &mut PayloadWriter) {
-        record_format_level_use(FormatLevel::MIRRORS);
-        out.bytes(mirror.as_bytes());
-        match self {
-            Self::Set(settings) => {
-                out.u8(SET_MIRROR_TAG);
-                out.bytes(&settings.0);
-            }
-            Self::Remove => out.u8(REMOVE_MIRROR_TAG),
-            Self::Topic(name, topic) => {
-                out.u8(MIRRORED_TOPIC_TAG);
-                out.bytes(name.as_bytes());
-                out.raw(&topic.id.0);
-                out.raw(&topic.source_id);
-                match &topic.phase {
-                    MirrorPhase::Mirroring => out.u8(0),
-                    MirrorPhase::Failed(reason) => {
-                        out.u8(1);
-                        out.bytes(reason.as_bytes());
-                    }
-                    MirrorPhase::Promoting => out.u8(2),
-                    MirrorPhase::Promoted => out.u8(3),
-                }
-            }
-            Self::Imported(key, is_imported) => {
-                out.u8(IMPORTED_TAG);
-                out.bytes(key.as_bytes());
-                out.u8((*is_imported).into());
-            }
-        }
-    }
-
-    /// Decodes a mirror's name and the change to that mirror.
-    pub(crate) fn decode(input: &mut PayloadReader) -> Result<(String, Self), Corrupt> {
-        let mirror = input.text()?;
-        let change = match input.u8()? {
-            // Copy the bytes, so that they do not pin the whole journal entry in memory.
-            SET_MIRROR_TAG => Self::Set(MirrorSettings(Bytes::copy_from_slice(&input.bytes()?))),
-            REMOVE_MIRROR_TAG => Self::Remove,
-            MIRRORED_TOPIC_TAG => {
-                let (name, id, source_id) = (input.text()?, TopicId(input.array()?), input.array()?);
-                let phase = match input.u8()? {
-                    0 => MirrorPhase::Mirroring,
-                    1 => MirrorPhase::Failed(input.text()?),
-                    2 => MirrorPhase::Promoting,
-                    3 => MirrorPhase::Promoted,
-                    _ => return Err(Corrupt::Unknown("an unknown phase of a mirrored topic")),
-                };
-                Self::Topic(name, MirroredTopic { id, source_id, phase })
-            }
-            IMPORTED_TAG => Self::Imported(input.text()?, input.u8()? == 1),
-            _ => return Err(Corrupt::Unknown("an unknown change of a mirror")),
-        };
-        Ok((mirror, change))
-    }
-
     /// Returns an upper bound on the size of the change's record.
     pub(crate) fn space_bytes(&self, mirror: &str) -> u64 {
         let bytes = match self {
@@ -162,12 +106,12 @@ impl Mirror {
         let key = |kind: u8, name: &str| [&[kind], name.as_bytes()].concat();
         let topics = self.topics.iter();
         let topics = topics.map(move |(name, topic)| {
-            (key(MIRRORED_TOPIC_TAG, name), MirrorChange::Topic(name.clone(), topic.clone()))
+            (key(TOPIC_KEY_TAG, name), MirrorChange::Topic(name.clone(), topic.clone()))
         });
         let imported = self.imported.iter();
-        let imported =
-            imported.map(move |name| (key(IMPORTED_TAG, name), MirrorChange::Imported(name.clone(), true)));
-        [(vec![SET_MIRROR_TAG], MirrorChange::Set(self.settings.clone()))]
+        let imported = imported
+            .map(move |name| (key(IMPORTED_KEY_TAG, name), MirrorChange::Imported(name.clone(), true)));
+        [(vec![SETTINGS_KEY_TAG], MirrorChange::Set(self.settings.clone()))]
             .into_iter()
             .chain(topics)
             .chain(imported)

@@ -3,21 +3,14 @@
 
 use std::sync::Arc;
 
-use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
-use klamm_model::{BrokerId, FormatLevel, record_format_level_use};
+use klamm_machine::Decision;
+use klamm_model::{BrokerId, FormatLevel};
 
 use crate::{
     Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange, Reply,
     configure::apply_change,
     topic_config::{CONFIGS_BYTES_MAX, Configs, InvalidConfigs, configs_bytes, configs_memory_bytes},
 };
-
-const ALL_BROKERS_TAG: u8 = 1;
-const BROKER_TAG: u8 = 2;
-const CLIENT_METRICS_TAG: u8 = 3;
-const FEATURES_TAG: u8 = 4;
-/// Since format level 2.
-const GROUP_TAG: u8 = 5;
 
 /// The feature that makes a cluster check the audience of tokens by default. Clients can't change it, and older brokers ignore it.
 const AUDIENCE_CHECK_FEATURE: &str = "klamm.audience.check";
@@ -47,37 +40,6 @@ impl ConfigOwner {
                 2 * name.len() + configs_memory_bytes(configs)
             }
             _ => configs_memory_bytes(configs),
-        }
-    }
-
-    pub(crate) fn encode(&self, out: &mut PayloadWriter) {
-        match self {
-            Self::Brokers => out.u8(ALL_BROKERS_TAG),
-            Self::Features => out.u8(FEATURES_TAG),
-            Self::Broker(id) => {
-                out.u8(BROKER_TAG);
-                out.i32(*id);
-            }
-            Self::ClientMetrics(name) => {
-                out.u8(CLIENT_METRICS_TAG);
-                out.bytes(name.as_bytes());
-            }
-            Self::Group(id) => {
-                record_format_level_use(FormatLevel::CONSUMER_GROUPS);
-                out.u8(GROUP_TAG);
-                out.bytes(id.as_bytes());
-            }
-        }
-    }
-
-    pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        match input.u8()? {
-            ALL_BROKERS_TAG => Ok(Self::Brokers),
-            FEATURES_TAG => Ok(Self::Features),
-            BROKER_TAG => input.i32().map(Self::Broker),
-            CLIENT_METRICS_TAG => input.text().map(Self::ClientMetrics),
-            GROUP_TAG => input.text().map(Self::Group),
-            _ => Err(Corrupt::Unknown("an unknown owner of a configuration")),
         }
     }
 }

@@ -3,27 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
-use klamm_model::{BrokerId, FormatLevel, PartitionId, ShardId, StorageClass, record_format_level_use};
+use klamm_machine::Decision;
+use klamm_model::{BrokerId, FormatLevel, PartitionId, ShardId, StorageClass};
 
 use crate::{Cluster, ClusterRecord, Reply};
 
 /// Shards with the broker that each is pinned to; None removes a pin.
 pub(crate) type PinChanges = Vec<(ShardId, Option<BrokerId>)>;
-
-pub(crate) fn encode(out: &mut PayloadWriter, pins: &[(ShardId, Option<BrokerId>)]) {
-    record_format_level_use(FormatLevel::SCALE_OUT);
-    out.u32(pins.len() as u32);
-    for (shard, broker) in pins {
-        out.u32(shard.0);
-        out.i32(broker.unwrap_or(-1));
-    }
-}
-
-pub(crate) fn decode(input: &mut PayloadReader) -> Result<PinChanges, Corrupt> {
-    let count = input.count(8)?;
-    (0..count).map(|_| Ok((ShardId(input.u32()?), Some(input.i32()?).filter(|id| *id >= 0)))).collect()
-}
 
 impl Cluster {
     /// Returns the broker that a shard is pinned to. None if it has no pin, or the pin has lapsed.

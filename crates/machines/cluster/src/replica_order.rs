@@ -1,43 +1,19 @@
 //! The order in which a reassignment listed the replicas of a partition. It does not affect placement or leadership. Metadata responses
 //! list replicas in this order, because `kafka-reassign-partitions --verify` compares their list with the one that it requested.
 
-use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
-use klamm_model::{BrokerId, FormatLevel, PartitionId, TopicId, record_format_level_use};
+use klamm_machine::Decision;
+use klamm_model::{BrokerId, FormatLevel, PartitionId, TopicId};
 
 use crate::{Cluster, ClusterRecord, Reply};
 
 /// Partitions, each with its replicas in the requested order.
 pub(crate) type ReplicaOrders = Vec<(PartitionId, Vec<BrokerId>)>;
 
-/// The bytes that [`encode`] writes for one partition, without its brokers.
+/// The encoded size of one partition, without its brokers.
 const ENCODED_PARTITION_BYTES: usize = 24;
 
 pub(crate) fn space_bytes(orders: &[(PartitionId, Vec<BrokerId>)]) -> u64 {
     64 + orders.iter().map(|(_, brokers)| (ENCODED_PARTITION_BYTES + 4 * brokers.len()) as u64).sum::<u64>()
-}
-
-pub(crate) fn encode(out: &mut PayloadWriter, orders: &[(PartitionId, Vec<BrokerId>)]) {
-    out.u32(orders.len() as u32);
-    for (partition, brokers) in orders {
-        out.raw(&partition.to_bytes());
-        encode_brokers(out, brokers);
-    }
-}
-
-pub(crate) fn decode(input: &mut PayloadReader) -> Result<ReplicaOrders, Corrupt> {
-    let count = input.count(ENCODED_PARTITION_BYTES)?;
-    (0..count).map(|_| Ok((PartitionId::from_bytes(input.array()?), decode_brokers(input)?))).collect()
-}
-
-pub(crate) fn encode_brokers(out: &mut PayloadWriter, brokers: &[BrokerId]) {
-    record_format_level_use(FormatLevel::REPLICA_ORDER);
-    out.u32(brokers.len() as u32);
-    brokers.iter().for_each(|broker| out.i32(*broker));
-}
-
-pub(crate) fn decode_brokers(input: &mut PayloadReader) -> Result<Vec<BrokerId>, Corrupt> {
-    let count = input.count(4)?;
-    (0..count).map(|_| input.i32()).collect()
 }
 
 impl Cluster {

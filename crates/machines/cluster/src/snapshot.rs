@@ -5,14 +5,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, SnapshotPair};
-use klamm_model::{
-    Epoch, FormatLevel, Offset, PartitionId, ShardId, TopicId, TopicName, record_format_level_use,
-};
+use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, SnapshotPair};
+use klamm_model::{Epoch, FormatLevel, PartitionId, ShardId, record_format_level_use};
 
 use crate::{
-    Broker, Cluster, ConfigOwner, Effect, EffectKind, MirrorChange, PartitionMove, Registration, Revocation,
-    SecurityChange, Shard, brokers, format_level, pins, record, replica_order, security,
+    Broker, Cluster, MirrorChange, Registration, Revocation, SecurityChange, Shard, ShardRole, Topic,
+    codec::{ClusterFormat, Sentinel, WithoutListeners},
 };
 
 const VALUE_VERSION: u8 = 1;
@@ -55,125 +53,107 @@ const REVOCATION_KEY_TAG: u8 = 26;
 /// Since format level 4.
 const CAPS_KEY_TAG: u8 = 27;
 
-fn pair(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> SnapshotPair {
+fn pair_with(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> SnapshotPair {
     let mut out = PayloadWriter::default();
     out.u8(VALUE_VERSION);
     write(&mut out);
     (Bytes::from([&[kind], id].concat()), Bytes::from(out.finish().concat()))
 }
 
+fn pair(kind: u8, id: &[u8], value: &impl Codec<ClusterFormat>) -> SnapshotPair {
+    pair_with(kind, id, |out| ClusterFormat::put(out, value))
+}
+
 pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
     let mut pairs = Vec::new();
     // The format level comes first, so that an earlier release stops before it reads any pair whose layout has changed.
     if cluster.format_level > FormatLevel::FIRST {
-        pairs.push(pair(FORMAT_LEVEL_KEY_TAG, &[], |out| format_level::encode(out, cluster.format_level)));
+        pairs.push(pair(FORMAT_LEVEL_KEY_TAG, &[], &cluster.format_level));
     }
-    pairs.push(pair(COUNTERS_KEY_TAG, &[], |out| {
+    pairs.push(pair_with(COUNTERS_KEY_TAG, &[], |out| {
         out.bytes(cluster.id.as_ref().map_or(&[], |id| &id[..]));
-        out.i64(cluster.next_producer_id);
-        out.u64(cluster.next_number);
-        record::encode_shards(
-            out,
-            cluster.shards.iter().map(|(id, shard)| (*id, shard.role)).collect::<Vec<_>>().into_iter(),
-        );
+        let shards: Vec<_> = cluster.shards.iter().map(|(id, shard)| (*id, shard.role)).collect();
+        ClusterFormat::put(out, &(cluster.next_producer_id, cluster.next_number, shards));
     }));
     for (id, topic) in &cluster.topics {
-        pairs.push(pair(TOPIC_KEY_TAG, &id.0, |out| record::encode_topic(out, topic)));
+        pairs.push(pair(TOPIC_KEY_TAG, &id.0, topic));
     }
     for (sequence, effect) in &cluster.outbox {
-        pairs.push(pair(EFFECT_KEY_TAG, &sequence.to_be_bytes(), |out| encode_effect(out, effect)));
+        pairs.push(pair(EFFECT_KEY_TAG, &sequence.to_be_bytes(), effect));
     }
     if cluster.forgotten_below > 0 {
-        pairs.push(pair(FORGOTTEN_PRODUCERS_KEY_TAG, &[], |out| out.i64(cluster.forgotten_below)));
+        pairs.push(pair(FORGOTTEN_PRODUCERS_KEY_TAG, &[], &cluster.forgotten_below));
     }
     for (partition, pending) in &cluster.moves {
-        pairs.push(pair(MOVE_KEY_TAG, &partition.to_bytes(), |out| {
-            out.u32(pending.to.0);
-            out.u64(pending.number);
-        }));
+        pairs.push(pair(MOVE_KEY_TAG, &partition.to_bytes(), pending));
     }
     if cluster.memory_epoch > Epoch(0) {
-        pairs.push(pair(MEMORY_EPOCH_KEY_TAG, &[], |out| out.u32(cluster.memory_epoch.0)));
+        pairs.push(pair(MEMORY_EPOCH_KEY_TAG, &[], &cluster.memory_epoch));
     }
     for (id, broker) in &cluster.brokers {
-        pairs.push(pair(BROKER_KEY_TAG, &id.to_be_bytes(), |out| {
-            out.u8(brokers::broker_status_tag(broker.status));
-            broker.registration.encode(out);
+        pairs.push(pair_with(BROKER_KEY_TAG, &id.to_be_bytes(), |out| {
+            ClusterFormat::put(out, &broker.status);
+            Codec::<WithoutListeners>::put(&broker.registration, out);
         }));
     }
     for (id, broker) in cluster.brokers.iter().filter(|(_, broker)| !broker.registration.listeners.is_empty())
     {
-        let listeners = &broker.registration.listeners;
-        pairs.push(pair(LISTENERS_KEY_TAG, &id.to_be_bytes(), |out| {
-            brokers::encode_listeners(out, listeners)
-        }));
+        pairs.push(pair(LISTENERS_KEY_TAG, &id.to_be_bytes(), &broker.registration.listeners));
     }
     for acl in cluster.acls.iter() {
-        let mut key = PayloadWriter::default();
-        security::encode_acl(&mut key, acl);
-        pairs.push(pair(ACL_KEY_TAG, &key.finish().concat(), |_| {}));
+        pairs.push(pair(ACL_KEY_TAG, &ClusterFormat::to_bytes(acl), &()));
     }
     for (user, mechanism, credential) in cluster.credentials() {
         let key = [&[mechanism.code().unsigned_abs()], user.as_bytes()].concat();
         let (user, credential) = (user.to_string(), credential.as_ref().clone());
         let change = SecurityChange::SetCredential { user, mechanism, credential };
-        pairs.push(pair(CREDENTIAL_KEY_TAG, &key, |out| change.encode(out)));
+        pairs.push(pair(CREDENTIAL_KEY_TAG, &key, &change));
     }
     for (owner, rates) in cluster.quotas.iter() {
         for (quota, rate) in rates {
             let change = SecurityChange::SetQuota { owner: owner.clone(), quota: *quota, rate: Some(*rate) };
-            let mut key = PayloadWriter::default();
-            change.encode(&mut key);
-            pairs.push(pair(QUOTA_KEY_TAG, &key.finish().concat(), |_| {}));
+            pairs.push(pair(QUOTA_KEY_TAG, &change.to_bytes(), &()));
         }
     }
     for (id, token) in &cluster.tokens {
-        let change = SecurityChange::SetToken(token.as_ref().clone());
-        pairs.push(pair(TOKEN_KEY_TAG, id.as_bytes(), |out| change.encode(out)));
+        pairs.push(pair(TOKEN_KEY_TAG, id.as_bytes(), &SecurityChange::SetToken(token.as_ref().clone())));
     }
     for (owner, configs) in &cluster.configs {
-        let mut key = PayloadWriter::default();
-        owner.encode(&mut key);
-        pairs.push(pair(CONFIGS_KEY_TAG, &key.finish().concat(), |out| record::encode_configs(out, configs)));
+        pairs.push(pair(CONFIGS_KEY_TAG, &ClusterFormat::to_bytes(owner), configs));
     }
     if cluster.brokers.keys().next_back().is_none_or(|last| *last < cluster.highest_broker_id) {
-        pairs.push(pair(HIGHEST_BROKER_ID_KEY_TAG, &[], |out| out.i32(cluster.highest_broker_id)));
+        pairs.push(pair(HIGHEST_BROKER_ID_KEY_TAG, &[], &cluster.highest_broker_id));
     }
     for (id, shard) in &cluster.shards {
         if let Some(owner) = shard.owner {
-            pairs.push(pair(SHARD_OWNER_KEY_TAG, &id.0.to_be_bytes(), |out| {
-                out.i32(owner);
-                out.u32(shard.epoch.0);
-                out.u32(shard.handovers);
-            }));
+            pairs.push(pair(
+                SHARD_OWNER_KEY_TAG,
+                &id.0.to_be_bytes(),
+                &(owner, shard.epoch, shard.handovers),
+            ));
         }
     }
     if let (Some(controller), Some(secret)) = (cluster.controller, cluster.secret) {
-        pairs.push(pair(CONTROLLER_KEY_TAG, &[], |out| {
-            out.i32(controller);
-            out.raw(&secret);
-        }));
+        pairs.push(pair(CONTROLLER_KEY_TAG, &[], &(controller, secret)));
     }
     for (shard, replicas) in &cluster.replicas {
-        pairs.push(pair(REPLICAS_KEY_TAG, &shard.0.to_be_bytes(), |out| {
-            record::encode_replicas(out, replicas)
-        }));
+        pairs.push(pair(REPLICAS_KEY_TAG, &shard.0.to_be_bytes(), &replicas.to_vec()));
     }
     if !cluster.pins.is_empty() {
-        let all: Vec<_> = cluster.pins.iter().map(|(shard, broker)| (*shard, Some(*broker))).collect();
-        pairs.push(pair(PINS_KEY_TAG, &[], |out| pins::encode(out, &all)));
+        record_format_level_use(FormatLevel::SCALE_OUT);
+        let all: Vec<_> = cluster.pins.iter().map(|(shard, broker)| (*shard, *broker)).collect();
+        pairs.push(pair(PINS_KEY_TAG, &[], &all));
     }
     for (partition, brokers) in &cluster.replica_orders {
-        pairs.push(pair(REPLICA_ORDER_KEY_TAG, &partition.to_bytes(), |out| {
-            replica_order::encode_brokers(out, brokers)
-        }));
+        record_format_level_use(FormatLevel::REPLICA_ORDER);
+        pairs.push(pair(REPLICA_ORDER_KEY_TAG, &partition.to_bytes(), &brokers.to_vec()));
     }
     for (shard, floor) in &cluster.removed {
         record_format_level_use(FormatLevel::REPLICATION_FACTORS);
-        pairs.push(pair(REMOVED_SHARD_KEY_TAG, &shard.0.to_be_bytes(), |out| out.u32(floor.0)));
+        pairs.push(pair(REMOVED_SHARD_KEY_TAG, &shard.0.to_be_bytes(), floor));
     }
     for (partition, lead) in &cluster.epoch_leads {
-        pairs.push(pair(EPOCH_LEAD_KEY_TAG, &partition.to_bytes(), |out| out.u32(*lead)));
+        pairs.push(pair(EPOCH_LEAD_KEY_TAG, &partition.to_bytes(), lead));
     }
     for (key, value) in cluster.registry.snapshot() {
         record_format_level_use(FormatLevel::SCHEMA_REGISTRY);
@@ -184,26 +164,30 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
     }
     for (name, mirror) in &cluster.mirrors {
         for (key, change) in mirror.changes() {
-            pairs.push(pair(MIRROR_KEY_TAG, &[name.as_bytes(), &[0], &key].concat(), |out| {
-                change.encode(name, out)
-            }));
+            pairs.push(pair(
+                MIRROR_KEY_TAG,
+                &[name.as_bytes(), &[0], &key].concat(),
+                &(name.to_string(), change),
+            ));
         }
     }
     for membership in cluster.roles.iter() {
-        pairs.push(pair(ROLE_MEMBERSHIP_KEY_TAG, &SecurityChange::AddMember(membership).to_bytes(), |_| {}));
+        pairs.push(pair(ROLE_MEMBERSHIP_KEY_TAG, &SecurityChange::AddMember(membership).to_bytes(), &()));
     }
     for (user, id) in cluster.ended_sessions.iter() {
         let change = SecurityChange::EndSession { user: user.to_owned(), id, expired_before_ms: i64::MIN };
-        pairs.push(pair(ENDED_SESSION_KEY_TAG, &change.to_bytes(), |_| {}));
+        pairs.push(pair(ENDED_SESSION_KEY_TAG, &change.to_bytes(), &()));
     }
     for (team, caps) in &cluster.caps {
-        pairs.push(pair(CAPS_KEY_TAG, team.as_bytes(), |out| {
-            SecurityChange::SetCaps { team: team.clone(), caps: caps.clone() }.encode(out)
-        }));
+        pairs.push(pair(
+            CAPS_KEY_TAG,
+            team.as_bytes(),
+            &SecurityChange::SetCaps { team: team.clone(), caps: caps.clone() },
+        ));
     }
     for (principal, Revocation { number, at_ms }) in &cluster.revocations.by_principal {
         let change = SecurityChange::Revoke { principal: principal.to_string(), at_ms: *at_ms };
-        pairs.push(pair(REVOCATION_KEY_TAG, &change.to_bytes(), |out| out.u64(*number)));
+        pairs.push(pair(REVOCATION_KEY_TAG, &change.to_bytes(), number));
     }
     pairs
 }
@@ -214,18 +198,18 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         return Err(Corrupt::Unknown("a cluster snapshot of an unknown version"));
     }
     match key.u8()? {
-        FORMAT_LEVEL_KEY_TAG => cluster.format_level = format_level::decode(&mut input)?,
+        FORMAT_LEVEL_KEY_TAG => cluster.format_level = ClusterFormat::get(&mut input)?,
         COUNTERS_KEY_TAG => {
             let id = input.bytes()?;
             cluster.id = if id.is_empty() { None } else { Some(PayloadReader::new(id).array()?) };
             cluster.next_producer_id = input.i64()?;
             cluster.next_number = input.u64()?;
-            for (id, role) in record::decode_shards(&mut input)? {
+            for (id, role) in ClusterFormat::get::<Vec<(ShardId, ShardRole)>>(&mut input)? {
                 cluster.shards.entry(id).or_insert(Shard::new(role)).role = role;
             }
         }
         TOPIC_KEY_TAG => {
-            let topic = record::decode_topic(&mut input)?;
+            let topic: Topic = ClusterFormat::get(&mut input)?;
             if cluster.names.contains_key(&topic.name) || cluster.topics.contains_key(&topic.id) {
                 return Err(Corrupt::Duplicate("a duplicate topic in a cluster snapshot"));
             }
@@ -236,36 +220,35 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
             if cluster.partition(partition).is_none() {
                 return Err(Corrupt::MissingReferent("a move of an unknown partition"));
             }
-            let (to, number) = (ShardId(input.u32()?), input.u64()?);
-            cluster.start_move(partition, PartitionMove { to, number });
+            cluster.start_move(partition, ClusterFormat::get(&mut input)?);
             cluster.update_misplaced_for_partition(partition);
         }
         MEMORY_EPOCH_KEY_TAG => cluster.memory_epoch = Epoch(input.u32()?),
         BROKER_KEY_TAG => {
-            let status = brokers::broker_status_from_tag(input.u8()?)?;
-            let registration = Registration::decode(&mut input)?;
+            let status = ClusterFormat::get(&mut input)?;
+            let registration: Registration = Codec::<WithoutListeners>::get(&mut input)?;
             cluster.highest_broker_id = cluster.highest_broker_id.max(registration.id);
             cluster.brokers.insert(registration.id, Arc::new(Broker { registration, status }));
         }
         LISTENERS_KEY_TAG => {
             let broker = cluster.brokers.get_mut(&key.i32()?);
             let broker = broker.ok_or(Corrupt::MissingReferent("listeners of an unknown broker"))?;
-            Arc::make_mut(broker).registration.listeners = brokers::decode_listeners(&mut input)?;
+            Arc::make_mut(broker).registration.listeners = ClusterFormat::get(&mut input)?;
         }
-        ACL_KEY_TAG => cluster.acls.add(security::decode_acl(&mut key)?),
-        QUOTA_KEY_TAG => match SecurityChange::decode(&mut key)? {
+        ACL_KEY_TAG => cluster.acls.add(ClusterFormat::get(&mut key)?),
+        QUOTA_KEY_TAG => match ClusterFormat::get(&mut key)? {
             change @ SecurityChange::SetQuota { .. } => cluster.replay_security(&change),
             _ => return Err(Corrupt::Malformed("a change instead of a quota")),
         },
         CONFIGS_KEY_TAG => {
-            let owner = ConfigOwner::decode(&mut key)?;
-            cluster.replay_configured(owner, record::decode_configs(&mut input)?);
+            let owner = ClusterFormat::get(&mut key)?;
+            cluster.replay_configured(owner, ClusterFormat::get(&mut input)?);
         }
-        TOKEN_KEY_TAG => match SecurityChange::decode(&mut input)? {
+        TOKEN_KEY_TAG => match ClusterFormat::get(&mut input)? {
             change @ SecurityChange::SetToken(_) => cluster.replay_security(&change),
             _ => return Err(Corrupt::Malformed("a change instead of a delegation token")),
         },
-        CREDENTIAL_KEY_TAG => match SecurityChange::decode(&mut input)? {
+        CREDENTIAL_KEY_TAG => match ClusterFormat::get(&mut input)? {
             change @ SecurityChange::SetCredential { .. } => cluster.replay_security(&change),
             _ => return Err(Corrupt::Malformed("a change instead of a password")),
         },
@@ -282,13 +265,13 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
             cluster.epoch_leads.insert(PartitionId::from_bytes(key.array()?), input.u32()?);
         }
         REPLICAS_KEY_TAG => {
-            let (shard, replicas) = (ShardId(key.u32()?), record::decode_replicas(&mut input)?);
-            cluster.replicas.insert(shard, replicas.into());
+            let shard = ShardId(key.u32()?);
+            cluster.replicas.insert(shard, ClusterFormat::get_list(&mut input)?);
         }
-        PINS_KEY_TAG => cluster.replay_pins(&pins::decode(&mut input)?),
+        PINS_KEY_TAG => cluster.replay_pins(&<Vec<_> as Codec<Sentinel>>::get(&mut input)?),
         REPLICA_ORDER_KEY_TAG => {
             let partition = PartitionId::from_bytes(key.array()?);
-            cluster.replica_orders.insert(partition, replica_order::decode_brokers(&mut input)?.into());
+            cluster.replica_orders.insert(partition, ClusterFormat::get_list(&mut input)?);
         }
         REMOVED_SHARD_KEY_TAG => {
             cluster.removed.insert(ShardId(key.u32()?), Epoch(input.u32()?));
@@ -297,103 +280,33 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
             cluster.registry.restore(key.take(key.remaining())?, input.take(input.remaining())?)?
         }
         MIRROR_KEY_TAG => {
-            let (name, change) = MirrorChange::decode(&mut input)?;
+            let (name, change): (String, MirrorChange) = ClusterFormat::get(&mut input)?;
             cluster.replay_mirror(&name, &change);
         }
-        ROLE_MEMBERSHIP_KEY_TAG => match SecurityChange::decode(&mut key)? {
+        ROLE_MEMBERSHIP_KEY_TAG => match ClusterFormat::get(&mut key)? {
             SecurityChange::AddMember(membership) => cluster.roles.add(&membership),
             _ => return Err(Corrupt::Malformed("a change instead of a role's member")),
         },
-        ENDED_SESSION_KEY_TAG => match SecurityChange::decode(&mut key)? {
+        ENDED_SESSION_KEY_TAG => match ClusterFormat::get(&mut key)? {
             SecurityChange::EndSession { user, id, .. } => cluster.ended_sessions.insert(&user, id),
             _ => return Err(Corrupt::Malformed("a change instead of an ended session")),
         },
-        REVOCATION_KEY_TAG => match SecurityChange::decode(&mut key)? {
+        REVOCATION_KEY_TAG => match ClusterFormat::get(&mut key)? {
             SecurityChange::Revoke { principal, at_ms } => {
                 cluster.revocations.insert(&principal, Revocation { number: input.u64()?, at_ms })
             }
             _ => return Err(Corrupt::Malformed("a change instead of a revocation")),
         },
-        CAPS_KEY_TAG => match SecurityChange::decode(&mut input)? {
+        CAPS_KEY_TAG => match ClusterFormat::get(&mut input)? {
             change @ SecurityChange::SetCaps { .. } => cluster.replay_security(&change),
             _ => return Err(Corrupt::Malformed("a change instead of a team's caps")),
         },
         HIGHEST_BROKER_ID_KEY_TAG => cluster.highest_broker_id = input.i32()?,
         FORGOTTEN_PRODUCERS_KEY_TAG => cluster.forgotten_below = input.i64()?,
         EFFECT_KEY_TAG => {
-            cluster.outbox.insert(key.u64()?, Arc::new(decode_effect(&mut input)?));
+            cluster.outbox.insert(key.u64()?, ClusterFormat::get(&mut input)?);
         }
         _ => return Err(Corrupt::Unknown("an unknown kind of cluster snapshot")),
     }
     input.finish()
-}
-
-pub(crate) fn encode_effect(out: &mut PayloadWriter, effect: &Effect) {
-    out.u32(effect.shard.0);
-    out.raw(&effect.topic.0);
-    match &effect.kind {
-        EffectKind::DropTopic => out.u8(0),
-        EffectKind::DeleteOffsets(name) => {
-            out.u8(2);
-            out.bytes(name.as_str().as_bytes());
-        }
-        EffectKind::Create(partitions) => {
-            out.u8(1);
-            encode_partitions(out, partitions);
-        }
-        EffectKind::Fork { source, partitions } => {
-            out.u8(3);
-            out.raw(&source.0);
-            encode_partitions(out, partitions);
-        }
-        EffectKind::DropPartitions(partitions) => {
-            out.u8(4);
-            encode_indexes(out, partitions);
-        }
-        EffectKind::CancelMoves(partitions) => {
-            out.u8(5);
-            encode_indexes(out, partitions);
-        }
-    }
-}
-
-fn encode_partitions(out: &mut PayloadWriter, partitions: &[(i32, Offset, Offset)]) {
-    out.u32(partitions.len() as u32);
-    for (index, start, end) in partitions {
-        out.i32(*index);
-        out.i64(*start);
-        out.i64(*end);
-    }
-}
-
-fn decode_partitions(input: &mut PayloadReader) -> Result<Vec<(i32, Offset, Offset)>, Corrupt> {
-    let count = input.count(20)?;
-    (0..count).map(|_| Ok((input.i32()?, input.i64()?, input.i64()?))).collect()
-}
-
-fn encode_indexes(out: &mut PayloadWriter, partitions: &[i32]) {
-    out.u32(partitions.len() as u32);
-    partitions.iter().for_each(|index| out.i32(*index));
-}
-
-fn decode_indexes(input: &mut PayloadReader) -> Result<Vec<i32>, Corrupt> {
-    let count = input.count(4)?;
-    (0..count).map(|_| input.i32()).collect()
-}
-
-pub(crate) fn decode_effect(input: &mut PayloadReader) -> Result<Effect, Corrupt> {
-    let (shard, topic) = (ShardId(input.u32()?), TopicId(input.array()?));
-    let kind = match input.u8()? {
-        0 => EffectKind::DropTopic,
-        1 => EffectKind::Create(decode_partitions(input)?),
-        2 => {
-            let name = TopicName::parse(&input.text()?).map_err(|_| Corrupt::Malformed("a topic's name"))?;
-            EffectKind::DeleteOffsets(name)
-        }
-        3 => EffectKind::Fork { source: TopicId(input.array()?), partitions: decode_partitions(input)? },
-        4 => EffectKind::DropPartitions(decode_indexes(input)?),
-        5 => EffectKind::CancelMoves(decode_indexes(input)?),
-        _ => return Err(Corrupt::Unknown("an unknown kind of effect")),
-    };
-    Ok(Effect { shard, topic, kind })
 }

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{
     BrokerId, Epoch, FormatLevel, Offset, PartitionId, ProducerId, Replica, ShardId, StorageClass, TopicId,
     TopicName,
@@ -13,7 +11,7 @@ use klamm_registry::Registry;
 use klamm_security::{Acls, DelegationToken, Quotas, Roles, session::EndedSessions};
 
 use crate::{
-    Broker, Caps, ConfigOwner, Mirror, PartitionMove, Revocations, security::ScramCredentials, snapshot,
+    Broker, Caps, ConfigOwner, Mirror, PartitionMove, Revocations, security::ScramCredentials,
     topic_config::Configs,
 };
 
@@ -90,23 +88,6 @@ pub struct Effect {
 }
 
 impl Effect {
-    /// Encodes the effect for a call between brokers.
-    pub fn to_bytes(&self) -> Bytes {
-        let mut out = PayloadWriter::default();
-        snapshot::encode_effect(&mut out, self);
-        out.finish().concat().into()
-    }
-
-    /// Decodes the output of [`Self::to_bytes`].
-    ///
-    /// # Errors
-    /// If the bytes are not a valid effect.
-    pub fn from_bytes(bytes: Bytes) -> Result<Self, Corrupt> {
-        let mut input = PayloadReader::new(bytes);
-        let effect = snapshot::decode_effect(&mut input)?;
-        input.finish().map(|()| effect)
-    }
-
     /// Returns the topics that this effect involves. Effects that share a topic must be applied in order.
     pub fn topics(&self) -> impl Iterator<Item = TopicId> + use<> {
         let source = match self.kind {

@@ -2,8 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{FormatLevel, StorageClass, record_format_level_use};
+use klamm_model::StorageClass;
 use klamm_registry::names;
 use klamm_security::{ROLE_PREFIX, ResourceType};
 
@@ -26,31 +25,6 @@ pub struct Caps {
     pub retention_ms: Option<u64>,
     /// The storage classes that its topics may have. Empty allows all.
     pub classes: Vec<StorageClass>,
-}
-
-impl Caps {
-    pub(crate) fn encode(&self, out: &mut PayloadWriter) {
-        record_format_level_use(FormatLevel::TEAM_CAPS);
-        for cap in
-            [self.partitions, self.stored_bytes, self.groups, self.schemas, self.producers, self.retention_ms]
-        {
-            out.u8(cap.is_some().into());
-            out.u64(cap.unwrap_or_default());
-        }
-        out.u32(self.classes.len() as u32);
-        self.classes.iter().for_each(|class| out.bytes(class.name().as_bytes()));
-    }
-
-    pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let mut cap = || Ok::<_, Corrupt>((input.u8()? != 0).then_some(input.u64()?));
-        let [partitions, stored_bytes, groups, schemas, producers, retention_ms] =
-            [cap()?, cap()?, cap()?, cap()?, cap()?, cap()?];
-        let class = |input: &mut PayloadReader| {
-            StorageClass::parse(&input.text()?).ok_or(Corrupt::Unknown("an unknown storage class"))
-        };
-        let classes = (0..input.count(4)?).map(|_| class(input)).collect::<Result<_, _>>()?;
-        Ok(Self { partitions, stored_bytes, groups, schemas, producers, retention_ms, classes })
-    }
 }
 
 /// A team. In each list of prefixes, none starts with another.

@@ -3,6 +3,8 @@
 
 use std::{borrow::Borrow, fmt, sync::Arc};
 
+use crate::codec::GroupFormat;
+
 macro_rules! ids {
     ($($(#[$doc:meta])* $name:ident)*) => {$(
         $(#[$doc])*
@@ -20,6 +22,8 @@ macro_rules! ids {
                 self.0.is_empty()
             }
         }
+
+        klamm_machine::codec! { in GroupFormat; struct $name { 0 } }
 
         impl From<&str> for $name {
             fn from(text: &str) -> Self {

@@ -38,6 +38,7 @@ mod tests;
 mod transactional;
 
 pub use changes::GroupChange;
+pub use codec::GroupFormat;
 pub use command::{Command, Committer, ExpiryScope, NewOffset, Reply, Request};
 pub use consumer::{
     Assignor, ConsumerChange, ConsumerCommitter, ConsumerConfig, ConsumerGroup, ConsumerHeartbeat,

@@ -8,7 +8,7 @@
 //! Invariants: at most one member holds a record. A record that is done is never acquired again, unless an administrator sets the start
 //! offset. The start offset advances only past records that are done, or that the log no longer contains.
 
-pub(crate) mod codec;
+mod codec;
 mod delivery;
 pub(crate) mod membership;
 mod request;

@@ -7,7 +7,7 @@
 //! never changes. A member's epoch is at most the assignment epoch, which is at most the group's epoch.
 
 mod assignor;
-pub(crate) mod codec;
+mod codec;
 mod commit;
 mod decide;
 mod draft;

@@ -8,10 +8,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::OrdMap;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, Format as _, PayloadReader, PayloadWriter};
 use klamm_model::{Bug, FormatLevel, ProducerId, TopicId, TopicName, planted, record_format_level_use};
 
-use crate::{CommittedOffset, GroupId, codec};
+use crate::{CommittedOffset, GroupId, codec::GroupFormat};
 
 /// How long the number of an ended transaction is retained. No request stays in flight for this long.
 const ENDED_TRANSACTION_RETENTION_MS: i64 = 3_600_000;
@@ -224,11 +224,11 @@ impl TransactionalOffsets {
             put(group, *producer, has_ranks, &|out| {
                 out.u64(entry.last_ended);
                 out.i64(entry.changed_ms);
-                codec::put_count(out, entry.offsets.len());
+                out.count(entry.offsets.len());
                 for ((topic, partition), pending) in &entry.offsets {
-                    codec::put_text(out, topic.as_str());
+                    GroupFormat::put(out, topic);
                     out.i32(*partition);
-                    codec::put_offset(out, &pending.offset);
+                    GroupFormat::put(out, &pending.offset);
                     if has_ranks {
                         record_format_level_use(FormatLevel::OFFSET_ORDER);
                         out.u64(pending.rank);
@@ -251,8 +251,8 @@ impl TransactionalOffsets {
             ..ProducerOffsets::default()
         };
         for _ in 0..input.count(45)? {
-            let key = (codec::topic(input)?, input.i32()?);
-            let offset = codec::offset(input)?;
+            let key = GroupFormat::get(input)?;
+            let offset = GroupFormat::get(input)?;
             let rank = if has_ranks { input.u64()? } else { 0 };
             entry.offsets.insert(key, PendingOffset { offset, rank });
         }

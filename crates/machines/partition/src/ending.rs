@@ -1,7 +1,7 @@
 //! Commits or aborts a transaction in a partition by appending a marker. As in Kafka, the marker is appended even if the partition has no
 //! record of the transaction. A repeated or stale command changes nothing.
 
-use klamm_machine::{Corrupt, DecideContext, Decision, PayloadReader, PayloadWriter};
+use klamm_machine::{DecideContext, Decision};
 use klamm_model::{Bug, PartitionId, ProducerEpoch, ProducerId, planted};
 use klamm_records::{EndTxnMarker, PatchedHead};
 
@@ -20,31 +20,6 @@ pub struct TransactionEnd {
     pub commit: bool,
     /// The epoch of the transaction coordinator.
     pub coordinator_epoch: i32,
-}
-
-impl TransactionEnd {
-    /// Encodes the request in the format that [`Self::decode`] reads.
-    pub fn encode(&self, out: &mut PayloadWriter) {
-        out.i64(self.producer_id);
-        out.i32(self.producer_epoch.into());
-        out.u8(self.number.is_some().into());
-        out.u64(self.number.unwrap_or(0));
-        out.u8(self.commit.into());
-        out.i32(self.coordinator_epoch);
-    }
-
-    /// Decodes a request that `encode` wrote.
-    ///
-    /// # Errors
-    /// If the input is truncated or malformed.
-    pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let (producer_id, epoch) = (input.i64()?, input.i32()?);
-        let producer_epoch = epoch.try_into().map_err(|_| Corrupt::Malformed("a producer's epoch"))?;
-        let (is_numbered, number) = (input.u8()? == 1, input.u64()?);
-        let number = is_numbered.then_some(number);
-        let (commit, coordinator_epoch) = (input.u8()? == 1, input.i32()?);
-        Ok(Self { producer_id, producer_epoch, number, commit, coordinator_epoch })
-    }
 }
 
 /// The reason that a transaction marker was not appended.

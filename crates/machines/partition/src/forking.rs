@@ -1,7 +1,7 @@
 //! Forks. A fork is a partition that shares a source partition's batches up to an offset, without copying them, and is independent from
 //! that offset on.
 
-use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
+use klamm_machine::Decision;
 use klamm_model::{Offset, PartitionId, ProducerId};
 
 use crate::{Partition, PartitionRecord, Partitions, Reply, layers};
@@ -20,26 +20,6 @@ pub struct Fork {
     pub reserved_end: Offset,
     /// The new partition's [`Partition::forgotten_below`]: producers with lower ids may start at any sequence number.
     pub forgotten_below: ProducerId,
-}
-
-impl Fork {
-    pub(crate) fn encode(&self, out: &mut PayloadWriter) {
-        out.raw(&self.source.to_bytes());
-        out.raw(&self.partition.to_bytes());
-        out.i64(self.end);
-        out.i64(self.reserved_end);
-        out.i64(self.forgotten_below);
-    }
-
-    pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok(Self {
-            source: PartitionId::from_bytes(input.array()?),
-            partition: PartitionId::from_bytes(input.array()?),
-            end: input.i64()?,
-            reserved_end: input.i64()?,
-            forgotten_below: input.i64()?,
-        })
-    }
 }
 
 impl Partitions {

@@ -3,7 +3,6 @@
 //! Most partitions have a single layer with their own id, which an empty list represents. A partition that was moved from another shard has
 //! one layer with an id that was never used before. A fork has its source's layers up to the fork point, followed by a layer of its own.
 
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{Offset, PartitionId};
 
 /// A range of a partition's offsets whose batches are stored in segments under one partition id.
@@ -46,18 +45,4 @@ pub(crate) fn trim(layers: &mut Vec<Layer>, id: PartitionId, log_start: Offset) 
     if layers[..] == [Layer { stored_id: id, end: Offset::MAX }] {
         layers.clear();
     }
-}
-
-pub(crate) fn encode(out: &mut PayloadWriter, layers: &[Layer]) {
-    out.u32(layers.len() as u32);
-    for layer in layers {
-        out.raw(&layer.stored_id.to_bytes());
-        out.i64(layer.end);
-    }
-}
-
-pub(crate) fn decode(input: &mut PayloadReader) -> Result<Vec<Layer>, Corrupt> {
-    let count = input.count(PartitionId::BYTES + 8)?;
-    let layer = |_| Ok(Layer { stored_id: PartitionId::from_bytes(input.array()?), end: input.i64()? });
-    (0..count).map(layer).collect()
 }

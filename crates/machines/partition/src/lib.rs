@@ -5,6 +5,7 @@
 //! offset is never above the log end offset. A third invariant is that a duplicate within a producer's window is acknowledged with its
 //! original offset.
 
+mod codec;
 mod command;
 mod compaction;
 mod ending;
@@ -26,6 +27,7 @@ mod tests;
 mod transactions;
 mod wire;
 
+pub use codec::PartitionFormat;
 pub use command::{
     Admits, Command, MoveLogStartError, Produce, ProduceError, Produced, ProducerSummary, Reply,
 };

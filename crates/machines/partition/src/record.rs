@@ -3,35 +3,19 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, Record};
+use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, Record, codec};
 use klamm_model::{FormatLevel, Offset, PartitionId, ProducerId, TopicId, record_format_level_use};
 use klamm_records::{BatchHeader, EndTxnMarker, HEAD_BYTES, PatchedHead, RecordIter};
 
-use crate::{Fork, MovePhase, Partition, snapshot};
+use crate::{Fork, MovePhase, Partition, codec::PartitionFormat};
 
 const BATCH_TAG: u8 = 1;
-const CREATED_TAG: u8 = 2;
-const DROPPED_TAG: u8 = 3;
-const OFFSETS_RESERVED_TAG: u8 = 4;
-const LOG_START_MOVED_TAG: u8 = 5;
-const CREATED_WITH_PRODUCER_BOUND_TAG: u8 = 6;
 const FOREIGN_BATCH_TAG: u8 = 7;
-const FORKED_TAG: u8 = 8;
-const MOVE_ARRIVING_TAG: u8 = 9;
-const MOVE_PHASE_SET_TAG: u8 = 10;
-const MOVE_SERVED_TAG: u8 = 11;
-const MOVE_FORGOTTEN_TAG: u8 = 12;
 const TRANSACTIONAL_BATCH_TAG: u8 = 13;
-const COMPACTED_TAG: u8 = 14;
-const PRODUCERS_EXPIRED_TAG: u8 = 15;
 /// Since format level 2.
 const MIRRORED_BATCH_TAG: u8 = 16;
 /// Since format level 2.
 const MIRRORED_ABORTED_BATCH_TAG: u8 = 17;
-/// Since format level 2.
-const MIRROR_SKIPPED_TAG: u8 = 18;
-/// Since format level 2.
-const MIRROR_SEALED_TAG: u8 = 19;
 /// The size of the fields that precede a batch in its record: tag, partition id, producer expiration and length.
 const BATCH_PREFIX_BYTES: usize = 1 + PartitionId::BYTES + 8 + 4;
 
@@ -164,188 +148,90 @@ pub enum PartitionRecord {
     },
 }
 
+codec! {
+    in PartitionFormat;
+    enum PartitionRecord {
+        2 => Created { topic, partitions; forgotten_below = ProducerId::MAX } if *forgotten_below == ProducerId::MAX,
+        3 => Dropped { topic },
+        4 => Reserved { partition, end },
+        5 => LogStartMoved { partition, to },
+        6 => Created { topic, forgotten_below, partitions },
+        8 => Forked(fork),
+        9 => Arriving { partition, number, stored_id, start },
+        10 => PhaseSet { partition, phase, number },
+        11 => Served { partition, state },
+        12 => Forgotten(partition),
+        14 => Compacted { partition, until },
+        15 => ProducersExpired { expiration_ms, partitions },
+        #[level(FormatLevel::MIRRORS)]
+        18 => Skipped { partition, to },
+        #[level(FormatLevel::MIRRORS)]
+        19 => Sealed(partition),
+        // The constants at the top of this file are the tags of batches.
+        _ => Batch(batch),
+    };
+}
+
+/// A batch's tag also encodes its flags.
+impl Codec<PartitionFormat> for StoredBatch {
+    fn put(&self, out: &mut PayloadWriter) {
+        if self.is_mirrored {
+            record_format_level_use(FormatLevel::MIRRORS);
+        }
+        out.u8(match self.transaction {
+            Some(_) if self.is_mirrored => MIRRORED_ABORTED_BATCH_TAG,
+            None if self.is_mirrored => MIRRORED_BATCH_TAG,
+            Some(_) => TRANSACTIONAL_BATCH_TAG,
+            None if self.foreign_producer => FOREIGN_BATCH_TAG,
+            None => BATCH_TAG,
+        });
+        out.raw(&self.partition.to_bytes());
+        out.i64(self.producer_expiration_ms);
+        self.transaction.into_iter().for_each(|number| out.u64(number));
+        out.u32(u32::try_from(self.bytes()).expect("a batch fits in a frame"));
+        out.raw(self.head.as_bytes());
+        out.shared(&self.rest);
+    }
+
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        let tag @ (BATCH_TAG
+        | FOREIGN_BATCH_TAG
+        | TRANSACTIONAL_BATCH_TAG
+        | MIRRORED_BATCH_TAG
+        | MIRRORED_ABORTED_BATCH_TAG) = input.u8()?
+        else {
+            return Err(Corrupt::Unknown("an unknown kind of partition record"));
+        };
+        let partition = PartitionId::from_bytes(input.array()?);
+        let producer_expiration_ms = input.i64()?;
+        let is_numbered = matches!(tag, TRANSACTIONAL_BATCH_TAG | MIRRORED_ABORTED_BATCH_TAG);
+        let transaction = is_numbered.then(|| input.u64()).transpose()?;
+        let bytes = input.u32()? as usize;
+        let head = PatchedHead::from_stored(input.array()?).ok_or(Corrupt::Malformed("a batch's head"))?;
+        if head.header().batch_bytes() != bytes {
+            return Err(Corrupt::Malformed("a batch's length"));
+        }
+        let rest = input.take(bytes - HEAD_BYTES)?;
+        let foreign_producer = tag == FOREIGN_BATCH_TAG;
+        Ok(Self {
+            partition,
+            head,
+            rest,
+            producer_expiration_ms,
+            foreign_producer,
+            transaction,
+            is_mirrored: matches!(tag, MIRRORED_BATCH_TAG | MIRRORED_ABORTED_BATCH_TAG),
+        })
+    }
+}
+
 impl Record for PartitionRecord {
     fn encode(&self, out: &mut PayloadWriter) {
-        match self {
-            Self::Batch(batch) => {
-                if batch.is_mirrored {
-                    record_format_level_use(FormatLevel::MIRRORS);
-                }
-                out.u8(match batch.transaction {
-                    Some(_) if batch.is_mirrored => MIRRORED_ABORTED_BATCH_TAG,
-                    None if batch.is_mirrored => MIRRORED_BATCH_TAG,
-                    Some(_) => TRANSACTIONAL_BATCH_TAG,
-                    None if batch.foreign_producer => FOREIGN_BATCH_TAG,
-                    None => BATCH_TAG,
-                });
-                out.raw(&batch.partition.to_bytes());
-                out.i64(batch.producer_expiration_ms);
-                batch.transaction.into_iter().for_each(|number| out.u64(number));
-                out.u32(u32::try_from(batch.bytes()).expect("a batch fits in a frame"));
-                out.raw(batch.head.as_bytes());
-                out.shared(&batch.rest);
-            }
-            Self::Created { topic, partitions, forgotten_below } => {
-                out.u8(if *forgotten_below == ProducerId::MAX {
-                    CREATED_TAG
-                } else {
-                    CREATED_WITH_PRODUCER_BOUND_TAG
-                });
-                out.raw(&topic.0);
-                if *forgotten_below != ProducerId::MAX {
-                    out.i64(*forgotten_below);
-                }
-                out.u32(u32::try_from(partitions.len()).expect("partitions are counted in 32 bits"));
-                for (index, start, end) in partitions {
-                    out.i32(*index);
-                    out.i64(*start);
-                    out.i64(*end);
-                }
-            }
-            Self::Dropped { topic } => {
-                out.u8(DROPPED_TAG);
-                out.raw(&topic.0);
-            }
-            Self::Forked(fork) => {
-                out.u8(FORKED_TAG);
-                fork.encode(out);
-            }
-            Self::Arriving { partition, number, stored_id, start } => {
-                out.u8(MOVE_ARRIVING_TAG);
-                out.raw(&partition.to_bytes());
-                out.u64(*number);
-                out.raw(&stored_id.to_bytes());
-                out.i64(*start);
-            }
-            Self::PhaseSet { partition, phase, number } => {
-                out.u8(MOVE_PHASE_SET_TAG);
-                out.raw(&partition.to_bytes());
-                out.u8(snapshot::phase_tag(*phase));
-                out.u64(*number);
-            }
-            Self::Served { partition, state } => {
-                out.u8(MOVE_SERVED_TAG);
-                out.raw(&partition.to_bytes());
-                out.bytes(&snapshot::encode(state));
-            }
-            Self::Forgotten(partition) => {
-                out.u8(MOVE_FORGOTTEN_TAG);
-                out.raw(&partition.to_bytes());
-            }
-            Self::LogStartMoved { partition, to } => {
-                out.u8(LOG_START_MOVED_TAG);
-                out.raw(&partition.to_bytes());
-                out.i64(*to);
-            }
-            Self::Compacted { partition, until } => {
-                out.u8(COMPACTED_TAG);
-                out.raw(&partition.to_bytes());
-                out.i64(*until);
-            }
-            Self::ProducersExpired { partitions, expiration_ms } => {
-                out.u8(PRODUCERS_EXPIRED_TAG);
-                out.i64(*expiration_ms);
-                out.u32(u32::try_from(partitions.len()).expect("partitions are counted in 32 bits"));
-                partitions.iter().for_each(|partition| out.raw(&partition.to_bytes()));
-            }
-            Self::Skipped { partition, to } => {
-                record_format_level_use(FormatLevel::MIRRORS);
-                out.u8(MIRROR_SKIPPED_TAG);
-                out.raw(&partition.to_bytes());
-                out.i64(*to);
-            }
-            Self::Sealed(partition) => {
-                record_format_level_use(FormatLevel::MIRRORS);
-                out.u8(MIRROR_SEALED_TAG);
-                out.raw(&partition.to_bytes());
-            }
-            Self::Reserved { partition, end } => {
-                out.u8(OFFSETS_RESERVED_TAG);
-                out.raw(&partition.to_bytes());
-                out.i64(*end);
-            }
-        }
+        PartitionFormat::put(out, self);
     }
 
     fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        match input.u8()? {
-            tag @ (BATCH_TAG
-            | FOREIGN_BATCH_TAG
-            | TRANSACTIONAL_BATCH_TAG
-            | MIRRORED_BATCH_TAG
-            | MIRRORED_ABORTED_BATCH_TAG) => {
-                let partition = PartitionId::from_bytes(input.array()?);
-                let producer_expiration_ms = input.i64()?;
-                let is_numbered = matches!(tag, TRANSACTIONAL_BATCH_TAG | MIRRORED_ABORTED_BATCH_TAG);
-                let transaction = is_numbered.then(|| input.u64()).transpose()?;
-                let bytes = input.u32()? as usize;
-                let head =
-                    PatchedHead::from_stored(input.array()?).ok_or(Corrupt::Malformed("a batch's head"))?;
-                if head.header().batch_bytes() != bytes {
-                    return Err(Corrupt::Malformed("a batch's length"));
-                }
-                let rest = input.take(bytes - HEAD_BYTES)?;
-                let foreign_producer = tag == FOREIGN_BATCH_TAG;
-                Ok(Self::Batch(StoredBatch {
-                    partition,
-                    head,
-                    rest,
-                    producer_expiration_ms,
-                    foreign_producer,
-                    transaction,
-                    is_mirrored: matches!(tag, MIRRORED_BATCH_TAG | MIRRORED_ABORTED_BATCH_TAG),
-                }))
-            }
-            tag @ (CREATED_TAG | CREATED_WITH_PRODUCER_BOUND_TAG) => {
-                let topic = TopicId(input.array()?);
-                let forgotten_below = if tag == CREATED_TAG { ProducerId::MAX } else { input.i64()? };
-                let count = input.count(20)?;
-                let partitions = (0..count).map(|_| Ok((input.i32()?, input.i64()?, input.i64()?)));
-                let partitions = partitions.collect::<Result<_, Corrupt>>()?;
-                Ok(Self::Created { topic, partitions, forgotten_below })
-            }
-            DROPPED_TAG => Ok(Self::Dropped { topic: TopicId(input.array()?) }),
-            OFFSETS_RESERVED_TAG => {
-                Ok(Self::Reserved { partition: PartitionId::from_bytes(input.array()?), end: input.i64()? })
-            }
-            LOG_START_MOVED_TAG => Ok(Self::LogStartMoved {
-                partition: PartitionId::from_bytes(input.array()?),
-                to: input.i64()?,
-            }),
-            COMPACTED_TAG => Ok(Self::Compacted {
-                partition: PartitionId::from_bytes(input.array()?),
-                until: input.i64()?,
-            }),
-            PRODUCERS_EXPIRED_TAG => {
-                let expiration_ms = input.i64()?;
-                let count = input.count(PartitionId::BYTES)?;
-                let partitions = (0..count).map(|_| Ok(PartitionId::from_bytes(input.array()?)));
-                let partitions = partitions.collect::<Result<_, Corrupt>>()?;
-                Ok(Self::ProducersExpired { partitions, expiration_ms })
-            }
-            MIRROR_SKIPPED_TAG => {
-                Ok(Self::Skipped { partition: PartitionId::from_bytes(input.array()?), to: input.i64()? })
-            }
-            MIRROR_SEALED_TAG => Ok(Self::Sealed(PartitionId::from_bytes(input.array()?))),
-            FORKED_TAG => Fork::decode(input).map(Self::Forked),
-            MOVE_ARRIVING_TAG => Ok(Self::Arriving {
-                partition: PartitionId::from_bytes(input.array()?),
-                number: input.u64()?,
-                stored_id: PartitionId::from_bytes(input.array()?),
-                start: input.i64()?,
-            }),
-            MOVE_PHASE_SET_TAG => Ok(Self::PhaseSet {
-                partition: PartitionId::from_bytes(input.array()?),
-                phase: snapshot::phase_from_tag(input.u8()?)?,
-                number: input.u64()?,
-            }),
-            MOVE_SERVED_TAG => Ok(Self::Served {
-                partition: PartitionId::from_bytes(input.array()?),
-                state: Arc::new(snapshot::decode(input.bytes()?)?),
-            }),
-            MOVE_FORGOTTEN_TAG => Ok(Self::Forgotten(PartitionId::from_bytes(input.array()?))),
-            _ => Err(Corrupt::Unknown("an unknown kind of partition record")),
-        }
+        PartitionFormat::get(input)
     }
 
     fn served(&self) -> Option<Range<usize>> {

@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{Epoch, FormatLevel, ProducerId, record_format_level_use};
+use klamm_machine::{Corrupt, Format as _, PayloadReader, PayloadWriter, codec};
+use klamm_model::{FormatLevel, ProducerId, record_format_level_use};
 
 use crate::{
-    EpochStart, MirrorProgress, MovePhase, Transactions, layers,
+    MirrorProgress,
+    codec::PartitionFormat,
     producer::{BatchMetadata, Producer},
     state::Partition,
 };
@@ -24,21 +25,11 @@ const VERSION_5: u8 = 5;
 /// Since format level 2.
 const VERSION: u8 = 6;
 
-pub(crate) fn phase_tag(phase: MovePhase) -> u8 {
-    match phase {
-        MovePhase::Serving => 0,
-        MovePhase::Arriving => 1,
-        MovePhase::Leaving => 2,
-    }
-}
-
-pub(crate) fn phase_from_tag(tag: u8) -> Result<MovePhase, Corrupt> {
-    match tag {
-        0 => Ok(MovePhase::Serving),
-        1 => Ok(MovePhase::Arriving),
-        2 => Ok(MovePhase::Leaving),
-        _ => Err(Corrupt::Unknown("an unknown phase of a partition")),
-    }
+codec! {
+    in PartitionFormat;
+    // Records and calls contain a partition's snapshot after its length.
+    convert Partition => Bytes { put: encode, get: decode }
+    struct BatchMetadata { base_sequence, last_sequence, base_offset, last_offset, append_time_ms }
 }
 
 pub(crate) fn encode(partition: &Partition) -> Bytes {
@@ -63,25 +54,20 @@ pub(crate) fn encode(partition: &Partition) -> Bytes {
         out.i64(partition.forgotten_below);
     }
     if version >= VERSION_4 {
-        out.u8(phase_tag(partition.phase));
+        PartitionFormat::put(&mut out, &partition.phase);
         out.u64(partition.move_number);
         out.u32(partition.epoch_lead);
-        layers::encode(&mut out, &partition.layers);
+        PartitionFormat::put(&mut out, &partition.layers);
     }
     if version >= VERSION_5 {
         out.i64(partition.compacted);
-        partition.transactions.encode(&mut out);
+        PartitionFormat::put(&mut out, &partition.transactions);
     }
     if version >= VERSION {
         record_format_level_use(FormatLevel::MIRRORS);
-        out.i64(partition.mirrored.end);
-        out.u8(partition.mirrored.is_sealed.into());
+        PartitionFormat::put(&mut out, &partition.mirrored);
     }
-    out.u32(partition.epochs.len() as u32);
-    for epoch in &partition.epochs {
-        out.u32(epoch.epoch.0);
-        out.i64(epoch.start_offset);
-    }
+    PartitionFormat::put(&mut out, &partition.epochs);
     out.u32(partition.producers.len() as u32);
     for producer in partition.producers.values() {
         out.i64(producer.id);
@@ -94,14 +80,7 @@ pub(crate) fn encode(partition: &Partition) -> Bytes {
             out.u64(producer.last_ended_transaction);
             out.i32(producer.coordinator_epoch);
         }
-        out.u32(producer.window.len() as u32);
-        for metadata in &producer.window {
-            out.i32(metadata.base_sequence);
-            out.i32(metadata.last_sequence);
-            out.i64(metadata.base_offset);
-            out.i64(metadata.last_offset);
-            out.i64(metadata.append_time_ms);
-        }
+        PartitionFormat::put_list(&mut out, producer.window.iter());
     }
     Bytes::from(out.finish().concat())
 }
@@ -120,26 +99,23 @@ pub(crate) fn decode(bytes: Bytes) -> Result<Partition, Corrupt> {
         partition.forgotten_below = input.i64()?;
     }
     if version >= VERSION_4 {
-        partition.phase = phase_from_tag(input.u8()?)?;
+        partition.phase = PartitionFormat::get(&mut input)?;
         partition.move_number = input.u64()?;
         partition.epoch_lead = input.u32()?;
-        partition.layers = layers::decode(&mut input)?;
+        partition.layers = PartitionFormat::get(&mut input)?;
     }
     if version >= VERSION_5 {
         partition.compacted = input.i64()?;
-        partition.transactions = Transactions::decode(&mut input)?;
+        partition.transactions = PartitionFormat::get(&mut input)?;
     }
     if version >= VERSION {
-        partition.mirrored = MirrorProgress { end: input.i64()?, is_sealed: input.u8()? == 1 };
+        partition.mirrored = PartitionFormat::get(&mut input)?;
     }
-    for _ in 0..input.count(12)? {
-        partition.epochs.push(EpochStart { epoch: Epoch(input.u32()?), start_offset: input.i64()? });
-    }
+    partition.epochs = PartitionFormat::get(&mut input)?;
     let mut producers = BTreeMap::new();
     for _ in 0..input.count(24)? {
-        let (id, epoch) = (input.i64()?, input.i32()?);
-        let mut producer =
-            Producer::new(id, i16::try_from(epoch).map_err(|_| Corrupt::Malformed("a producer's epoch"))?);
+        let (id, epoch) = PartitionFormat::get(&mut input)?;
+        let mut producer = Producer::new(id, epoch);
         producer.last_time_ms = input.i64()?;
         if version >= VERSION_3 {
             producer.foreign = match input.u8()? {
@@ -151,15 +127,7 @@ pub(crate) fn decode(bytes: Bytes) -> Result<Partition, Corrupt> {
             producer.last_ended_transaction = input.u64()?;
             producer.coordinator_epoch = input.i32()?;
         }
-        for _ in 0..input.count(32)? {
-            producer.window.push_back(BatchMetadata {
-                base_sequence: input.i32()?,
-                last_sequence: input.i32()?,
-                base_offset: input.i64()?,
-                last_offset: input.i64()?,
-                append_time_ms: input.i64()?,
-            });
-        }
+        producer.window = PartitionFormat::get_list(&mut input)?;
         producers.insert(id, producer);
     }
     partition.producers = producers;

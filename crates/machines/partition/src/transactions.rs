@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 
 use imbl::Vector;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter};
 use klamm_model::{Bug, Offset, ProducerEpoch, ProducerId, planted};
+
+use crate::codec::PartitionFormat;
 
 use crate::StoredBatch;
 
@@ -30,7 +32,7 @@ pub struct AbortedTransaction {
     /// The offset of the abort marker.
     pub last_offset: Offset,
     /// The last stable offset just after the abort. Transactions that are aborted later start at or after it.
-    stable_offset: Offset,
+    pub(crate) stable_offset: Offset,
 }
 
 impl AbortedTransaction {
@@ -155,42 +157,17 @@ impl Transactions {
         let aborted = self.aborted.iter().take_while(|aborted| aborted.last_offset < end);
         Self { open: BTreeMap::new(), aborted: aborted.copied().collect() }
     }
+}
 
-    pub(crate) fn encode(&self, out: &mut PayloadWriter) {
+impl Codec<PartitionFormat> for Transactions {
+    fn put(&self, out: &mut PayloadWriter) {
         let open = if planted(Bug::ForgetOpen) { &BTreeMap::new() } else { &self.open };
-        out.u32(open.len() as u32);
-        for (producer, open) in open {
-            out.i64(*producer);
-            out.i32(open.epoch.into());
-            out.u64(open.number);
-            out.i64(open.first_offset);
-        }
+        PartitionFormat::put(out, open);
         let aborted = if planted(Bug::ForgetAborted) { &Vector::new() } else { &self.aborted };
-        out.u32(aborted.len() as u32);
-        for aborted in aborted {
-            out.i64(aborted.producer);
-            out.i64(aborted.first_offset);
-            out.i64(aborted.last_offset);
-            out.i64(aborted.stable_offset);
-        }
+        PartitionFormat::put_list(out, aborted.iter());
     }
 
-    pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let mut transactions = Self::default();
-        for _ in 0..input.count(28)? {
-            let (producer, epoch) = (input.i64()?, input.i32()?);
-            let epoch = epoch.try_into().map_err(|_| Corrupt::Malformed("a producer's epoch"))?;
-            let open = OpenTransaction { epoch, number: input.u64()?, first_offset: input.i64()? };
-            transactions.open.insert(producer, open);
-        }
-        for _ in 0..input.count(32)? {
-            transactions.aborted.push_back(AbortedTransaction {
-                producer: input.i64()?,
-                first_offset: input.i64()?,
-                last_offset: input.i64()?,
-                stable_offset: input.i64()?,
-            });
-        }
-        Ok(transactions)
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        Ok(Self { open: PartitionFormat::get(input)?, aborted: PartitionFormat::get_list(input)? })
     }
 }

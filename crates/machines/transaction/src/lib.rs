@@ -22,6 +22,6 @@ mod tests;
 
 pub use command::{Command, Reply, Request, TransactionError};
 pub use end_refusal::EndRefusal;
-pub use record::{RECORD_TAG_MIN, TransactionRecord};
+pub use record::{RECORD_TAG_MIN, TransactionFormat, TransactionRecord};
 pub use snapshot::SNAPSHOT_KEY_PREFIX;
 pub use state::{Participants, Producer, Stage, Transaction, TransactionalId, Transactions};

@@ -7,7 +7,7 @@ use klamm_model::{PartitionId, ProducerEpoch, ProducerId};
 
 /// A transactional id (`transactional.id`), which identifies a producer across restarts. It is cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct TransactionalId(Arc<str>);
+pub struct TransactionalId(pub(crate) Arc<str>);
 
 impl TransactionalId {
     /// Returns the id as a string.

@@ -7,11 +7,11 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, PayloadReader};
+use klamm_machine::{Corrupt, Format as _, PayloadReader};
 
 use crate::{
     change::Edit,
-    codec::{BinaryCodec, to_bytes},
+    codec::RegistryFormat,
     content::CONTENT_BYTES_MAX,
     guids::GuidConflict,
     names::{InvalidName, check_scope, check_subject, qualify, split},
@@ -66,16 +66,20 @@ impl Registry {
             Some(piece) if piece.len() + edits.len() <= BACKUP_PIECE_BYTES_MAX => piece.extend(edits),
             _ => pieces.push(edits),
         };
-        self.id_edits().rev().chain(self.guid_edits()).for_each(|edit| add(to_bytes(&edit)));
+        self.id_edits().rev().chain(self.guid_edits()).for_each(|edit| add(RegistryFormat::to_bytes(&edit)));
         let (mut visited, mut contents) = (BTreeSet::new(), BTreeSet::new());
         for ((subject, _), version) in &self.0.versions {
             let mut stack = vec![(subject.to_string(), version, false)];
             while let Some((subject, version, references_visited)) = stack.pop() {
                 if references_visited {
                     let is_new = contents.insert(version.content.guid());
-                    let content = is_new.then(|| to_bytes(&Edit::Content(version.content.clone())));
-                    add([content.unwrap_or_default(), to_bytes(&Edit::from_version(&subject, version))]
-                        .concat());
+                    let content =
+                        is_new.then(|| RegistryFormat::to_bytes(&Edit::Content(version.content.clone())));
+                    add([
+                        content.unwrap_or_default(),
+                        RegistryFormat::to_bytes(&Edit::from_version(&subject, version)),
+                    ]
+                    .concat());
                 } else if visited.insert((subject.clone(), version.number)) {
                     stack.push((subject.clone(), version, true));
                     for reference in &version.content.references {
@@ -87,7 +91,9 @@ impl Registry {
                 }
             }
         }
-        self.settings_edits().chain(self.strictness_edits()).for_each(|edit| add(to_bytes(&edit)));
+        self.settings_edits()
+            .chain(self.strictness_edits())
+            .for_each(|edit| add(RegistryFormat::to_bytes(&edit)));
         pieces.into_iter().map(Bytes::from).collect()
     }
 
@@ -98,7 +104,7 @@ impl Registry {
         }
         let (mut input, mut restored, mut edits) = (PayloadReader::new(piece), self.clone(), Vec::new());
         while input.remaining() > 0 {
-            let edit = Edit::get(&mut input)?;
+            let edit: Edit = RegistryFormat::get(&mut input)?;
             if restored.is_new_edit(&edit)? {
                 Arc::make_mut(&mut restored.0).apply(&edit)?;
                 edits.push(edit);

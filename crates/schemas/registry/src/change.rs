@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, codec};
 use klamm_model::{FormatLevel, record_format_level_use};
 
 use crate::{
-    codec::{BinaryCodec, coded_enum},
+    codec::RegistryFormat,
     content::{Content, Guid, Version},
     settings::Settings,
 };
@@ -31,16 +31,18 @@ pub(crate) enum Edit {
     Strictness { scope: String, is_strict: Option<bool> },
 }
 
-coded_enum!(
-    Edit, "an unknown kind of change of the schema registry",
-    1 => Content(content),
-    2 => Id { context, id, guid },
-    3 => Version { subject, number, id, deleted, created_ms },
-    4 => Settings { scope, settings },
-    5 => Delete { subject, numbers, permanent },
-    6 => ImportedGuid { context, id, guid },
-    7 => Strictness { scope, is_strict },
-);
+codec! {
+    in RegistryFormat;
+    enum Edit {
+        1 => Content(content),
+        2 => Id { context, id, guid },
+        3 => Version { subject, number, id, deleted, created_ms },
+        4 => Settings { scope, settings },
+        5 => Delete { subject, numbers, permanent },
+        6 => ImportedGuid { context, id, guid },
+        7 => Strictness { scope, is_strict },
+    } else Corrupt::Unknown("an unknown kind of change of the schema registry");
+}
 
 impl Edit {
     /// Returns the edit that adds `version` to `subject`.
@@ -60,18 +62,15 @@ impl Change {
         let sets_strictness = self.0.iter().any(|edit| matches!(edit, Edit::Strictness { .. }));
         if sets_strictness { FormatLevel::SCHEMA_STRICTNESS } else { FormatLevel::SCHEMA_REGISTRY }
     }
+}
 
-    /// Writes the change in its persisted format.
-    pub fn encode(&self, out: &mut PayloadWriter) {
+impl Codec<RegistryFormat> for Change {
+    fn put(&self, out: &mut PayloadWriter) {
         record_format_level_use(self.format_level());
-        self.0.put(out);
+        RegistryFormat::put(out, &self.0);
     }
 
-    /// Reads a change that [`Self::encode`] wrote.
-    ///
-    /// # Errors
-    /// If the bytes are not a valid change.
-    pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        BinaryCodec::get(input).map(Self)
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        RegistryFormat::get(input).map(Self)
     }
 }

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, codec};
 
 use crate::{
-    codec::{BinaryCodec, coded_enum, coded_struct},
+    codec::RegistryFormat,
     content::{Content, Guid},
     settings::{Level, Mode},
 };
@@ -53,15 +53,17 @@ pub enum Command {
     },
 }
 
-coded_enum!(
-    Command, "an unknown command of the schema registry",
-    1 => Restore(piece),
-    2 => Register(registration),
-    3 => Delete(deletion),
-    4 => Configure { scope, level, normalize, lenient },
-    5 => SetMode { scope, mode, force },
-    6 => SetStrictness { scope, is_strict },
-);
+codec! {
+    in RegistryFormat;
+    enum Command {
+        1 => Restore(piece),
+        2 => Register(registration),
+        3 => Delete(deletion),
+        4 => Configure { scope, level, normalize, lenient },
+        5 => SetMode { scope, mode, force },
+        6 => SetStrictness { scope, is_strict },
+    } else Corrupt::Unknown("an unknown command of the schema registry");
+}
 
 /// A request to register a schema under a subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,7 +84,7 @@ pub struct Registration {
     pub preconditions: Preconditions,
 }
 
-coded_struct!(Registration { subject, content, id, guid, version, now_ms, preconditions });
+codec! { in RegistryFormat; struct Registration { subject, content, id, guid, version, now_ms, preconditions } }
 
 /// The version number that a registration requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,7 +97,14 @@ pub enum RequestedVersion {
     Number(i32),
 }
 
-coded_enum!(RequestedVersion, "an unknown choice of a version", 0 => Any, 1 => Latest, 2 => Number(number));
+codec! {
+    in RegistryFormat;
+    enum RequestedVersion {
+        0 => Any,
+        1 => Latest,
+        2 => Number(number),
+    } else Corrupt::Unknown("an unknown choice of a version");
+}
 
 /// The state against which a broker validated a registration. If it has changed by the time the command is decided, the outcome is `Stale`.
 /// The preconditions concern only the registration's own subject.
@@ -113,7 +122,7 @@ pub struct Preconditions {
     pub inherits_rule_set: bool,
 }
 
-coded_struct!(Preconditions { level, lenient, checked, inherits_metadata, inherits_rule_set });
+codec! { in RegistryFormat; struct Preconditions { level, lenient, checked, inherits_metadata, inherits_rule_set } }
 
 /// A request to delete versions of a subject. A version is skipped if it is already deleted, or if its number now belongs to another id.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,7 +135,7 @@ pub struct Deletion {
     pub permanent: bool,
 }
 
-coded_struct!(Deletion { subject, versions, permanent });
+codec! { in RegistryFormat; struct Deletion { subject, versions, permanent } }
 
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,10 +157,16 @@ pub enum Outcome {
     Refused(Refusal),
 }
 
-coded_enum!(
-    Outcome, "an unknown outcome of the schema registry",
-    1 => Done, 2 => NotRestored(reason), 3 => Registered { id, version }, 4 => Stale, 5 => Refused(refusal),
-);
+codec! {
+    in RegistryFormat;
+    enum Outcome {
+        1 => Done,
+        2 => NotRestored(reason),
+        3 => Registered { id, version },
+        4 => Stale,
+        5 => Refused(refusal),
+    } else Corrupt::Unknown("an unknown outcome of the schema registry");
+}
 
 /// The reason why the current state does not allow a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -174,11 +189,19 @@ pub enum Refusal {
     Invalid(String),
 }
 
-coded_enum!(
-    Refusal, "an unknown refusal of the schema registry",
-    1 => Mode(mode), 2 => IdTaken(id), 3 => VersionTaken(number), 4 => NotNext(number), 5 => Exhausted,
-    6 => Referenced(number), 7 => NotEmpty, 8 => Invalid(reason),
-);
+codec! {
+    in RegistryFormat;
+    enum Refusal {
+        1 => Mode(mode),
+        2 => IdTaken(id),
+        3 => VersionTaken(number),
+        4 => NotNext(number),
+        5 => Exhausted,
+        6 => Referenced(number),
+        7 => NotEmpty,
+        8 => Invalid(reason),
+    } else Corrupt::Unknown("an unknown refusal of the schema registry");
+}
 
 impl Command {
     /// Returns an upper bound on the encoded size of the command's change, or `None` for a deletion, which frees space.
@@ -195,33 +218,5 @@ impl Command {
             | Self::SetStrictness { scope, .. } => scope.len(),
         };
         Some(bytes as u64 + 128)
-    }
-
-    /// Encodes the command for a call between brokers.
-    pub fn encode(&self, out: &mut PayloadWriter) {
-        self.put(out);
-    }
-
-    /// Reads a command that [`Self::encode`] wrote.
-    ///
-    /// # Errors
-    /// If the bytes are not a valid command.
-    pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Self::get(input)
-    }
-}
-
-impl Outcome {
-    /// Encodes the outcome for a call between brokers.
-    pub fn encode(&self, out: &mut PayloadWriter) {
-        self.put(out);
-    }
-
-    /// Reads an outcome that [`Self::encode`] wrote.
-    ///
-    /// # Errors
-    /// If the bytes are not a valid outcome.
-    pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Self::get(input)
     }
 }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::codec::{coded_enum, coded_struct};
+use klamm_machine::{Corrupt, codec};
+
+use crate::codec::RegistryFormat;
 
 /// The limit on [`Content::bytes`]. It ensures that any schema fits into one piece of a backup.
 pub const CONTENT_BYTES_MAX: usize = 3 << 19;
@@ -21,7 +23,14 @@ pub enum Format {
     Json,
 }
 
-coded_enum!(Format, "an unknown format of schemas", 0 => Avro, 1 => Protobuf, 2 => Json);
+codec! {
+    in RegistryFormat;
+    enum Format {
+        0 => Avro,
+        1 => Protobuf,
+        2 => Json,
+    } else Corrupt::Unknown("an unknown format of schemas");
+}
 
 /// A reference from a schema to a version of a subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +45,7 @@ pub struct Reference {
     pub guid: Guid,
 }
 
-coded_struct!(Reference { name, subject, version, guid });
+codec! { in RegistryFormat; struct Reference { name, subject, version, guid } }
 
 /// A schema's text together with everything else that determines its identity: format, references, metadata and rule set.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +65,7 @@ pub struct Content {
     pub rule_set: Option<String>,
 }
 
-coded_struct!(Content { fingerprint, format, text, references, metadata, rule_set });
+codec! { in RegistryFormat; struct Content { fingerprint, format, text, references, metadata, rule_set } }
 
 impl Content {
     /// Returns the content's own GUID, which is the first half of its fingerprint.

@@ -20,9 +20,10 @@ mod snapshot;
 mod state;
 
 pub use change::Change;
+pub use codec::RegistryFormat;
 pub use command::{Command, Deletion, Outcome, Preconditions, Refusal, Registration, RequestedVersion};
 pub use content::{CONTENT_BYTES_MAX, Content, Format, Guid, Reference, Version};
 pub use guids::GuidConflict;
-pub use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+pub use klamm_machine::Corrupt;
 pub use settings::{Level, Mode, Settings};
 pub use state::{Counts, Registry, SchemaUse};

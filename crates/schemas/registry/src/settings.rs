@@ -1,6 +1,8 @@
 //! Compatibility levels and modes.
 
-use crate::codec::{coded_enum, coded_struct};
+use klamm_machine::{Corrupt, codec};
+
+use crate::codec::RegistryFormat;
 
 /// The compatibility level, which selects the earlier versions that a new schema is checked against, and the direction of the check.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -22,10 +24,18 @@ pub enum Level {
     FullTransitive,
 }
 
-coded_enum!(
-    Level, "an unknown compatibility level",
-    0 => None, 1 => Backward, 2 => BackwardTransitive, 3 => Forward, 4 => ForwardTransitive, 5 => Full, 6 => FullTransitive,
-);
+codec! {
+    in RegistryFormat;
+    enum Level {
+        0 => None,
+        1 => Backward,
+        2 => BackwardTransitive,
+        3 => Forward,
+        4 => ForwardTransitive,
+        5 => Full,
+        6 => FullTransitive,
+    } else Corrupt::Unknown("an unknown compatibility level");
+}
 
 impl Level {
     /// All levels.
@@ -82,7 +92,15 @@ pub enum Mode {
     Import,
 }
 
-coded_enum!(Mode, "an unknown mode of the schema registry", 0 => ReadWrite, 1 => ReadOnly, 2 => ReadOnlyOverride, 3 => Import);
+codec! {
+    in RegistryFormat;
+    enum Mode {
+        0 => ReadWrite,
+        1 => ReadOnly,
+        2 => ReadOnlyOverride,
+        3 => Import,
+    } else Corrupt::Unknown("an unknown mode of the schema registry");
+}
 
 impl Mode {
     /// All modes.
@@ -117,4 +135,4 @@ pub struct Settings {
     pub lenient: Option<bool>,
 }
 
-coded_struct!(Settings { level, normalize, mode, lenient });
+codec! { in RegistryFormat; struct Settings { level, normalize, mode, lenient } }

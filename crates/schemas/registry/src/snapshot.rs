@@ -4,14 +4,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, SnapshotPair};
+use klamm_machine::{Corrupt, Format as _, SnapshotPair};
 use klamm_model::{FormatLevel, record_format_level_use};
 
-use crate::{
-    change::Edit,
-    codec::{from_bytes, to_bytes},
-    state::Registry,
-};
+use crate::{change::Edit, codec::RegistryFormat, state::Registry};
 
 const REVISION_KEY: &[u8] = &[0];
 
@@ -30,8 +26,9 @@ impl Registry {
             self.0.versions.iter().map(|((subject, _), version)| Edit::from_version(subject, version));
         let edits = contents.chain(self.id_edits()).chain(versions).chain(self.settings_edits());
         let edits = edits.chain(self.guid_edits()).chain(self.strictness_edits());
-        let pairs = edits.filter_map(|edit| Some((key(&edit)?.into(), to_bytes(&edit).into())));
-        let revision = (Bytes::from_static(REVISION_KEY), to_bytes(&self.revision()).into());
+        let pairs =
+            edits.filter_map(|edit| Some((key(&edit)?.into(), RegistryFormat::to_bytes(&edit).into())));
+        let revision = (Bytes::from_static(REVISION_KEY), RegistryFormat::to_bytes(&self.revision()).into());
         std::iter::once(revision).chain(pairs).collect()
     }
 
@@ -42,10 +39,10 @@ impl Registry {
     pub fn restore(&mut self, key: Bytes, value: Bytes) -> Result<(), Corrupt> {
         let state = Arc::make_mut(&mut self.0);
         if key == REVISION_KEY {
-            state.revision = from_bytes(value)?;
+            state.revision = RegistryFormat::from_bytes(value)?;
             return Ok(());
         }
-        let edit = from_bytes(value)?;
+        let edit = RegistryFormat::from_bytes(value)?;
         if self::key(&edit).is_none_or(|expected| expected != key) {
             return Err(Corrupt::Unknown("an unknown key of the schema registry"));
         }

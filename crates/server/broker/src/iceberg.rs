@@ -22,9 +22,9 @@ use crate::{
 };
 
 /// The key and version of the private API for Iceberg tables. `klamm-iceberg-api` defines its messages.
-pub const API: (i16, i16) = (0x4b54, 0);
+pub const API: (i16, i16) = klamm_protocol::PrivateApiKey::Iceberg.with_version();
 /// ApiVersions lists the API only for clients with this id.
-pub const CLIENT_ID: &str = "klamm-iceberg";
+pub const CLIENT_ID: &str = klamm_protocol::PrivateApiKey::Iceberg.client_name();
 /// The client id with which the broker reads the exported topics. Quotas do not apply to it.
 pub const EXPORT_CLIENT_ID: &str = "iceberg";
 

@@ -16,9 +16,9 @@ use crate::{
 };
 
 /// The API key, which is the bytes `KO`, and its only version.
-pub const API: (i16, i16) = (0x4b4f, 0);
+pub const API: (i16, i16) = klamm_protocol::PrivateApiKey::Operations.with_version();
 /// ApiVersions lists this API only for clients with this client id.
-pub const CLIENT_ID: &str = "klamm-operations";
+pub const CLIENT_ID: &str = klamm_protocol::PrivateApiKey::Operations.client_name();
 
 pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
     key_and_version: API,

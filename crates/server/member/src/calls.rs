@@ -7,11 +7,11 @@
 use std::time::Duration;
 
 use klamm_broker::CALL_KIND_MIN;
-use klamm_cluster::{IdTaken, Registration};
+use klamm_cluster::{ClusterFormat, IdTaken, Registration};
 use klamm_env::ClockAgreement;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_machine::{Codec, Corrupt, Format, PayloadReader, PayloadWriter, codec};
 use klamm_model::{BrokerId, Epoch, FormatLevel, Replica, ShardId, Slot, record_format_level_use};
-use klamm_peer::{Raw, Repeated, WireEncoding};
+use klamm_peer::{Raw, Repeated};
 use prost::Message;
 
 use crate::standing::report::Reports;
@@ -19,9 +19,14 @@ use crate::standing::report::Reports;
 // The broker crate serves the higher numbers on the same port.
 const _: () = assert!(Kind::is_within(0, CALL_KIND_MIN - 1));
 
+/// The format of the calls' messages.
+pub(crate) enum CallFormat {}
+
+impl Format for CallFormat {}
+
 klamm_peer::calls! {
     /// The calls of the member crate.
-    pub(crate) enum Kind {
+    pub(crate) enum Kind in CallFormat {
         /// To the controller: the caller is alive. The controller responds when the metadata changes, or within
         /// [`PERIOD`](crate::timing::PERIOD).
         SendHeartbeat = 1: Heartbeat => HeartbeatResponse,
@@ -48,31 +53,52 @@ klamm_peer::calls! {
     }
 }
 
-impl WireEncoding<Kind> for Reports {
-    fn write_to(&self, out: &mut PayloadWriter) {
+codec! {
+    in CallFormat;
+    struct Heartbeat { incarnation, next, silence, store_wait, fields as Extension }
+    struct HeartbeatResponse { status, time }
+    enum HeartbeatStatus {
+        0 => State(slot),
+        #[level(FormatLevel::CALL_FIELDS)]
+        2 => Unconfirmed(slot),
+        1 | 3.. => Unknown,
+    };
+    struct ServedShard { shard, epoch, handovers }
+    convert Duration => u64 { put: |time| time.as_millis() as u64, get: |millis| Ok(Self::from_millis(millis)) }
+}
+
+impl Codec<CallFormat> for Reports {
+    const BYTES_MIN: usize = 0;
+
+    fn put(&self, out: &mut PayloadWriter) {
         out.raw(&self.encode_to_vec());
     }
 
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        read_extension_fields(input).map(Option::unwrap_or_default)
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        Codec::<Extension>::get(input).map(Option::unwrap_or_default)
     }
 }
 
-/// Appends the optional Protocol Buffers fields to a call.
-fn write_extension_fields(out: &mut PayloadWriter, fields: Option<&impl Message>) {
-    if let Some(fields) = fields {
-        record_format_level_use(FormatLevel::CALL_FIELDS);
-        out.raw(&fields.encode_to_vec());
-    }
-}
+/// The adapter of the Protocol Buffers fields at the end of a call. They are None if the sender wrote none.
+enum Extension {}
 
-/// Reads the Protocol Buffers fields at the end of a call. Returns `None` if the sender wrote none.
-fn read_extension_fields<M: Message + Default>(input: &mut PayloadReader) -> Result<Option<M>, Corrupt> {
-    let rest = input.take(input.remaining())?;
-    if rest.is_empty() {
-        return Ok(None);
+impl<M: Message + Default> Codec<Extension> for Option<M> {
+    const BYTES_MIN: usize = 0;
+
+    fn put(&self, out: &mut PayloadWriter) {
+        if let Some(fields) = self {
+            record_format_level_use(FormatLevel::CALL_FIELDS);
+            out.raw(&fields.encode_to_vec());
+        }
     }
-    M::decode(rest).map(Some).map_err(|_| Corrupt::Malformed("fields that are not Protocol Buffers"))
+
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        let rest = input.take(input.remaining())?;
+        if rest.is_empty() {
+            return Ok(None);
+        }
+        M::decode(rest).map(Some).map_err(|_| Corrupt::Malformed("fields that are not Protocol Buffers"))
+    }
 }
 
 /// The fields that were added to [`Heartbeat`] after format level 1.
@@ -128,23 +154,6 @@ pub(crate) struct Heartbeat {
     pub(crate) fields: Option<HeartbeatExtensions>,
 }
 
-impl WireEncoding<Kind> for Heartbeat {
-    fn write_to(&self, out: &mut PayloadWriter) {
-        out.raw(&self.incarnation);
-        out.u64(self.next.0);
-        out.u64(self.silence.as_millis() as u64);
-        out.u64(self.store_wait.as_millis() as u64);
-        write_extension_fields(out, self.fields.as_ref());
-    }
-
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let (incarnation, next) = (input.array()?, Slot(input.u64()?));
-        let mut millis = || input.u64().map(Duration::from_millis);
-        let (silence, store_wait) = (millis()?, millis()?);
-        Ok(Self { incarnation, next, silence, store_wait, fields: read_extension_fields(input)? })
-    }
-}
-
 /// The controller's verdict on a heartbeat.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum HeartbeatStatus {
@@ -164,21 +173,11 @@ pub(crate) struct HeartbeatResponse {
     pub(crate) time: ClockAgreement,
 }
 
-impl WireEncoding<Kind> for HeartbeatResponse {
-    fn write_to(&self, out: &mut PayloadWriter) {
-        match self.status {
-            HeartbeatStatus::State(slot) => {
-                out.u8(0);
-                out.u64(slot.0);
-            }
-            HeartbeatStatus::Unknown => out.u8(1),
-            HeartbeatStatus::Unconfirmed(slot) => {
-                record_format_level_use(FormatLevel::CALL_FIELDS);
-                out.u8(2);
-                out.u64(slot.0);
-            }
-        }
-        let fields = match self.time {
+impl Codec<CallFormat> for ClockAgreement {
+    const BYTES_MIN: usize = 0;
+
+    fn put(&self, out: &mut PayloadWriter) {
+        let fields = match *self {
             ClockAgreement::Unchecked => None,
             ClockAgreement::Disputed => {
                 Some(HeartbeatResponseExtensions { agreed_ms: None, is_disputed: true })
@@ -187,38 +186,32 @@ impl WireEncoding<Kind> for HeartbeatResponse {
                 Some(HeartbeatResponseExtensions { agreed_ms: Some(wall_ms), is_disputed: false })
             }
         };
-        write_extension_fields(out, fields.as_ref());
+        Codec::<Extension>::put(&fields, out);
     }
 
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let status = match input.u8()? {
-            0 => HeartbeatStatus::State(Slot(input.u64()?)),
-            2 => HeartbeatStatus::Unconfirmed(Slot(input.u64()?)),
-            _ => HeartbeatStatus::Unknown,
-        };
-        let time = match read_extension_fields(input)? {
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        Ok(match Codec::<Extension>::get(input)? {
             Some(HeartbeatResponseExtensions { agreed_ms: Some(wall_ms), .. }) => {
                 ClockAgreement::Agreed(wall_ms)
             }
             Some(HeartbeatResponseExtensions { is_disputed: true, .. }) => ClockAgreement::Disputed,
             _ => ClockAgreement::Unchecked,
-        };
-        Ok(Self { status, time })
+        })
     }
 }
 
-impl WireEncoding<Kind> for Registration {
-    fn write_to(&self, out: &mut PayloadWriter) {
-        out.raw(&self.to_bytes());
+impl Codec<CallFormat> for Registration {
+    fn put(&self, out: &mut PayloadWriter) {
+        ClusterFormat::put(out, self);
     }
 
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Self::from_bytes(input.take(input.remaining())?)
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        ClusterFormat::from_bytes(input.take(input.remaining())?)
     }
 }
 
-impl WireEncoding<Kind> for Result<BrokerId, IdTaken> {
-    fn write_to(&self, out: &mut PayloadWriter) {
+impl Codec<CallFormat> for Result<BrokerId, IdTaken> {
+    fn put(&self, out: &mut PayloadWriter) {
         match self {
             Ok(id) => {
                 out.u8(0);
@@ -231,7 +224,7 @@ impl WireEncoding<Kind> for Result<BrokerId, IdTaken> {
         }
     }
 
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let result = match input.u8()? {
             0 => Ok(input.i32()?),
             _ => Err(IdTaken { peer: input.text()? }),
@@ -249,38 +242,16 @@ pub(crate) struct ServedShard {
     pub(crate) handovers: u32,
 }
 
-impl WireEncoding<Kind> for ServedShard {
-    fn write_to(&self, out: &mut PayloadWriter) {
-        out.u32(self.shard.0);
-        out.u32(self.epoch.0);
-        out.u32(self.handovers);
-    }
-
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok(Self { shard: ShardId(input.u32()?), epoch: Epoch(input.u32()?), handovers: input.u32()? })
-    }
-}
-
-impl WireEncoding<Kind> for Vec<Replica> {
-    fn write_to(&self, out: &mut PayloadWriter) {
-        klamm_cluster::encode_replicas(out, self);
-    }
-
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        klamm_cluster::decode_replicas(input)
-    }
-}
-
 /// The response to `CheckStores`: whether the broker's stores respond to it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct CheckStoresResponse(pub(crate) bool);
 
-impl WireEncoding<Kind> for CheckStoresResponse {
-    fn write_to(&self, out: &mut PayloadWriter) {
+impl Codec<CallFormat> for CheckStoresResponse {
+    fn put(&self, out: &mut PayloadWriter) {
         out.u8(self.0.into());
     }
 
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let respond = input.u8()? == 1;
         input.finish().map(|()| Self(respond))
     }
@@ -292,19 +263,13 @@ mod tests {
 
     use super::*;
 
-    fn encode(value: &impl WireEncoding<Kind>) -> Vec<u8> {
-        let mut out = PayloadWriter::default();
-        value.write_to(&mut out);
-        out.finish().concat()
-    }
-
-    fn decode<T: WireEncoding<Kind>>(body: &[u8]) -> Result<T, Corrupt> {
-        T::read_from(&mut PayloadReader::new(body.to_vec().into()))
+    fn decode<T: Codec<CallFormat>>(body: &[u8]) -> Result<T, Corrupt> {
+        T::get(&mut PayloadReader::new(body.to_vec().into()))
     }
 
     /// Checks that the value survives a round trip, and that a shorter or longer body is rejected.
-    fn check<T: WireEncoding<Kind> + Debug + PartialEq>(value: T) {
-        let written = encode(&value);
+    fn check<T: Codec<CallFormat> + Debug + PartialEq>(value: T) {
+        let written = CallFormat::to_bytes(&value);
         assert_eq!(decode::<T>(&written), Ok(value));
         assert!(decode::<T>(&written[..written.len() - 1]).is_err(), "cut short");
         assert!(decode::<T>(&[&written[..], &[0]].concat()).is_err(), "one byte too many");
@@ -323,7 +288,8 @@ mod tests {
 
     #[test]
     fn fields_extend_the_first_layout_and_unknown_ones_are_skipped() {
-        let (first, second) = (encode(&heartbeat(None)), encode(&heartbeat(Some(5))));
+        let (first, second) =
+            (CallFormat::to_bytes(&heartbeat(None)), CallFormat::to_bytes(&heartbeat(Some(5))));
         assert_eq!(first.len(), 40, "what commit d0f5763 reads");
         assert_eq!(second[..40], first[..]);
         let field_15 = [15 << 3, 1];
@@ -339,11 +305,11 @@ mod tests {
         for time in [ClockAgreement::Unchecked, ClockAgreement::Disputed, ClockAgreement::Agreed(1 << 40)] {
             check(HeartbeatResponse { status: HeartbeatStatus::State(Slot(3)), time });
             let unknown = HeartbeatResponse { status: HeartbeatStatus::Unknown, time };
-            assert_eq!(decode::<HeartbeatResponse>(&encode(&unknown)), Ok(unknown));
+            assert_eq!(decode::<HeartbeatResponse>(&CallFormat::to_bytes(&unknown)), Ok(unknown));
         }
         let plain =
             HeartbeatResponse { status: HeartbeatStatus::State(Slot(3)), time: ClockAgreement::Unchecked };
-        assert_eq!(encode(&plain).len(), 9, "what earlier releases read");
+        assert_eq!(CallFormat::to_bytes(&plain).len(), 9, "what earlier releases read");
         check::<Result<BrokerId, IdTaken>>(Ok(4));
         check::<Result<BrokerId, IdTaken>>(Err(IdTaken { peer: "a:1".to_owned() }));
         check(Repeated(vec![ServedShard { shard: ShardId(1), epoch: Epoch(2), handovers: 3 }; 2]));

@@ -9,12 +9,12 @@ use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use klamm_env::Env;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, Format as _, PayloadReader, codec};
 use klamm_model::BrokerId;
 
 use crate::{
-    placement::{NO_BROKER_ID, NodeInfo, Nodes, decode_nodes, encode_nodes},
-    wire::to_bytes,
+    codec::RaftFormat,
+    placement::{NO_BROKER_ID, NodeInfo, Nodes},
 };
 
 pub(crate) const IDENTITY_FILE: &str = "identity";
@@ -108,27 +108,14 @@ impl Cluster {
     pub(crate) fn supersedes_cluster_of(&self, disk: u64) -> bool {
         self.founders.get(&disk).is_some_and(|info| info.is_leaving)
     }
-
-    fn encode(&self, out: &mut PayloadWriter) {
-        out.raw(&self.id);
-        out.u64(self.version);
-        encode_nodes(out, &self.founders);
-        encode_nodes(out, &self.nodes);
-    }
-
-    fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let (id, version) = (input.array()?, input.u64()?);
-        Ok(Self { id, version, founders: decode_nodes(input)?, nodes: decode_nodes(input)? })
-    }
 }
 
-fn encode_option(out: &mut PayloadWriter, cluster: Option<&Cluster>) {
-    out.u8(cluster.is_some().into());
-    cluster.iter().for_each(|cluster| cluster.encode(out));
-}
-
-fn decode_option(input: &mut PayloadReader) -> Result<Option<Cluster>, Corrupt> {
-    Ok(if input.u8()? == 0 { None } else { Some(Cluster::decode(input)?) })
+codec! {
+    in RaftFormat;
+    struct Cluster { id, version, founders, nodes }
+    struct DiskIdentity { disk, cluster, peer_durable_slots }
+    struct Introduction { disk, info, durable, known_addresses }
+    struct PeerStatus { introduction, cluster, refusal }
 }
 
 impl DiskIdentity {
@@ -163,16 +150,7 @@ impl DiskIdentity {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        to_bytes(|out| {
-            out.u8(IDENTITY_VERSION);
-            out.u64(self.disk);
-            encode_option(out, self.cluster.as_ref());
-            out.u32(self.peer_durable_slots.len() as u32);
-            for (disk, durable) in &self.peer_durable_slots {
-                out.u64(*disk);
-                out.u64(*durable);
-            }
-        })
+        [&[IDENTITY_VERSION], &RaftFormat::to_bytes(self)[..]].concat().into()
     }
 
     fn decode(written: Bytes) -> Result<Self, Corrupt> {
@@ -182,28 +160,12 @@ impl DiskIdentity {
             0..IDENTITY_VERSION => return Err(Corrupt::Malformed("an identity of an earlier release")),
             _ => return Err(Corrupt::Unknown("an identity of an unknown version")),
         }
-        let (disk, cluster) = (input.u64()?, decode_option(input)?);
-        let peer_durable_slots = (0..input.count(16)?).map(|_| Ok((input.u64()?, input.u64()?)));
-        let peer_durable_slots = peer_durable_slots.collect::<Result<_, _>>()?;
-        input.finish().map(|()| Self { disk, cluster, peer_durable_slots })
+        let identity = RaftFormat::get(input)?;
+        input.finish().map(|()| identity)
     }
 }
 
 impl Introduction {
-    pub(crate) fn encode(&self, out: &mut PayloadWriter) {
-        out.u64(self.disk);
-        self.info.encode(out);
-        out.u64(self.durable);
-        out.u32(self.known_addresses.len() as u32);
-        self.known_addresses.iter().for_each(|address| out.bytes(address.as_bytes()));
-    }
-
-    pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let (disk, info, durable) = (input.u64()?, NodeInfo::decode(input)?, input.u64()?);
-        let known_addresses = (0..input.count(4)?).map(|_| input.text()).collect::<Result<_, _>>()?;
-        Ok(Self { disk, info, durable, known_addresses })
-    }
-
     /// Returns the key that orders the candidates for founding. The broker with the lowest key founds the cluster.
     fn rank(&self) -> (bool, BrokerId, u64) {
         (self.info.broker == NO_BROKER_ID, self.info.broker, self.disk)
@@ -213,20 +175,6 @@ impl Introduction {
 impl PeerStatus {
     pub(crate) fn cluster_id(&self) -> Option<[u8; 16]> {
         self.cluster.as_ref().map(|cluster| cluster.id)
-    }
-
-    pub(crate) fn encode(&self, out: &mut PayloadWriter) {
-        self.introduction.encode(out);
-        encode_option(out, self.cluster.as_ref());
-        out.bytes(self.refusal.as_bytes());
-    }
-
-    pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok(Self {
-            introduction: Introduction::decode(input)?,
-            cluster: decode_option(input)?,
-            refusal: input.text()?,
-        })
     }
 }
 
@@ -348,8 +296,7 @@ mod tests {
         );
         assert_eq!(step(30, -1, 2, &[new(5, 7), knows.clone()]), JoinStep::Join(cluster.clone()));
         assert_eq!(step(31, -1, 2, &[new(5, 7), knows.clone()]), JoinStep::RequestAdmission(cluster.clone()));
-        let mut encoded = PayloadReader::new(to_bytes(|out| knows.encode(out)));
-        assert_eq!(PeerStatus::decode(&mut encoded), Ok(knows));
+        assert_eq!(RaftFormat::from_bytes(RaftFormat::to_bytes(&knows).into()), Ok(knows));
         let identity = DiskIdentity { disk: 4, cluster: Some(cluster), peer_durable_slots: [(5, 6)].into() };
         assert_eq!(DiskIdentity::decode(identity.encode()), Ok(identity));
     }

@@ -3,9 +3,10 @@
 use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{Epoch, Slot};
+use klamm_machine::{Corrupt, Format as _, PayloadReader, PayloadWriter, codec};
 use klamm_store::{Key, Name, Value, value_bytes};
+
+use crate::codec::RaftFormat;
 
 /// The name of a value in a group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,33 +57,25 @@ impl fmt::Display for Command {
     }
 }
 
-impl ValueName {
-    pub(crate) fn encode(&self, out: &mut PayloadWriter) {
-        match self {
-            Self::Journal(Name::Entry(key)) => {
-                out.u8(0);
-                out.u32(key.epoch.0);
-                out.u64(key.slot.0);
-            }
-            Self::Journal(Name::Head(slot)) => {
-                out.u8(1);
-                out.u64(slot.0);
-            }
-            Self::Blob(name) => {
-                out.u8(2);
-                out.bytes(name.as_bytes());
-            }
-        }
-    }
-
-    pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        match input.u8()? {
-            0 => Ok(Self::Journal(Name::Entry(Key { epoch: Epoch(input.u32()?), slot: Slot(input.u64()?) }))),
-            1 => Ok(Self::Journal(Name::Head(Slot(input.u64()?)))),
-            2 => Ok(Self::Blob(input.text()?.into())),
-            _ => Err(Corrupt::Unknown("an unknown kind of name")),
-        }
-    }
+codec! {
+    in RaftFormat;
+    #[bytes_min(5)]
+    enum ValueName {
+        2 => Blob(name),
+        _ => Journal(name),
+    };
+    enum Name {
+        0 => Entry(key),
+        1 => Head(slot),
+    } else Corrupt::Unknown("an unknown kind of name");
+    struct Key { epoch, slot }
+    #[bytes_min(25)]
+    struct Part { value_name, offset, bytes }
+    enum Outcome {
+        0 => Done,
+        1 => Exists,
+        2 => Missing,
+    } else Corrupt::Unknown("an unknown outcome");
 }
 
 impl Command {
@@ -92,22 +85,16 @@ impl Command {
         match self {
             Self::Put { name, .. } => {
                 out.u8(0);
-                name.encode(&mut out);
+                RaftFormat::put(&mut out, name);
             }
             Self::Compose { name, parts } => {
                 out.u8(1);
-                name.encode(&mut out);
-                out.u32(parts.len() as u32);
-                for part in parts {
-                    part.value_name.encode(&mut out);
-                    out.u64(part.offset);
-                    out.u64(part.bytes);
-                }
+                RaftFormat::put(&mut out, name);
+                RaftFormat::put(&mut out, parts);
             }
             Self::Delete { names } => {
                 out.u8(2);
-                out.u32(names.len() as u32);
-                names.iter().for_each(|name| name.encode(&mut out));
+                RaftFormat::put(&mut out, names);
             }
         }
         out.finish().concat().into()
@@ -124,48 +111,19 @@ impl Command {
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, Corrupt> {
         let input = &mut PayloadReader::new(bytes);
         let command = match input.u8()? {
-            0 => {
-                let name = ValueName::decode(input)?;
-                Self::Put { name, value: vec![input.take(input.remaining())?] }
-            }
-            1 => {
-                let name = ValueName::decode(input)?;
-                let part = |input: &mut PayloadReader| {
-                    let value_name = ValueName::decode(input)?;
-                    Ok(Part { value_name, offset: input.u64()?, bytes: input.u64()? })
-                };
-                let parts = (0..input.count(25)?).map(|_| part(input)).collect::<Result<_, _>>()?;
-                Self::Compose { name, parts }
-            }
-            2 => {
-                let names = (0..input.count(5)?).map(|_| ValueName::decode(input));
-                Self::Delete { names: names.collect::<Result<_, _>>()? }
-            }
+            0 => Self::Put { name: RaftFormat::get(input)?, value: vec![input.take(input.remaining())?] },
+            1 => Self::Compose { name: RaftFormat::get(input)?, parts: RaftFormat::get(input)? },
+            2 => Self::Delete { names: RaftFormat::get(input)? },
             _ => return Err(Corrupt::Unknown("an unknown kind of command")),
         };
         input.finish().map(|()| command)
     }
 }
 
-impl Outcome {
-    pub(crate) fn code(self) -> u8 {
-        match self {
-            Self::Done => 0,
-            Self::Exists => 1,
-            Self::Missing => 2,
-        }
-    }
-
-    pub(crate) fn from_code(code: u8) -> Result<Self, Corrupt> {
-        [Self::Done, Self::Exists, Self::Missing]
-            .into_iter()
-            .find(|outcome| outcome.code() == code)
-            .ok_or(Corrupt::Unknown("an unknown outcome"))
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use klamm_model::{Epoch, Slot};
+
     use super::*;
 
     #[test]

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_machine::codec;
 use openraft::type_config::alias::InstantOf;
 
 use crate::{
+    codec::RaftFormat,
     types::{LogId, Types},
-    wire,
 };
 
 /// How long a candidate needs the peers' entries that are not known to be committed. Their holder wins an election in this time, unless it
@@ -28,23 +28,7 @@ pub(crate) struct LogEnd {
     pub(crate) acknowledged: Option<LogId>,
 }
 
-impl LogEnd {
-    pub(crate) fn encode(&self, out: &mut PayloadWriter) {
-        out.u32(self.group);
-        for id in [self.last, self.committed, self.acknowledged] {
-            wire::write_log_id(out, id.as_ref());
-        }
-    }
-
-    pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok(Self {
-            group: input.u32()?,
-            last: wire::read_log_id(input)?,
-            committed: wire::read_log_id(input)?,
-            acknowledged: wire::read_log_id(input)?,
-        })
-    }
-}
+codec! { in RaftFormat; struct LogEnd { group, last, committed, acknowledged } }
 
 /// The maximum of the peers' reports on one group.
 #[derive(Debug, Clone, Copy, Default)]

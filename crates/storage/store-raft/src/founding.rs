@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use klamm_machine::PayloadReader;
+use klamm_machine::{Format as _, PayloadReader};
 use klamm_model::ShardId;
 use klamm_store::flatten;
 use klamm_store_remote::Failure;
@@ -14,12 +14,12 @@ use openraft::{
 
 use crate::{
     cluster::Cluster,
+    codec::RaftFormat,
     command::{Command, ValueName},
     group::{Group, indeterminate_failure},
     node::Node,
-    placement::{Nodes, decode_nodes, encode_nodes},
+    placement::Nodes,
     types::{Entry, LogId},
-    wire::to_bytes,
 };
 
 /// How long a broker waits for another broker to bootstrap a group.
@@ -30,7 +30,7 @@ pub(crate) const FOUNDERS_BLOB_PREFIX: &str = "founders/";
 /// Returns whether a value decodes as a list of founders. Such a value has no checksum to verify.
 pub(crate) fn is_founders_list(value: &Bytes) -> bool {
     let mut input = PayloadReader::new(value.clone());
-    decode_nodes(&mut input).is_ok_and(|nodes| !nodes.is_empty()) && input.finish().is_ok()
+    RaftFormat::get::<Nodes>(&mut input).is_ok_and(|nodes| !nodes.is_empty()) && input.finish().is_ok()
 }
 
 impl Group {
@@ -127,14 +127,15 @@ impl Node {
             placed.retain(|disk| current_nodes.get(disk).is_some_and(|info| !info.is_leaving));
         }
         let nodes = cluster.nodes.iter().filter(|(disk, _)| placed.contains(disk));
-        let value = vec![to_bytes(|out| encode_nodes(out, &nodes.map(|(d, s)| (*d, s.clone())).collect()))];
+        let value =
+            vec![RaftFormat::to_bytes::<Nodes>(&nodes.map(|(d, s)| (*d, s.clone())).collect()).into()];
         // A single replica can't be placed while its home broker has only disks that are leaving.
         if !placed.is_empty() {
             metadata.propose(Command::Put { name: name.clone(), value }).await?;
         }
         metadata.ensure_linearizable().await?;
         let written = metadata.read(self, &name, 0..u64::MAX).await?.map(flatten);
-        let nodes = written.map(|written| decode_nodes(&mut PayloadReader::new(written)));
+        let nodes = written.map(|written| RaftFormat::get::<Nodes>(&mut PayloadReader::new(written)));
         nodes
             .and_then(Result::ok)
             .ok_or_else(|| indeterminate_failure("the founders of a group are not there".to_owned()))

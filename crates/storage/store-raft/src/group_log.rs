@@ -16,7 +16,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use klamm_env::MemoryLease;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, Format as _, PayloadReader, PayloadWriter};
 use klamm_model::Slot;
 use klamm_store::{Key, Name, Value, Written};
 use openraft::{
@@ -29,6 +29,7 @@ use rand::Rng as _;
 
 use crate::{
     cluster::NO_DISK,
+    codec::RaftFormat,
     command::{Command, ValueName},
     election_floor::ElectionFloor,
     election_pace::ElectionPace,
@@ -164,11 +165,11 @@ impl GroupIndex {
         self.first_slot.get_or_insert(slot);
         self.is_deleted = false;
         match input.u8()? {
-            VOTE_RECORD_TAG => self.vote = Some(wire::read_vote(input)?),
+            VOTE_RECORD_TAG => self.vote = Some(RaftFormat::get::<Vote>(input)?),
             ENTRIES_RECORD_TAG => {
                 for _ in 0..input.u32()? {
                     let start = record_bytes - input.remaining();
-                    let log_id = wire::read_entry(input)?.log_id;
+                    let log_id = RaftFormat::get::<Entry>(input)?.log_id;
                     let end = record_bytes - input.remaining();
                     self.entries
                         .insert(log_id.index(), IndexedEntry { log_id, slot, start, end, entry: None });
@@ -176,12 +177,12 @@ impl GroupIndex {
                 }
             }
             TRUNCATION_RECORD_TAG => drop(self.entries.split_off(&input.u64()?)),
-            PURGE_RECORD_TAG => self.purge(wire::read_log_id(input)?),
+            PURGE_RECORD_TAG => self.purge(RaftFormat::get::<Option<LogId>>(input)?),
             kind @ (SNAPSHOT_RECORD_TAG | SNAPSHOT_END_RECORD_TAG) => {
-                self.vote = if input.u8()? == 0 { None } else { Some(wire::read_vote(input)?) };
-                let purged = wire::read_log_id(input)?;
+                self.vote = RaftFormat::get(input)?;
+                let purged = RaftFormat::get::<Option<LogId>>(input)?;
                 self.purge(purged);
-                let meta = wire::read_snapshot_meta(input)?;
+                let meta = RaftFormat::get::<SnapshotMeta>(input)?;
                 // Ignore parts that are left over from an interrupted snapshot.
                 let parts = self.partial_snapshot.take().filter(|_| kind == SNAPSHOT_END_RECORD_TAG);
                 let (slot, mut state) = parts.unwrap_or((slot, State::default()));
@@ -200,10 +201,10 @@ impl GroupIndex {
             }
             VALUES_RECORD_TAG => {}
             TOMBSTONE_RECORD_TAG => {
-                *self = self.to_tombstoned(wire::read_vote(input)?, slot);
+                *self = self.to_tombstoned(RaftFormat::get::<Vote>(input)?, slot);
                 // Release d0f5763 neither writes nor reads this field.
                 if input.remaining() > 0 {
-                    self.last_log_id_before_deletion = wire::read_log_id(input)?;
+                    self.last_log_id_before_deletion = RaftFormat::get::<Option<LogId>>(input)?;
                 }
             }
             _ => return Err(Corrupt::Unknown("an unknown kind of record in the log of the replicas")),
@@ -423,8 +424,8 @@ impl GroupLog {
             }
             let vote = index.vote.unwrap_or_else(|| Vote::new(0, 0));
             let mut out = record(self.group, TOMBSTONE_RECORD_TAG);
-            wire::write_vote(&mut out, &vote);
-            wire::write_log_id(&mut out, index.highest_log_id().as_ref());
+            RaftFormat::put(&mut out, &vote);
+            RaftFormat::put(&mut out, &index.highest_log_id());
             let slot = permit.append(out.finish(), Box::new(|result| drop(sender.send(result))));
             update(&mut index, vote, slot);
         }
@@ -466,12 +467,9 @@ impl GroupLog {
                 self.group,
                 if first_slot.is_some() { SNAPSHOT_END_RECORD_TAG } else { SNAPSHOT_RECORD_TAG },
             );
-            out.u8(index.vote.is_some().into());
-            if let Some(vote) = &index.vote {
-                wire::write_vote(&mut out, vote);
-            }
-            wire::write_log_id(&mut out, index.purged.as_ref());
-            wire::write_snapshot_meta(&mut out, &meta);
+            RaftFormat::put(&mut out, &index.vote);
+            RaftFormat::put(&mut out, &index.purged);
+            RaftFormat::put(&mut out, &meta);
             last.iter().for_each(|piece| out.shared(piece));
             permit.append(out.finish(), Box::new(|result| drop(sender.send(result))))
         };
@@ -512,7 +510,7 @@ impl GroupLog {
                 }
             };
             let mut input = PayloadReader::new(payload.slice(indexed.start..indexed.end));
-            let entry = wire::read_entry(&mut input)
+            let entry = RaftFormat::get::<Entry>(&mut input)
                 .inspect_err(|corrupt| self.index.lock().has_newer_entry |= corrupt.is_newer());
             entries.push(entry.map_err(io::Error::other)?);
             last = Some((indexed.slot, payload));
@@ -582,7 +580,7 @@ impl RaftLogStorage<Types> for GroupLog {
         }
         let started = Types::now();
         let mut out = record(self.group, VOTE_RECORD_TAG);
-        wire::write_vote(&mut out, vote);
+        RaftFormat::put(&mut out, vote);
         let (sender, durable) = tokio::sync::oneshot::channel();
         let permit = self.log.reserve().await?;
         {
@@ -619,7 +617,7 @@ impl RaftLogStorage<Types> for GroupLog {
 
     async fn purge(&mut self, up_to: LogId) -> io::Result<()> {
         let mut out = record(self.group, PURGE_RECORD_TAG);
-        wire::write_log_id(&mut out, Some(&up_to));
+        RaftFormat::put(&mut out, &Some(up_to));
         let permit = self.log.reserve().await?;
         let mut index = self.index.lock();
         index.purge_slot = Some(permit.append(out.finish(), noop_callback()));

@@ -49,6 +49,7 @@ mod audit;
 mod blobs;
 mod change_requests;
 mod cluster;
+mod codec;
 mod command;
 mod connections;
 mod directory;

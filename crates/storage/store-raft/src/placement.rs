@@ -9,10 +9,12 @@ pub(crate) mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_machine::codec;
 use klamm_model::{BrokerId, ShardId};
 use openraft::ChangeMembers;
 use twox_hash::XxHash3_64;
+
+use crate::codec::RaftFormat;
 
 /// The placeholder id of a broker that has not been assigned one yet.
 pub(crate) const NO_BROKER_ID: BrokerId = -1;
@@ -35,34 +37,7 @@ pub(crate) type Nodes = BTreeMap<u64, NodeInfo>;
 /// The voters and learners of a group.
 pub(crate) type Membership = openraft::Membership<u64, NodeInfo>;
 
-impl NodeInfo {
-    pub(crate) fn encode(&self, out: &mut PayloadWriter) {
-        out.i32(self.broker);
-        out.bytes(self.address.as_bytes());
-        out.bytes(self.rack.as_bytes());
-        out.u8(self.is_leaving.into());
-    }
-
-    pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let (broker, address, rack) = (input.i32()?, input.text()?, input.text()?);
-        Ok(Self { broker, address, rack, is_leaving: input.u8()? != 0 })
-    }
-}
-
-/// The smallest encoded size of a disk number with its [`NodeInfo`].
-const ENCODED_NODE_BYTES_MIN: usize = 21;
-
-pub(crate) fn encode_nodes(out: &mut PayloadWriter, nodes: &Nodes) {
-    out.u32(nodes.len() as u32);
-    for (disk, info) in nodes {
-        out.u64(*disk);
-        info.encode(out);
-    }
-}
-
-pub(crate) fn decode_nodes(input: &mut PayloadReader) -> Result<Nodes, Corrupt> {
-    (0..input.count(ENCODED_NODE_BYTES_MIN)?).map(|_| Ok((input.u64()?, NodeInfo::decode(input)?))).collect()
-}
+codec! { in RaftFormat; struct NodeInfo { broker, address, rack, is_leaving } }
 
 /// Returns the disks that should hold a group's replicas, spread over as many racks as possible. Each group ranks the disks by its own
 /// hash, so adding or removing a disk affects few groups. A homed shard ranks its home first, and a single replica is placed nowhere else.

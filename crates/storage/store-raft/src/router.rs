@@ -158,7 +158,7 @@ impl RemoteGroup {
         loop {
             let bytes = (range.end - offset).min(VALUE_TRANSFER_PART_BYTES);
             let request = ValueRange { name: name.clone(), start: offset, bytes };
-            let response: Option<Value> = self.call(Get, &request).await?;
+            let response = self.call(Get, &request).await?.map(|part| part.0);
             let Some(part) = response.map(flatten) else { return Ok(None) };
             offset += part.len() as u64;
             let is_last = (part.len() as u64) < bytes || offset == range.end;

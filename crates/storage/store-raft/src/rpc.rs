@@ -3,8 +3,8 @@
 //! Calls below 16 are about the cluster. Each other call is about one group, and its body starts with a [`GroupHeader`].
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_peer::{Call, Limits, Member, PeerAddress, Raw, Repeated, Secret, UNASSIGNED_ID, WireEncoding};
+use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, codec};
+use klamm_peer::{Call, Limits, Member, PeerAddress, Raw, Repeated, Secret, UNASSIGNED_ID};
 use klamm_store::{SpacePressure, Value};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
@@ -13,6 +13,7 @@ use openraft::raft::{
 
 use crate::{
     cluster::{Introduction, PeerStatus},
+    codec::RaftFormat,
     command::{Command, Outcome, ValueName},
     election_floor::LogEnd,
     placement::{NodeInfo, policy::DiskContents},
@@ -23,7 +24,7 @@ use crate::{
 
 klamm_peer::calls! {
     /// The calls that replicas, seeds and operators send.
-    pub(crate) enum Kind {
+    pub(crate) enum Kind in RaftFormat {
         /// Introduces the caller, and returns the status of the callee.
         Introduce = 0: Introduction => PeerStatus,
         /// Requests the callee's promise to join the cluster that the given disk is founding, and no other.
@@ -69,7 +70,7 @@ klamm_peer::calls! {
         /// Adds a disk to the cluster, or changes its `NodeInfo`. The response is the text of a refusal, or empty.
         SetNode = 35: (u64, NodeInfo) => DoneOrRedirect<String>,
         /// Returns part of a value, if the value exists.
-        Get = 36: ValueRange => DoneOrRedirect<Option<Value>>,
+        Get = 36: ValueRange => DoneOrRedirect<Option<ValuePart>>,
         /// Returns the names and sizes of the values in a half-open range of names.
         List = 37: (ValueName, ValueName) => DoneOrRedirect<Manifest>,
         /// Returns the disks of the group's voters and learners.
@@ -106,14 +107,9 @@ impl GroupHeader {
     /// Encodes the body of a call about the group. Large pieces are shared, not copied.
     pub(crate) fn encode_with<C: Call<Service = Kind>>(self, _call: C, request: &C::Request) -> Value {
         let mut out = PayloadWriter::with_capacity(wire::SMALL_MESSAGE_BYTES);
-        out.u32(self.group);
-        out.u64(self.disk);
-        <C::Request as WireEncoding<Kind>>::write_to(request, &mut out);
+        RaftFormat::put(&mut out, &self);
+        C::Format::put(&mut out, request);
         out.finish()
-    }
-
-    pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok(Self { group: input.u32()?, disk: input.u64()? })
     }
 }
 
@@ -142,6 +138,9 @@ pub(crate) struct ValueRange {
     pub(crate) bytes: u64,
 }
 
+/// The bytes of a [`ValueRange`], which fill the rest of the body.
+pub(crate) struct ValuePart(pub(crate) Value);
+
 /// Returns the credentials and limits for calls between replicas. They have no broker id, because replicas are identified by their disks.
 pub(crate) fn peer_identity(secret: &str) -> Member {
     let limits = Limits {
@@ -159,15 +158,15 @@ pub(crate) fn peer_at(address: &str) -> PeerAddress {
 
 /// Encodes the response of a broker that has no replica of the group. It is valid for every call with a [`DoneOrRedirect`] response.
 pub(crate) fn redirect_to_any() -> Bytes {
-    wire::to_bytes(|out| DoneOrRedirect::<()>::Redirect(None).write_to(out))
+    RaftFormat::to_bytes(&DoneOrRedirect::<()>::Redirect(None)).into()
 }
 
-impl<T: WireEncoding<Kind>> WireEncoding<Kind> for DoneOrRedirect<T> {
-    fn write_to(&self, out: &mut PayloadWriter) {
+impl<T: Codec<RaftFormat>> Codec<RaftFormat> for DoneOrRedirect<T> {
+    fn put(&self, out: &mut PayloadWriter) {
         match self {
             Self::Done(response) => {
                 out.u8(0);
-                <T as WireEncoding<Kind>>::write_to(response, out);
+                response.put(out);
             }
             Self::Redirect(leader) => {
                 out.u8(1);
@@ -176,161 +175,77 @@ impl<T: WireEncoding<Kind>> WireEncoding<Kind> for DoneOrRedirect<T> {
         }
     }
 
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         match input.u8()? {
-            0 => <T as WireEncoding<Kind>>::read_from(input).map(Self::Done),
+            0 => T::get(input).map(Self::Done),
             _ => Ok(Self::Redirect(Some(input.u64()?).filter(|disk| *disk != 0))),
         }
     }
 }
 
-/// Implements [`WireEncoding`] from an expression that writes a value and one that reads it.
-macro_rules! encodings {
-    ($($type:ty: |$value:ident, $out:ident| $write:expr, |$input:ident| $read:expr;)+) => {$(
-        impl WireEncoding<Kind> for $type {
-            fn write_to(&self, $out: &mut PayloadWriter) {
-                let $value = self;
-                $write
-            }
-
-            fn read_from($input: &mut PayloadReader) -> Result<Self, Corrupt> {
-                $read
-            }
-        }
-    )+};
+codec! {
+    in RaftFormat;
+    struct GroupHeader { group, disk }
+    struct SnapshotRequest { vote, meta, manifest }
+    struct ValueRange { name, start, bytes }
+    struct Verification { bytes, pending_replicas, damaged_shards }
+    struct DiskContents { free_bytes, replicas }
+    convert [Vec<u32>; 2] => (Vec<u32>, Vec<u32>) { put: |lists| lists.clone().into(), get: |lists| Ok(lists.into()) }
 }
 
-encodings! {
-    Introduction: |value, out| value.encode(out), |input| Self::decode(input);
-    PeerStatus: |value, out| value.encode(out), |input| Self::decode(input);
-    LogEnd: |value, out| value.encode(out), |input| Self::decode(input);
-    NodeInfo: |value, out| value.encode(out), |input| Self::decode(input);
-    ValueName: |value, out| value.encode(out), |input| Self::decode(input);
-    Outcome: |value, out| out.u8(value.code()), |input| Self::from_code(input.u8()?);
-    Manifest: |value, out| wire::write_manifest(out, value), |input| wire::read_manifest(input);
-    AppendEntriesRequest<Types>: |value, out| wire::write_append_request(out, value), |input| wire::read_append_request(input);
-    AppendEntriesResponse<Types>: |value, out| wire::write_append_response(out, value), |input| wire::read_append_response(input);
-    VoteRequest<Types>: |value, out| wire::write_vote_request(out, value), |input| wire::read_vote_request(input);
-    VoteResponse<Types>: |value, out| wire::write_vote_response(out, value), |input| wire::read_vote_response(input);
-    TransferLeaderRequest<Types>: |value, out| wire::write_transfer_leader_request(out, value), |input| wire::read_transfer_leader_request(input);
-    SnapshotResponse<Types>: |value, out| wire::write_vote(out, &value.vote), |input| wire::read_vote(input).map(Self::new);
-    Vec<u64>: |value, out| write_list(out, value), |input| read_list(input, 8);
-    Vec<ValueName>: |value, out| write_list(out, value), |input| read_list(input, 5);
-    [Vec<u32>; 2]: |value, out| value.iter().for_each(|list| write_list(out, list)),
-        |input| Ok([read_list(input, 4)?, read_list(input, 4)?]);
-    // Release d0f5763 sends no version, and ignores one.
-    RequiredClusterVersion: |value, out| out.u64(value.0),
-        |input| Ok(Self(if input.remaining() == 0 { 0 } else { input.u64()? }));
-}
+/// Release d0f5763 sends no version, and ignores one.
+impl Codec<RaftFormat> for RequiredClusterVersion {
+    const BYTES_MIN: usize = 0;
 
-fn write_list<T: WireEncoding<Kind>>(out: &mut PayloadWriter, list: &[T]) {
-    out.u32(list.len() as u32);
-    list.iter().for_each(|item| <T as WireEncoding<Kind>>::write_to(item, out));
-}
+    fn put(&self, out: &mut PayloadWriter) {
+        out.u64(self.0);
+    }
 
-fn read_list<T: WireEncoding<Kind>>(
-    input: &mut PayloadReader,
-    item_bytes_min: usize,
-) -> Result<Vec<T>, Corrupt> {
-    (0..input.count(item_bytes_min)?).map(|_| <T as WireEncoding<Kind>>::read_from(input)).collect()
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        Ok(Self(if input.remaining() == 0 { 0 } else { input.u64()? }))
+    }
 }
 
 /// A command fills the rest of the body.
-impl WireEncoding<Kind> for Command {
-    fn write_to(&self, out: &mut PayloadWriter) {
+impl Codec<RaftFormat> for Command {
+    fn put(&self, out: &mut PayloadWriter) {
         out.raw(&self.encode_header());
         self.value().iter().for_each(|piece| out.shared(piece));
     }
 
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         Self::decode(input.take(input.remaining())?)
     }
 }
 
-/// A value fills the rest of the body, after a flag for whether it exists.
-impl WireEncoding<Kind> for Option<Value> {
-    fn write_to(&self, out: &mut PayloadWriter) {
-        out.u8(self.is_some().into());
-        self.iter().flatten().for_each(|piece| out.shared(piece));
+impl Codec<RaftFormat> for ValuePart {
+    const BYTES_MIN: usize = 0;
+
+    fn put(&self, out: &mut PayloadWriter) {
+        self.0.iter().for_each(|piece| out.shared(piece));
     }
 
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok(if input.u8()? == 0 { None } else { Some(vec![input.take(input.remaining())?]) })
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        Ok(Self(vec![input.take(input.remaining())?]))
     }
 }
 
 /// None is encoded as the end of the body.
-impl WireEncoding<Kind> for Option<SpacePressure> {
-    fn write_to(&self, out: &mut PayloadWriter) {
+impl Codec<RaftFormat> for Option<SpacePressure> {
+    const BYTES_MIN: usize = 0;
+
+    fn put(&self, out: &mut PayloadWriter) {
         if let Some(pressure) = self {
             out.u8(pressure.is_full.into());
             out.u64(pressure.available_bytes);
         }
     }
 
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         if input.remaining() == 0 {
             return Ok(None);
         }
         Ok(Some(SpacePressure::new(input.u8()? != 0, input.u64()?)))
-    }
-}
-
-impl WireEncoding<Kind> for Verification {
-    fn write_to(&self, out: &mut PayloadWriter) {
-        out.u64(self.bytes);
-        out.u32(self.pending_replicas);
-        out.u32(self.damaged_shards.len() as u32);
-        self.damaged_shards.iter().for_each(|shard| out.u32(*shard));
-    }
-
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let (bytes, pending_replicas) = (input.u64()?, input.u32()?);
-        let damaged_shards = read_list::<u32>(input, 4)?.into_iter().collect();
-        Ok(Self { bytes, pending_replicas, damaged_shards })
-    }
-}
-
-impl WireEncoding<Kind> for DiskContents {
-    fn write_to(&self, out: &mut PayloadWriter) {
-        out.u64(self.free_bytes);
-        out.u32(self.replicas.len() as u32);
-        for (group, (bytes, is_voter)) in &self.replicas {
-            out.u32(*group);
-            out.u64(*bytes);
-            out.u8((*is_voter).into());
-        }
-    }
-
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let free_bytes = input.u64()?;
-        let replicas = (0..input.count(13)?).map(|_| Ok((input.u32()?, (input.u64()?, input.u8()? != 0))));
-        Ok(Self { free_bytes, replicas: replicas.collect::<Result<_, _>>()? })
-    }
-}
-
-impl WireEncoding<Kind> for SnapshotRequest {
-    fn write_to(&self, out: &mut PayloadWriter) {
-        wire::write_vote(out, &self.vote);
-        wire::write_snapshot_meta(out, &self.meta);
-        wire::write_manifest(out, &self.manifest);
-    }
-
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let (vote, meta) = (wire::read_vote(input)?, wire::read_snapshot_meta(input)?);
-        Ok(Self { vote, meta, manifest: wire::read_manifest(input)? })
-    }
-}
-
-impl WireEncoding<Kind> for ValueRange {
-    fn write_to(&self, out: &mut PayloadWriter) {
-        self.name.encode(out);
-        out.u64(self.start);
-        out.u64(self.bytes);
-    }
-
-    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok(Self { name: ValueName::decode(input)?, start: input.u64()?, bytes: input.u64()? })
     }
 }
 
@@ -345,7 +260,10 @@ mod tests {
         assert_eq!(body, [0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 3]);
         assert_eq!(redirect_to_any()[..], [1, 0, 0, 0, 0, 0, 0, 0, 0]);
         assert_eq!(Propose::encode_response(&DoneOrRedirect::Done(Outcome::Exists))[..], [0, 1]);
-        assert_eq!(Get::encode_response(&DoneOrRedirect::Done(Some(vec!["ab".into()])))[..], *b"\0\x01ab");
+        assert_eq!(
+            Get::encode_response(&DoneOrRedirect::Done(Some(ValuePart(vec!["ab".into()]))))[..],
+            *b"\0\x01ab"
+        );
         assert_eq!(SetNode::encode_response(&DoneOrRedirect::Done("no".to_owned()))[..], *b"\0\0\0\0\x02no");
         assert_eq!(Settled::encode_response(&[vec![4], vec![]])[..], [0, 0, 0, 1, 0, 0, 0, 4, 0, 0, 0, 0]);
         assert_eq!(ReportPressure::encode_request(&(2, None))[..], [0, 0, 0, 0, 0, 0, 0, 2]);

@@ -5,13 +5,14 @@ mod group;
 use std::sync::{Arc, Weak, atomic::Ordering};
 
 use bytes::Bytes;
-use klamm_machine::PayloadReader;
+use klamm_machine::{Format as _, PayloadReader};
 use klamm_model::BrokerId;
 use klamm_peer::{Call as _, PeerHandler, Refusal, Repeated, Response};
 
 use crate::{
     audit,
     cluster::JoinState,
+    codec::RaftFormat,
     error::ReplicaError,
     node::Node,
     rpc::{
@@ -36,7 +37,7 @@ impl PeerHandler for RpcHandler {
         }
         let node = self.0.upgrade()?;
         let mut input = PayloadReader::new(body.clone());
-        let to = GroupHeader::decode(&mut input).ok()?;
+        let to = RaftFormat::get::<GroupHeader>(&mut input).ok()?;
         let is_member = matches!(*node.join_state.borrow(), JoinState::Member(_));
         let group = node.running_group(to.group).filter(|_| is_member && to.disk == node.disk)?;
         Some(group.submit(AppendEntries::decode_request(input).ok()?))
@@ -108,7 +109,7 @@ async fn dispatch_to_group(
 ) -> Result<Bytes, ReplicaError> {
     // Wait until this broker has joined, because a candidate may know of a new cluster before its voters do.
     node.cluster().await?;
-    let to = GroupHeader::decode(&mut input)?;
+    let to = RaftFormat::get::<GroupHeader>(&mut input)?;
     if to.disk != node.disk {
         return Err(ReplicaError::WrongDisk);
     }

@@ -3,12 +3,13 @@
 //! Invariant: the names and the bytes are the same on all replicas that have applied the same commands. The locations differ between
 //! replicas.
 
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, Format as _, PayloadReader, PayloadWriter};
 use klamm_model::Slot;
 use klamm_store::Value;
 
 use crate::{
-    command::{Command, Outcome, Part, ValueName},
+    codec::RaftFormat,
+    command::{Command, Outcome, Part},
     pieces::{Location, Piece, StoredValue},
     values::Values,
 };
@@ -73,7 +74,7 @@ impl State {
                 parts.push(part(std::mem::take(&mut count), std::mem::take(&mut values)));
             }
             count += 1;
-            name.encode(&mut values);
+            RaftFormat::put(&mut values, name);
             stored.encode(&mut values);
         }
         parts.push(part(count, values));
@@ -83,7 +84,7 @@ impl State {
     /// Decodes one part, and adds its values to the state.
     pub(crate) fn read_part(&mut self, input: &mut PayloadReader) -> Result<(), Corrupt> {
         for _ in 0..input.count(9)? {
-            let name = ValueName::decode(input)?;
+            let name = RaftFormat::get(input)?;
             self.values.insert(name, StoredValue::decode(input)?);
         }
         Ok(())

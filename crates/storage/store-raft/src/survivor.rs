@@ -13,7 +13,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_env::Env;
-use klamm_machine::Corrupt;
+use klamm_machine::{Corrupt, Format as _};
 use klamm_model::{BrokerId, ShardId, Slot};
 use klamm_store::{
     Driver, DriverError, Entry, Listing, Name, PutError, Value, Written, flatten, value_bytes,
@@ -22,6 +22,7 @@ use klamm_store::{
 use crate::{
     ClusterDisk,
     cluster::{self, Cluster, DiskIdentity},
+    codec::RaftFormat,
     command::ValueName,
     files::ValueFiles,
     founding::FOUNDERS_BLOB_PREFIX,
@@ -33,12 +34,11 @@ use crate::{
     piece_table::PieceTables,
     pieces::Location,
     placement::{
-        NodeInfo, Nodes, encode_nodes,
+        NodeInfo, Nodes,
         table::{PlacementTable, TABLE_BLOB_PREFIX},
     },
     single::ABANDONED_GROUP_PREFIX,
     state::State,
-    wire::to_bytes,
 };
 
 /// The gap between the old logs' last indexes and the new logs' first. Given two clusters, an empty broker of a release up to 0.1.3 joins
@@ -197,7 +197,7 @@ impl Survivor {
         // would never start.
         for id in self.groups.keys().filter(|id| **id != 0) {
             let name = ValueName::Blob(format!("{FOUNDERS_BLOB_PREFIX}{id}").into());
-            values.push((0, name, vec![to_bytes(|out| encode_nodes(out, &nodes))]));
+            values.push((0, name, vec![RaftFormat::to_bytes::<Nodes>(&nodes).into()]));
         }
         let metadata = self.groups.entry(0).or_default();
         // Drop the given-up marks too, or the controller would discard shards that this disk now has.

@@ -267,7 +267,10 @@ fn errors_show_whether_a_call_may_have_been_handled() {
 #[derive(Clone, Copy)]
 struct Keepalive;
 
+impl klamm_machine::Format for Keepalive {}
+
 impl crate::Call for Keepalive {
+    type Format = Self;
     type Service = ();
     type Request = ();
     type Response = ();

@@ -1,13 +1,13 @@
 //! Tests that the format level can be raised only when all brokers support it, and that older brokers are rejected afterwards.
 
 use bytes::Bytes;
-use klamm_machine::{Machine, PayloadReader, Record};
+use klamm_machine::{Format as _, Machine, PayloadReader, Record};
 use klamm_model::{BrokerId, FormatLevel, NEWER_RELEASE_PHRASE, Replica, ShardId, StorageClass, TopicId};
 
 use super::Harness;
 use crate::{
-    BlockingBroker, BrokerStatus, Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange,
-    RaiseError, Registration, Reply, version_with_levels,
+    BlockingBroker, BrokerStatus, Cluster, ClusterFormat, ClusterRecord, Command, ConfigChange, ConfigError,
+    ConfigsChange, RaiseError, Registration, Reply, version_with_levels,
 };
 
 const ONE: FormatLevel = FormatLevel(1);
@@ -41,7 +41,8 @@ fn blocked(broker: BrokerId, is_live: bool, level_max: Option<FormatLevel>) -> R
 #[test]
 fn supported_levels_are_encoded_in_the_version() {
     for (level_max, version) in [(ONE, "0.1.0"), (TWO, "0.1.0+levels.1-2")] {
-        let received = Registration::from_bytes(broker(1, level_max).to_bytes()).unwrap();
+        let received: Registration =
+            ClusterFormat::from_bytes(ClusterFormat::to_bytes(&broker(1, level_max)).into()).unwrap();
         assert_eq!((received.version.as_str(), received.format_levels()), (version, ONE..=level_max));
     }
 }

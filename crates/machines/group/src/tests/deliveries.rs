@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 
+use klamm_machine::{Codec, Format as _};
 use klamm_model::{Offset, PartitionId};
 use proptest::prelude::*;
 
@@ -12,7 +13,8 @@ use crate::{
     AcknowledgeError,
     Acknowledgement::{self, Accept, Reject, Release, Renew},
     Command, DeadLetterCause, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules, DeliveryWindow,
-    GroupConfig, GroupRecord, PartitionAvailability, PartitionDelivery, Reply, Request, WindowSummary,
+    GroupConfig, GroupFormat, GroupRecord, PartitionAvailability, PartitionDelivery, Reply, Request,
+    WindowSummary,
 };
 
 const LOCK_MS: u64 = 1_000;
@@ -70,10 +72,10 @@ impl ShareFixture {
             is_final,
             partitions: vec![request],
         };
-        assert_eq!(DeliveryRequest::from_bytes(delivery.to_bytes()).unwrap(), delivery);
+        assert_eq!(round_trip(&delivery), delivery);
         let reply = self.story.decide(Command { epoch: None, request: Request::Deliver(Box::new(delivery)) });
         let Reply::Delivered(mut replies) = reply else { panic!("{reply:?}") };
-        assert_eq!(Delivered::from_bytes(Delivered::to_bytes(&replies)).unwrap(), replies);
+        assert_eq!(round_trip(&replies), replies);
         assert_snapshot(&self.story.machine);
         replies.remove(0)
     }
@@ -293,4 +295,8 @@ proptest! {
             }
         }
     }
+}
+
+fn round_trip<T: Codec<GroupFormat>>(value: &T) -> T {
+    GroupFormat::from_bytes(GroupFormat::to_bytes(value).into()).unwrap()
 }

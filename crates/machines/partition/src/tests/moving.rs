@@ -1,13 +1,13 @@
 //! Tests of moving a partition from one shard to another.
 
-use klamm_machine::Machine;
+use klamm_machine::{Format as _, Machine};
 use klamm_model::{Epoch, Offset, PartitionId, TopicId};
 use klamm_records::{Limits, ValidBatch, single, validate};
 
 use super::{Harness, TOPIC, batch};
 use crate::{
-    Command, Move, MoveLogStartError, MovePhase, MoveState, MoveStep, PartitionRecord, ProduceError, Reply,
-    SequenceError,
+    Command, Move, MoveLogStartError, MovePhase, MoveState, MoveStep, PartitionFormat, PartitionRecord,
+    ProduceError, Reply, SequenceError,
 };
 
 const MOVED: PartitionId = PartitionId { topic: TOPIC, index: 0 };
@@ -15,12 +15,8 @@ const STORED: PartitionId = PartitionId { topic: TopicId([77; 16]), index: 0 };
 
 /// Builds a move command and round-trips it through the wire encoding, as if another broker had sent it.
 fn command(number: u64, step: MoveStep) -> Command {
-    let mut out = klamm_machine::PayloadWriter::default();
-    Move { partition: MOVED, number, step }.encode(&mut out);
-    let mut input = klamm_machine::PayloadReader::new(out.finish().concat().into());
-    let step = Move::decode(&mut input).unwrap();
-    input.finish().unwrap();
-    Command::Move(step)
+    let bytes = PartitionFormat::to_bytes(&Move { partition: MOVED, number, step });
+    Command::Move(PartitionFormat::from_bytes(bytes.into()).unwrap())
 }
 
 /// A shard's state machine, and its batches as a reader would fetch them.

@@ -7,7 +7,8 @@ use std::{
 };
 
 use async_trait::async_trait;
-use klamm_registry::{Change, Command, Corrupt, Outcome, PayloadReader, PayloadWriter, Registry};
+use klamm_machine::{Codec, Format as _};
+use klamm_registry::{Command, Outcome, Registry, RegistryFormat};
 use klamm_registry_api::{Action, Host, HostError, Request, Response, SchemaCache, respond};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -68,30 +69,19 @@ pub(crate) fn from_backup(state: &Registry) -> Registry {
     restored
 }
 
-pub(crate) fn encoded<T>(value: &T, encode: fn(&T, &mut PayloadWriter)) -> Vec<u8> {
-    let mut out = PayloadWriter::default();
-    encode(value, &mut out);
-    out.finish().concat()
-}
-
-fn round_trip<T: PartialEq + std::fmt::Debug>(
-    value: &T,
-    encode: fn(&T, &mut PayloadWriter),
-    decode: fn(&mut PayloadReader) -> Result<T, Corrupt>,
-) -> T {
-    let mut input = PayloadReader::new(encoded(value, encode).into());
-    let decoded = decode(&mut input).unwrap();
-    assert_eq!((&decoded, input.remaining()), (value, 0));
+fn round_trip<T: Codec<RegistryFormat> + PartialEq + std::fmt::Debug>(value: &T) -> T {
+    let decoded = RegistryFormat::from_bytes(RegistryFormat::to_bytes(value).into()).unwrap();
+    assert_eq!(&decoded, value);
     decoded
 }
 
 pub(crate) fn decide(state: &mut Registry, command: &Command) -> Outcome {
-    let (change, outcome) = state.decide(round_trip(command, Command::encode, Command::decode));
+    let (change, outcome) = state.decide(round_trip(command));
     if let Some(change) = change {
-        assert!(encoded(&change, Change::encode).len() as u64 <= command.space_bytes().unwrap_or(u64::MAX));
-        state.replay(&round_trip(&change, Change::encode, Change::decode));
+        assert!(RegistryFormat::to_bytes(&change).len() as u64 <= command.space_bytes().unwrap_or(u64::MAX));
+        state.replay(&round_trip(&change));
     }
-    round_trip(&outcome, Outcome::encode, Outcome::decode)
+    round_trip(&outcome)
 }
 
 /// Yields once, so that the other futures in [`interleave`] can take a step.

@@ -2,16 +2,15 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use klamm_machine::{Format as _, PayloadReader};
 use klamm_registry::{
-    Change, Command, Content, Deletion, Format, Level, Outcome, PayloadReader, Preconditions, Registration,
-    Registry, RequestedVersion,
+    Change, Command, Content, Deletion, Format, Level, Outcome, Preconditions, Registration, Registry,
+    RegistryFormat, RequestedVersion,
 };
 use klamm_schema::{Schema, SchemaType};
 use serde_json::json;
 
-use crate::host::{
-    Broker, decide, encoded, from_backup, from_snapshot, record, record_with_references, with,
-};
+use crate::host::{Broker, decide, from_backup, from_snapshot, record, record_with_references, with};
 
 /// Returns a command that registers `text` without parsing it. The fingerprint consists of the byte `seed`.
 fn registration(subject: &str, seed: u8, text: String) -> Command {
@@ -159,7 +158,7 @@ fn snapshot_pair_reports_its_missing_dependency() {
 
 #[test]
 fn changes_keep_their_layout() {
-    let layout = |command| encoded(&Registry::default().decide(command).0.unwrap(), Change::encode);
+    let layout = |command| RegistryFormat::to_bytes(&Registry::default().decide(command).0.unwrap());
     let content = [&[1][..], &[7; 32], &[2], b"\0\0\0\x02{}", &[0; 4], &[0, 0]].concat();
     let id = [&[2][..], &[0; 4], &[0, 0, 0, 1], &[7; 16]].concat();
     let version =
@@ -180,10 +179,10 @@ fn changes_keep_their_layout() {
 fn unknown_tags_are_attributed_to_a_newer_release() {
     let input = |bytes: &'static [u8]| PayloadReader::new(bytes.into());
     let errors = [
-        Change::decode(&mut input(&[0, 0, 0, 1, 99])).unwrap_err(),
-        Change::decode(&mut input(b"\0\0\0\x01\x04\0\0\0\x01s\x01\x63\0\0")).unwrap_err(),
-        Command::decode(&mut input(&[99])).unwrap_err(),
-        Outcome::decode(&mut input(&[99])).unwrap_err(),
+        RegistryFormat::get::<Change>(&mut input(&[0, 0, 0, 1, 99])).unwrap_err(),
+        RegistryFormat::get::<Change>(&mut input(b"\0\0\0\x01\x04\0\0\0\x01s\x01\x63\0\0")).unwrap_err(),
+        RegistryFormat::get::<Command>(&mut input(&[99])).unwrap_err(),
+        RegistryFormat::get::<Outcome>(&mut input(&[99])).unwrap_err(),
         Registry::default().restore(vec![99].into(), vec![99].into()).unwrap_err(),
     ];
     for error in errors {

@@ -18,6 +18,7 @@ use klamm_registry::Outcome;
 use klamm_shard::StagedLocation;
 use klamm_transaction::{Participants, Producer};
 
+use self::encoding::CallFormat;
 use crate::{Principal, ResponseAction};
 
 /// The lowest call number that [`Broker::handle_peer_call`](crate::Broker::handle_peer_call) serves. Lower numbers belong to the member crate.
@@ -27,7 +28,7 @@ const _: () = assert!(Kind::is_within(CALL_KIND_MIN, u16::MAX));
 
 klamm_peer::calls! {
     /// The calls of the broker crate.
-    pub(crate) enum Kind {
+    pub(crate) enum Kind in CallFormat {
         /// To the controller: handle a forwarded client request that only the controller can serve.
         ForwardToController = 16: ForwardedRequest => ResponseAction,
         /// To a shard's owner: apply an effect. The request also has the effect's sequence number, and the producer id below which

@@ -11,10 +11,10 @@ use crate::{
     },
 };
 
-/// The API's key and its only version. The key is the bytes `KI`, far outside the range of Kafka's keys.
-pub(crate) const API: (i16, i16) = (0x4b49, 0);
+/// The API's key and its only version.
+pub(crate) const API: (i16, i16) = klamm_protocol::PrivateApiKey::Mirror.with_version();
 /// ApiVersions advertises this API only to clients with this client id.
-pub(crate) const CLIENT_ID: &str = "klamm-mirror";
+pub(crate) const CLIENT_ID: &str = klamm_protocol::PrivateApiKey::Mirror.client_name();
 
 const READ_DENIED_MESSAGE: &str = "it takes the right DescribeConfigs on the cluster to see mirrors";
 const CHANGE_DENIED_MESSAGE: &str =

@@ -17,12 +17,12 @@ use crate::request::{
     private_api::{self, PrivateApi, Response},
 };
 
-/// The API's key: the bytes `KR`, far outside the range of Kafka's keys.
-pub(crate) const API_KEY: i16 = 0x4b52;
+/// The API's key.
+pub(crate) const API_KEY: i16 = klamm_protocol::PrivateApiKey::Registry.with_version().0;
 /// The API's only version.
-pub(crate) const API_VERSION: i16 = 0;
+pub(crate) const API_VERSION: i16 = klamm_protocol::PrivateApiKey::Registry.with_version().1;
 /// ApiVersions advertises this API only to clients with this `client_software_name`.
-pub(crate) const REQUIRED_CLIENT_SOFTWARE_NAME: &str = "klamm";
+pub(crate) const REQUIRED_CLIENT_SOFTWARE_NAME: &str = klamm_protocol::PrivateApiKey::Registry.client_name();
 
 pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
     key_and_version: (API_KEY, API_VERSION),

@@ -16,10 +16,10 @@ use crate::{
     request::private_api::{Caller, PrivateApi, Request, Response},
 };
 
-/// The API key and its only version. The key is the bytes `KM`, far from the range of Kafka's keys.
-pub const API: (i16, i16) = (0x4b4d, 0);
+/// The API key and its only version.
+pub const API: (i16, i16) = klamm_protocol::PrivateApiKey::Overview.with_version();
 /// ApiVersions lists this API only for clients with this client id.
-pub const CLIENT_ID: &str = "klamm-overview";
+pub const CLIENT_ID: &str = klamm_protocol::PrivateApiKey::Overview.client_name();
 /// The body of a request for only [`Snapshot::usage`]. Earlier releases ignore it. Brokers send it from format level 3 on.
 pub const USAGE_REQUEST: &[u8] = &[1];
 

@@ -2,7 +2,7 @@
 
 use std::{io, ops::Range};
 
-use klamm_machine::PayloadWriter;
+use klamm_machine::{Format as _, PayloadWriter};
 use klamm_model::{Bug, Slot, planted};
 use klamm_store::Written;
 use openraft::storage::IOFlushed;
@@ -12,9 +12,9 @@ use super::{
     record,
 };
 use crate::{
+    codec::RaftFormat,
     log::{AppendPermit, DurableCallback},
     types::{Entry, Types, value_bytes_of},
-    wire,
 };
 
 /// A record of the shared log that holds consecutive entries.
@@ -50,7 +50,7 @@ impl GroupLog {
         let mut positions = Vec::with_capacity(entries.len());
         for entry in &entries {
             let start = payload.len();
-            wire::write_entry(&mut payload, entry);
+            RaftFormat::put(&mut payload, entry);
             positions.push(start..payload.len());
         }
         EntriesRecord { payload, entries, positions }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, io};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use klamm_machine::PayloadReader;
+use klamm_machine::{Format as _, PayloadReader};
 use klamm_model::Slot;
 use klamm_store::{Value, value_bytes};
 use openraft::EntryPayload;
@@ -15,11 +15,11 @@ use super::{
     VALUES_RECORD_TAG, record,
 };
 use crate::{
+    codec::RaftFormat,
     pieces::{Location, Piece, StoredValue},
     placement::{Membership, NodeInfo, Nodes},
     state::State,
-    types::{LogId, SnapshotMeta, StoredMembership, Vote},
-    wire,
+    types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote},
 };
 
 /// Offline read access to the files of the log that all groups share.
@@ -58,7 +58,7 @@ impl GroupIndex {
         while let Some(indexed) = self.entries.get(&last.map_or(0, |last| last.index() + 1)) {
             let bytes =
                 log.payload(indexed.slot, indexed.start as u64, (indexed.end - indexed.start) as u64).await?;
-            let entry = wire::read_entry(&mut PayloadReader::new(bytes)).map_err(io::Error::other)?;
+            let entry = RaftFormat::get::<Entry>(&mut PayloadReader::new(bytes)).map_err(io::Error::other)?;
             match &entry.payload {
                 EntryPayload::Normal(command) => {
                     let bytes = command.value().iter().map(|piece| piece.len()).sum();
@@ -114,9 +114,9 @@ pub(crate) fn snapshot_records(
     let mut out =
         record(group, if records.is_empty() { SNAPSHOT_RECORD_TAG } else { SNAPSHOT_END_RECORD_TAG });
     out.u8(1);
-    wire::write_vote(&mut out, &Vote::new_committed(term, disk));
-    wire::write_log_id(&mut out, Some(&id));
-    wire::write_snapshot_meta(&mut out, &meta);
+    RaftFormat::put(&mut out, &Vote::new_committed(term, disk));
+    RaftFormat::put(&mut out, &Some(id));
+    RaftFormat::put(&mut out, &meta);
     last.iter().for_each(|piece| out.shared(piece));
     records.push(out.finish());
     records

@@ -6,12 +6,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_machine::{Corrupt, Format as _, PayloadReader, codec};
 use klamm_model::{FormatLevel, record_format_level_use};
 use klamm_store::entry::crc32c;
 
 use super::{Nodes, place_by_hash};
-use crate::command::ValueName;
+use crate::{codec::RaftFormat, command::ValueName};
 
 pub(crate) const TABLE_BLOB_PREFIX: &str = "placement/";
 
@@ -30,14 +30,7 @@ pub(crate) struct PlacementTable {
     pub(crate) groups: BTreeMap<u32, BTreeSet<u64>>,
 }
 
-fn write_disks(out: &mut PayloadWriter, disks: &BTreeSet<u64>) {
-    out.u32(disks.len() as u32);
-    disks.iter().for_each(|disk| out.u64(*disk));
-}
-
-fn read_disks(input: &mut PayloadReader) -> Result<BTreeSet<u64>, Corrupt> {
-    (0..input.count(8)?).map(|_| input.u64()).collect()
-}
+codec! { in RaftFormat; struct PlacementTable { version, is_original, is_self_balancing, racks, lost, groups } }
 
 impl PlacementTable {
     pub(crate) fn name_of(version: u64) -> ValueName {
@@ -61,22 +54,7 @@ impl PlacementTable {
 
     pub(crate) fn encode(&self) -> Bytes {
         record_format_level_use(FormatLevel::STORED_PLACEMENT);
-        let mut out = PayloadWriter::default();
-        out.u64(self.version);
-        out.u8(self.is_original.into());
-        out.u8(self.is_self_balancing.into());
-        out.u32(self.racks.len() as u32);
-        for (disk, rack) in &self.racks {
-            out.u64(*disk);
-            out.bytes(rack.as_bytes());
-        }
-        write_disks(&mut out, &self.lost);
-        out.u32(self.groups.len() as u32);
-        for (group, disks) in &self.groups {
-            out.u32(*group);
-            write_disks(&mut out, disks);
-        }
-        let body = out.finish().concat();
+        let body = RaftFormat::to_bytes(self);
         [&crc32c([&body[..]]).to_be_bytes()[..], &body].concat().into()
     }
 
@@ -85,18 +63,7 @@ impl PlacementTable {
         if input.u32()? != crc32c([&value[4..]]) {
             return Err(Corrupt::Malformed("a placement with a wrong checksum"));
         }
-        let table = Self {
-            version: input.u64()?,
-            is_original: input.u8()? != 0,
-            is_self_balancing: input.u8()? != 0,
-            racks: (0..input.count(12)?)
-                .map(|_| Ok((input.u64()?, input.text()?)))
-                .collect::<Result<_, _>>()?,
-            lost: read_disks(input)?,
-            groups: (0..input.count(8)?)
-                .map(|_| Ok((input.u32()?, read_disks(input)?)))
-                .collect::<Result<_, _>>()?,
-        };
+        let table = RaftFormat::get(input)?;
         input.finish().map(|()| table)
     }
 }

@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use klamm_machine::PayloadReader;
 use klamm_peer::{Call as _, Raw, Repeated, UnknownKind, serve};
-use klamm_store::{Value, flatten};
+use klamm_store::flatten;
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     rpc::{
         AppendEntries, AwaitReplicas, DoneOrRedirect, FetchValue, FetchValues, Get, InstallSnapshot, Kind,
         List, Members, PreVote, Propose, ReadIndex, RequestLeadership, RequestVote, SetNode, TransferLeader,
-        VALUE_TRANSFER_PART_BYTES, ValueRange,
+        VALUE_TRANSFER_PART_BYTES, ValuePart, ValueRange,
     },
     types::Types,
     wire::Manifest,
@@ -168,7 +168,7 @@ async fn linearizable_get(
     node: &Weak<Node>,
     group: &Group,
     request: ValueRange,
-) -> HandlerResult<DoneOrRedirect<Option<Value>>> {
+) -> HandlerResult<DoneOrRedirect<Option<ValuePart>>> {
     let ValueRange { name, start, bytes } = request;
     group.ensure_linearizable().await?;
     let end = start.saturating_add(bytes.min(VALUE_TRANSFER_PART_BYTES));
@@ -176,7 +176,7 @@ async fn linearizable_get(
     let is_whole = start == 0 && group.find(&name).is_some_and(|stored| stored.bytes() <= end);
     let range = if is_whole { 0..u64::MAX } else { start..end };
     let node = node.upgrade().ok_or_else(closed)?;
-    Ok(DoneOrRedirect::Done(group.read_or_repair(&node, &name, range).await?))
+    Ok(DoneOrRedirect::Done(group.read_or_repair(&node, &name, range).await?.map(ValuePart)))
 }
 
 async fn list_values(
