@@ -1,25 +1,15 @@
-"""Source text as a list of tokens, without comments. The rules are Rust's, which also fit proto files and TypeScript declarations."""
+"""A proto file or TypeScript declarations as a list of tokens, without comments."""
 
 import re
 
 Tokens = list[str]
 
-TOKEN = re.compile(
-    r"""//[^\n]*|/\*.*?\*/
-    |b?r(\#*)".*?"\1|[bc]?"(?:\\.|[^"\\])*"
-    |b?'(?:\\.[^']*|[^'\\])'|'\w+
-    |(?:r\#)?\w+|::|->|=>|\S""",
-    re.VERBOSE | re.DOTALL,
-)
+TOKEN = re.compile(r"""//[^\n]*|/\*.*?\*/|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\w+|=>|\S""", re.DOTALL)
 OPENING, CLOSING = ("(", "[", "{"), (")", "]", "}")
 
 
 def tokenize(source: str) -> Tokens:
     return [match[0] for match in TOKEN.finditer(source) if not match[0].startswith(("//", "/*"))]
-
-
-def is_name(token: str) -> bool:
-    return token[0].isalpha() or token[0] == "_"
 
 
 def group_end(tokens: Tokens, start: int) -> int:
@@ -52,12 +42,12 @@ def split(tokens: Tokens, separator: str = ",", *, types: bool = True) -> list[T
 
 
 def text(tokens: Tokens) -> str:
-    """A type or a bound, spaced as rustfmt would."""
+    """A type, with the usual spaces."""
     spaced = ""
     for token in tokens:
-        if token in ("+", "=", "->", "as"):
+        if token in ("+", "=", "as"):
             spaced = f"{spaced.rstrip()} {token} "
-        elif token in (",", ";", ":", "mut", "dyn", "impl", "const") or token.startswith("'"):
+        elif token in (",", ";", ":", "const"):
             spaced += f"{token} "
         else:
             spaced += token

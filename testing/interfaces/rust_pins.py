@@ -4,11 +4,10 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from lexer import Tokens, find, split
-from rust_items import Item, Variant
-from rust_names import Workspace
+from rust_items import Item, Type, leaves
+from rust_names import Workspace, crate_of
 from rust_policy import CRATES, NOT_SEND, NOT_SYNC, PRIVATE_MACROS, can_grow
-from rust_scope import Scope, arguments, has_hole, name_lifetimes, parameter_name
+from rust_scope import Scope, arguments, has_hole, name_lifetimes
 from rust_traits import implement
 
 DERIVED = {
@@ -33,10 +32,10 @@ def identifier(*parts: str) -> str:
     return "_".join(re.findall(r"[^\W_]+", re.sub(r"'\w+", "", " ".join(parts))))
 
 
-def declaration(item: Item) -> Tokens:
+def declaration(item: Item) -> Type:
     """All types and bounds that an item shows."""
-    fields = [each.type for variant in item.variants for each in variant.fields if each.public]
-    return [token for part in (item.type, item.bounds, item.where, *item.generics, *item.parameters, *fields) for token in (*part, ",")]
+    fields = [each for variant in item.variants for each in variant.fields if each.public]
+    return [[each.type, each.bounds, each.where] for each in (item, *item.generics, *item.parameters, *fields)]
 
 
 def surface(workspace: Workspace) -> dict[Item, list[Item]]:
@@ -57,8 +56,8 @@ def surface(workspace: Workspace) -> dict[Item, list[Item]]:
 
 def pins(workspace: Workspace) -> Iterator[Pin]:
     for item in workspace.items:
-        if item.kind == "invocation" and item.module.crate in (*CRATES, "klamm_node") and item.name not in PRIVATE_MACROS:
-            raise ValueError(f"{item.module.file}: expand {item.name}! in rust_items.py, or list it in rust_policy.py")
+        if item.kind == "invocation" and crate_of(item) in (*CRATES, "klamm_node") and item.name not in PRIVATE_MACROS:
+            raise ValueError(f"{crate_of(item)}: expand {item.name}! in xtask/src/declarations/macros.rs, or list it in rust_policy.py")
     for crate in CRATES:
         for path, target in workspace.exports[crate]:
             if not isinstance(target, Item) or workspace.paths[target] != path:
@@ -71,11 +70,11 @@ def pins(workspace: Workspace) -> Iterator[Pin]:
         for impl in impls:
             inside = scope.enter(impl)
             for member in (each for each in impl.members if each.public):
-                own, needs_sql = f"{path}::{member.name}", 'cfg(feature = "sql")' in member.attributes + impl.attributes
+                own, needs_sql = f"{path}::{member.name}", 'cfg(feature="sql")' in member.attributes + impl.attributes
                 call = f"<{inside.names['Self']}>::{member.name}"
                 yield Pin(own, (pin_function if member.kind == "fn" else pin_constant)(inside, member, own, call), needs_sql)
     for impl in (item for item in workspace.items if item.kind == "impl" and item.bounds):
-        mentioned = workspace.mentioned([*impl.type, ",", *impl.bounds], impl.module)
+        mentioned = workspace.mentioned([impl.type, impl.bounds], impl.module)
         if mentioned and all(each in items for each in mentioned):
             yield from (Pin(workspace.paths[mentioned[0]], code) for code in pin_impl(Scope(workspace, impl.module), impl))
 
@@ -83,7 +82,7 @@ def pins(workspace: Workspace) -> Iterator[Pin]:
 def pin_item(scope: Scope, item: Item, path: str) -> Iterator[str]:
     if item.kind == "fn":
         yield pin_function(scope, item, path, path)
-    elif item.kind in ("const", "static"):
+    elif item.kind == "const":
         yield pin_constant(scope, item, path, path)
     elif item.kind == "trait":
         yield from implement(scope, item, identifier(path))
@@ -101,23 +100,20 @@ def pin_function(scope: Scope, item: Item, path: str, call: str) -> str:
     parameters: list[str] = []
     passed: list[str] = []
     for each in item.parameters:
-        colon = find(each, (":",))
-        name = next((token for token in each[:colon] if token not in ("mut", "_")), "") if colon < 3 else ""
-        name, kind = name or f"argument{len(passed)}", each[colon + 1 :]
-        if "self" in each[:colon]:
-            name, kind = "this", kind or [*(each[:-1] if each[0] == "&" else []), "Self"]
-            lifetime = kind[1] if kind[0] == "&" and kind[1].startswith("'") else "'this"
-            if kind[0] == "&" and name_lifetimes(result, lifetime) != result:
+        name, kind = "this" if each.name == "self" else each.name or f"argument{len(passed)}", each.type
+        if each.name == "self" and (borrow := re.match(r"&('\w+)?", scope.write(kind))):
+            lifetime = borrow[1] or "'this"
+            if name_lifetimes(result, lifetime) != result:
                 kind, result = name_lifetimes(kind, lifetime), name_lifetimes(result, lifetime)
-                scope = scope.with_lifetime(lifetime) if lifetime == "'this" else scope
+                scope = scope if borrow[1] else scope.with_lifetime(lifetime)
         written = scope.write(kind)
         parameters += [] if has_hole(written) else [f"{name}: {written}"]
         passed.append(f"any::<{written}>()" if has_hole(written) else name)
-    types = [parameter_name(each) for each in item.generics if not each[0].startswith("'")]
+    types = [each.name for each in item.generics if not each.name.startswith("'")]
     call += f"::<{', '.join(types)}>({', '.join(passed)})" if types else f"({', '.join(passed)})"
     output, qualifiers = scope.write(result), item.qualifiers
     if "async" in qualifiers:
-        is_generic = scope.has_type_parameters or any("impl" in each for each in item.parameters)
+        is_generic = scope.has_type_parameters or "impl " in leaves([each.type for each in item.parameters])
         if is_generic or has_hole(output) or path.startswith(NOT_SEND):
             call += ".await"
         else:
@@ -131,7 +127,7 @@ def pin_constant(scope: Scope, item: Item, path: str, value: str) -> str:
     """The type is pinned, not the value, and so not the length of an array."""
     kind = name_lifetimes(item.type, "'static")
     if kind[0] == "[":
-        kind, value = ["&", "'static", "[", *split(kind[1:-1], ";")[0], "]"], f"&{value}"
+        kind, value = ["&'static [", kind[1], "]"], f"&{value}"
     return f"const {scope.header(identifier(path), [], scope.write(kind))} {{ {value} }}"
 
 
@@ -156,7 +152,7 @@ def pin_data(scope: Scope, item: Item, path: str) -> Iterator[str]:
     derived = [name for each in item.attributes if each.startswith("derive(") for name in re.findall(r"(\w+)[,)]", each)]
     traits = [DERIVED.get(name, name) for name in derived if name != "Deserialize" or not item.generics]
     if scope.has_type_parameters:
-        bounded = [f"{each[0]}: {' + '.join(traits)}" for each in item.generics if each[0][0].isupper()]
+        bounded = [f"{each.name}: {' + '.join(traits)}" for each in item.generics if each.name[0].isupper()]
         scope = replace(scope, where=(*scope.where, *bounded))
     else:
         traits += ["Send"] if path in NOT_SYNC else ["Send", "Sync"]
@@ -164,7 +160,7 @@ def pin_data(scope: Scope, item: Item, path: str) -> Iterator[str]:
         yield f"{scope.header(identifier(path, 'traits'), [f'it: {subject}'], 'impl ' + ' + '.join(traits))} {{ it }}"
 
 
-def pin_literal(scope: Scope, variant: Variant, path: str, *, has_rest: bool) -> str:
+def pin_literal(scope: Scope, variant: Item, path: str, *, has_rest: bool) -> str:
     subject, parameters, values = scope.names["Self"], [], []
     for each in variant.fields:
         name, written = f"field{each.name}" if variant.bracket == "(" else each.name, scope.write(each.type)
@@ -180,11 +176,9 @@ def pin_literal(scope: Scope, variant: Variant, path: str, *, has_rest: bool) ->
 
 
 def pin_impl(scope: Scope, impl: Item) -> Iterator[str]:
-    if impl.bounds == ["Drop"] or impl.type[0] in ("dyn", "str", "["):
-        return
     scope = scope.enter(impl)
     subject, trait = scope.names["Self"], scope.write(name_lifetimes(impl.bounds, "'it"))
-    if has_hole(f"{subject} {trait}"):
+    if trait == "Drop" or subject == "str" or subject.startswith(("(dyn ", "[")) or has_hole(f"{subject} {trait}"):
         return
     name = identifier(subject, "is", re.sub(r"\w+::", "", trait))
     yield f"{scope.header(name, [f'it: {subject}'], f'impl {trait}')} {{ it }}"

@@ -1,9 +1,9 @@
 """Implementations of a public trait, as a program has them that was written against the release."""
 
+import re
 from collections.abc import Iterator
 
-from lexer import find, text
-from rust_items import Item
+from rust_items import Item, Name, leaves
 from rust_scope import Scope, arguments
 
 POLL = "(self: std::pin::Pin<&mut Self>, _: &mut std::task::Context<'_>{}) -> std::task::Poll<std::io::Result<{}>> {{ unreachable!() }}"
@@ -21,10 +21,10 @@ def implement(scope: Scope, trait: Item, name: str) -> Iterator[str]:
     """One type with only the required members, which a new required one breaks, and one that overrides all the others."""
     needed = [trait]
     for each in needed:
-        bounds = [token for part in (each, *each.members) for token in (*part.bounds, ",")]
-        mentioned = dict.fromkeys(scope.workspace.mentioned(bounds, each.module))
+        mentioned = dict.fromkeys(scope.workspace.mentioned([part.bounds for part in (each, *each.members)], each.module))
         needed += [other for other in mentioned if other.kind == "trait" and other not in needed]
-    foreign = [f"impl tokio::io::{bound} for Mine {{ {FOREIGN[bound]} }}" for bound in trait.bounds if bound in FOREIGN]
+    supertraits = [each.path[-1] for each in leaves(trait.bounds) if isinstance(each, Name)]
+    foreign = [f"impl tokio::io::{bound} for Mine {{ {FOREIGN[bound]} }}" for bound in supertraits if bound in FOREIGN]
     for overrides in (False, True) if any(member.has_body for member in trait.members) else (False,):
         impls = [impl(scope, each, overrides=overrides and each is trait) for each in needed]
         yield f"mod {name}_{'overridden' if overrides else 'required'} {{ #[derive(Debug)] struct Mine; {' '.join(foreign + impls)} }}"
@@ -49,9 +49,6 @@ def member(scope: Scope, item: Item) -> str:
         enums = [each for each in scope.workspace.mentioned(item.type, item.module) if each.kind == "enum"]
         value = f"{kind}::{enums[0].variants[0].name}" if enums else "false" if kind == "bool" else "0"
         return f"const {item.name}: {kind} = {value};"
-    parameters = []
-    for each in item.parameters:
-        colon = find(each, (":",))
-        is_receiver, kind = "self" in each[:colon], scope.write(each[colon + 1 :])
-        parameters.append(f"{'self' if is_receiver else '_'}: {kind}" if kind else text(each))
+    parameters = [f"{'self' if each.name == 'self' else '_'}: {scope.write(each.type)}" for each in item.parameters]
+    parameters = [re.sub(r"^self: (&[^<]*)?Self$", r"\1self", each) for each in parameters]
     return " ".join([*item.qualifiers, scope.header(item.name, parameters, scope.write(item.type)), "{ unreachable!() }"])

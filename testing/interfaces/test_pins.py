@@ -1,6 +1,7 @@
 """The generator of pins, on a small workspace."""
 
 from pathlib import Path
+from subprocess import CalledProcessError
 
 import pytest
 from rust_names import Workspace
@@ -37,6 +38,8 @@ def pins_of(root: Path, client: str, model: str = "") -> list[str]:
             "type R<T> = Option<T>; pub async fn f() -> R<u8> {}",
             "fn f() -> impl Future<Output = Option<u8>> + Send { c::f() }",
         ),
+        ("pub fn f(g: fn(k: &str) -> &str) {}", "fn f(g: fn(k: &str) -> &str) { c::f(g) }"),
+        ("pub const A: &str = S; pub fn f(a: [u8; A.len()]) {}", "fn f(a: [u8; c::A.len()]) { c::f(a) }"),
         ("pub fn f() -> Vec<url::Url> {}", "fn f() { let _: Vec<_> = c::f(); }"),
         (
             "pub trait T { fn a(&self, x: u8); fn b(&self) {} }",
@@ -62,6 +65,12 @@ def test_only_reached_types_of_other_crates_are_pinned(tmp_path: Path) -> None:
     found = "\n".join(pins_of(tmp_path, "pub fn f(_: klamm_model::Slot) {}", "pub struct Slot(pub u64); pub struct Other;"))
     assert "klamm_model::Slot(field0)" in found
     assert "Other" not in found
+
+
+def test_unknown_item_is_refused(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(CalledProcessError):
+        pins_of(tmp_path, "pub union U { a: u8 }")
+    assert "unknown item" in capfd.readouterr().err
 
 
 def test_unknown_macro_is_refused(tmp_path: Path) -> None:

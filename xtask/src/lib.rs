@@ -2,6 +2,7 @@
 
 pub mod coverage;
 pub mod cycles;
+pub mod declarations;
 pub mod emit;
 pub mod layers;
 pub mod parse;
