@@ -1,12 +1,12 @@
 """Compares Klamm with Apache Kafka on one and on three brokers, under the same loads in one run.
 
-  bench/compare-brokers                                     the main table
-  bench/compare-brokers --rows clients,latency              default librdkafka and Java clients
-  bench/compare-brokers --rows everyday                     single records, idle partitions and old data
-  bench/compare-brokers --rows groups                       a queue, and a large consumer group
-  bench/compare-brokers --only klamm --quick --rows produce-16k-x3 --perf profiles
-  bench/compare-brokers --only klamm --binary old=/tmp/klamm --binary new=target/release/klamm
-  bench/compare-brokers --rows 'produce-*-x3' --delay-ms 0,2
+  bench/run compare-brokers                                     the main table
+  bench/run compare-brokers --rows clients,latency              default librdkafka and Java clients
+  bench/run compare-brokers --rows everyday                     single records, idle partitions and old data
+  bench/run compare-brokers --rows groups                       a queue, and a large consumer group
+  bench/run compare-brokers --only klamm --quick --rows produce-16k-x3 --perf profiles
+  bench/run compare-brokers --only klamm --binary old=/tmp/klamm --binary new=target/release/klamm
+  bench/run compare-brokers --rows 'produce-*-x3' --delay-ms 0,2
 
 bench/README.md has the method. The exit status is 1 if a round failed, and 2 if the run could not start."""
 
@@ -22,19 +22,20 @@ from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 
-from . import report, subjects, throttle, tools, usage
-from .errors import BenchError
+from brokers import subjects, tools, usage
+from brokers.errors import BenchError
+from brokers.processes import Command, run
+from brokers.subjects import KAFKA_VERSION, Subject
+
+from . import PACKAGE, report, throttle
 from .loads import Load
-from .processes import Command, run
 from .rounds import AGREEING_ROUNDS
 from .rows import Client, Row, Scenario, select, settling, with_delays
 from .runner import Runner
-from .subjects import Subject
 from .topic import Loads
 
 KINDS = ("klamm", "kafka", "kafka-flush", "klamm-s3", "nisshi")
 QUICK_SECONDS = 2
-KAFKA_VERSION = "4.4.0"
 
 
 def comma_list(text: str) -> list[str]:
@@ -149,13 +150,13 @@ def start_loads(arguments: argparse.Namespace, java: bool, stack: ExitStack) -> 
         return stack.enter_context(closing(Load(command, folder / f"{name}.log")))
 
     python = tools.installed("python", "python/bin/python", update=not arguments.no_build)
-    librdkafka: Command = [python, "-I", tools.PACKAGE / "librdkafka_load.py"]
+    librdkafka: Command = [python, "-I", PACKAGE / "librdkafka_load.py"]
     clients: dict[Client, Load] = {"librdkafka": load("librdkafka", librdkafka)}
-    steady: dict[Client, Load] = {"librdkafka": load("librdkafka-steady", [python, "-I", tools.PACKAGE / "librdkafka_steady.py"])}
+    steady: dict[Client, Load] = {"librdkafka": load("librdkafka-steady", [python, "-I", PACKAGE / "librdkafka_steady.py"])}
     versions = "librdkafka " + run([python, "-c", "import confluent_kafka; print(confluent_kafka.libversion()[0])"])
     if java:
         class_path = tools.kafka_class_path(arguments.kafka_version)
-        run(["javac", "-proc:none", "-cp", class_path, "-d", folder / "classes", *tools.PACKAGE.glob("*.java")])
+        run(["javac", "-proc:none", "-cp", class_path, "-d", folder / "classes", *PACKAGE.glob("*.java")])
         java_load = [subjects.QUIET_JAVA, "-cp", f"{class_path}:{folder / 'classes'}", "JavaLoad"]
         clients["java"] = load("java", ["java", *java_load])
         # At low rates the optimising compiler would compete for the cores throughout the first broker's rounds.
@@ -205,7 +206,7 @@ def main() -> int:
             print(f"{row.name:30}{row.group:10}{row.about}")
         return 0
     except (BenchError, OSError) as error:
-        print(f"bench/compare-brokers: {error}", file=sys.stderr)
+        print(f"bench/run compare-brokers: {error}", file=sys.stderr)
         return 2
     except KeyboardInterrupt:
         return 130

@@ -7,8 +7,11 @@ import time
 import zlib
 from pathlib import Path
 
-from . import usage, wire
-from .errors import BenchError
+from brokers import usage
+from brokers.errors import BenchError
+from brokers.waiting import wait_for
+
+from . import wire
 from .rows import Metric, Scenario, full_batches
 from .scenarios import QUIET_AFTER_PRODUCE_S, Context
 from .throttle import limit_reads
@@ -27,14 +30,13 @@ PLAIN_FILE_MIB = 128
 
 
 def wait_for_background_writes(context: Context) -> None:
-    time.sleep(context.workload.background_seconds)
-    deadline = time.monotonic() + BACKGROUND_S_MAX
-    while time.monotonic() < deadline:
+    def is_quiet() -> bool:
         before = context.cluster.written_bytes()
         time.sleep(QUIET_AFTER_PRODUCE_S)
-        if context.cluster.written_bytes() - before < QUIET_BYTES_MAX:
-            return
-    raise BenchError(f"the brokers were still writing after {BACKGROUND_S_MAX} s without load")
+        return context.cluster.written_bytes() - before < QUIET_BYTES_MAX
+
+    time.sleep(context.workload.background_seconds)
+    wait_for("the brokers to stop writing", is_quiet, BACKGROUND_S_MAX, interval_s=0)
 
 
 def fill(context: Context) -> Topic:

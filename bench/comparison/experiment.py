@@ -1,4 +1,4 @@
-"""What bench/growth and bench/scale-out share: the options that choose Klamm's builds, and a table with a column for each run."""
+"""What bench/run growth and bench/run scale-out share: the options that choose Klamm's builds, and a table with a column for each run."""
 
 import argparse
 import json
@@ -9,10 +9,12 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from . import report, subjects, usage
+from brokers import subjects, usage
+from brokers.errors import BenchError
+from brokers.subjects import Subject
+
+from . import report
 from .cli import comma_list, klamm_builds, positive, start_loads
-from .errors import BenchError
-from .subjects import Subject
 from .topic import Loads
 
 # By label. None: what the figure times did not happen.

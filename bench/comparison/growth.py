@@ -1,8 +1,8 @@
 """Fills one topic of 1,000 partitions with batches of 16 KiB, and measures CPU, memory and a restart at each size.
 
-  bench/growth                                  1 GB and 10 GB, on one broker and on three
-  bench/growth --brokers 3 --gigabytes 1,5
-  bench/growth --binary old=/tmp/klamm --binary new=target/release/klamm
+  bench/run growth                                  1 GB and 10 GB, on one broker and on three
+  bench/run growth --brokers 3 --gigabytes 1,5
+  bench/run growth --binary old=/tmp/klamm --binary new=target/release/klamm
 
 bench/README.md has the method. The exit status is 1 if a run failed, and 2 if none could start."""
 
@@ -14,17 +14,18 @@ from itertools import pairwise
 from pathlib import Path
 from typing import get_args
 
-from . import experiment, usage
-from .cli import KAFKA_VERSION, comma_list
-from .cluster import Cluster, launch
-from .errors import BenchError
+from brokers import usage
+from brokers.cluster import Cluster, launch
+from brokers.errors import BenchError
+from brokers.subjects import KAFKA_VERSION, Subject
+
+from . import experiment
+from .cli import comma_list
 from .experiment import Figures, Table
 from .loads import Reply
 from .meter import Meter
 from .rows import Client, Scenario, Workload, full_batches
-from .runner import wait_for_listeners
 from .scenarios import QUIET_AFTER_PRODUCE_S
-from .subjects import Subject
 from .topic import Loads, Topic, new_topic
 
 PARTITIONS = 1000
@@ -110,7 +111,7 @@ def measure(growing: GrowingTopic, stripes: int, warnings: list[str]) -> Figures
     began = time.monotonic()
     for broker in cluster.brokers:
         broker.start()
-    wait_for_listeners(cluster)
+    cluster.wait_for_listeners()
     growing.verify_end_offsets()
     figures["restart until all partitions respond, s"] = time.monotonic() - began
     figures["resident memory after the restart, MB"] = cluster.resident_bytes() / 1e6
@@ -121,7 +122,7 @@ def measure(growing: GrowingTopic, stripes: int, warnings: list[str]) -> Figures
 def warm_up(subject: Subject, loads: Loads, load: Workload) -> None:
     """Lets the JVM compile the client against a broker that is then discarded. Otherwise the first build would get another load."""
     with launch(subject, 1, None, loads.folder / "cluster") as cluster:
-        wait_for_listeners(cluster)
+        cluster.wait_for_listeners()
         with new_topic(cluster, loads, load) as topic:
             topic.produce()
 
@@ -140,7 +141,7 @@ def grow(arguments: argparse.Namespace, loads: Loads, table: Table) -> None:
     for brokers in arguments.brokers:
         for subject in builds:
             with table.attempt(f"x{brokers}", subject), launch(subject, brokers, None, loads.folder / "cluster") as cluster:
-                wait_for_listeners(cluster)
+                cluster.wait_for_listeners()
                 with new_topic(cluster, loads, workload(arguments.client, brokers, measured)) as topic:
                     growing = GrowingTopic(cluster, topic)
                     for size in sizes:

@@ -4,26 +4,25 @@ It builds the release binary, and runs one and three brokers under Valgrind's Ca
 
 import argparse
 import shutil
-import subprocess
 import sys
 from collections import Counter
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-from . import linker_script, steady, subjects, tools
-from .cli import KAFKA_VERSION, start_loads
-from .cluster import Cluster, launch
-from .errors import BenchError
-from .processes import Command, run
+from brokers import subjects, tools
+from brokers.cluster import Cluster, launch
+from brokers.errors import BenchError
+from brokers.processes import Command, run
+
+from . import linker_script, steady
+from .cli import start_loads
 from .rounds import Round
 from .rows import IDEMPOTENT, Workload, single_records
-from .runner import wait_for_listeners
 from .scenarios import Context, no_profile
 from .topic import Kept, Loads
 
 SCRIPT = tools.ROOT / "crates/klamm/hot-functions.ld"
-BINARY = tools.TARGET / "release/klamm"
 MAP = tools.TARGET / "release/klamm.map"
 CALLGRIND = ["valgrind", "--tool=callgrind", "--dump-instr=yes", "--compress-pos=no", "--compress-strings=no"]
 # Under Callgrind, records would share requests at a higher rate.
@@ -34,9 +33,7 @@ HOT_COUNT_MIN = RECORDS // 2
 
 
 def build() -> None:
-    command = ["cargo", "rustc", "--release", "-p", "klamm", "--bin", "klamm", "--target-dir", str(tools.TARGET)]
-    if subprocess.call([*command, "--", "-C", "strip=debuginfo", "-C", f"link-arg=-Wl,-Map={MAP}"], cwd=tools.ROOT):
-        raise BenchError("cargo did not build the broker (above)")
+    tools.cargo("rustc", "--bin", "klamm", "--", "-C", "strip=debuginfo", "-C", f"link-arg=-Wl,-Map={MAP}")
 
 
 def workloads(brokers: int) -> list[Workload]:
@@ -59,19 +56,19 @@ def profile(cluster: Cluster, loads: Loads, workload: Workload) -> Counter[int]:
         send_to_callgrind(cluster, "dump")
     counts: Counter[int] = Counter()
     for dump in loads.folder.glob("callgrind.*.*"):
-        counts += linker_script.parse_profile(dump.read_text().splitlines(), str(BINARY))
+        counts += linker_script.parse_profile(dump.read_text().splitlines(), str(tools.RELEASE))
         dump.unlink()
     return counts
 
 
 def hot_addresses(loads: Loads, brokers: int) -> set[int]:
-    plain = subjects.klamm("klamm", BINARY, [])
+    plain = subjects.klamm("klamm", tools.RELEASE, [])
 
     def command(node: subjects.Node, nodes: list[subjects.Node], endpoint: str) -> Command:
         return [*CALLGRIND, f"--callgrind-out-file={loads.folder}/callgrind.%p", *plain.command(node, nodes, endpoint)]
 
     with launch(replace(plain, command=command), brokers, None, loads.folder / "cluster") as cluster:
-        wait_for_listeners(cluster)
+        cluster.wait_for_listeners()
         profiles = [profile(cluster, loads, workload) for workload in workloads(brokers)]
     return {address for counts in profiles for address, count in counts.items() if count >= HOT_COUNT_MIN}
 
@@ -79,7 +76,7 @@ def hot_addresses(loads: Loads, brokers: int) -> set[int]:
 def generate(script: Path) -> None:
     functions, hot = linker_script.parse_map(MAP.read_text().splitlines()), {}
     with ExitStack() as stack:
-        loads, _ = start_loads(argparse.Namespace(folder=None, no_build=False, kafka_version=KAFKA_VERSION), True, stack)
+        loads, _ = start_loads(argparse.Namespace(folder=None, no_build=False, kafka_version=subjects.KAFKA_VERSION), True, stack)
         for title, brokers in (("One broker", 1), ("Three brokers", 3)):
             addresses = hot_addresses(loads, brokers)
             if not functions or not (found := linker_script.functions_at(functions, addresses)):
@@ -91,7 +88,7 @@ def generate(script: Path) -> None:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="bench/hot-functions", description=__doc__)
+    parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--output", type=Path, default=SCRIPT, metavar="FILE", help="write the script to another file")
     arguments = parser.parse_args()
     try:
@@ -100,6 +97,6 @@ def main() -> int:
         build()
         generate(arguments.output)
     except (BenchError, OSError) as error:
-        print(f"bench/hot-functions: {error}", file=sys.stderr)
+        print(f"bench/run hot-functions: {error}", file=sys.stderr)
         return 2
     return 0

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from .errors import BenchError
-from .processes import ENVIRONMENT, Command, last_lines
+from brokers.errors import BenchError
+from brokers.processes import ENVIRONMENT, Command, last_lines
 
 Reply = dict[str, float]
 # Beyond the loads' own timeouts, whose errors say more.

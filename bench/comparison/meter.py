@@ -3,7 +3,7 @@
 import time
 from dataclasses import dataclass
 
-from .cluster import Cluster
+from brokers.cluster import Cluster
 
 SAMPLE_S = 0.25
 # A sample is quiet below this share of a core for each broker.

@@ -1,8 +1,8 @@
 """Copies one topic of an Apache Kafka with `klamm mirror` into a Klamm, and with MirrorMaker 2 into a second Kafka.
 
-  bench/mirror                                  5 GB; needs 11 GB of disk
-  KLAMM_BIN=/tmp/klamm bench/mirror --megabytes 100
-  bench/mirror --mirror-maker tasks.max=4 --mirror-maker producer.override.batch.size=1000000
+  bench/run mirror                                  5 GB; needs 11 GB of disk
+  KLAMM_BIN=/tmp/klamm bench/run mirror --megabytes 100
+  bench/run mirror --mirror-maker tasks.max=4 --mirror-maker producer.override.batch.size=1000000
 
 bench/README.md has the method. The exit status is 1 if a copy failed or is incomplete, and 2 if the run could not start."""
 
@@ -16,18 +16,19 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from . import experiment, subjects, tools, usage
-from .cli import KAFKA_VERSION, positive
-from .cluster import Cluster, launch
-from .errors import BenchError
+from brokers import subjects, tools, usage
+from brokers.cluster import Cluster, launch
+from brokers.errors import BenchError
+from brokers.processes import ENVIRONMENT, Server, run
+from brokers.subjects import KAFKA_VERSION, Subject
+
+from . import PACKAGE, experiment
+from .cli import positive
 from .experiment import Figures, Table
 from .meter import Meter
 from .mirror_maker import MirrorMaker
-from .processes import ENVIRONMENT, Server, run
 from .rows import Scenario, Workload
-from .runner import wait_for_listeners
 from .scenarios import QUIET_AFTER_PRODUCE_S
-from .subjects import Subject
 from .topic import Loads, Topic
 
 # Maven Central had no connect-mirror of KAFKA_VERSION.
@@ -114,7 +115,7 @@ def measure(warm_up: Topic, topic: Topic, copier: Copier, warnings: list[str]) -
 @contextmanager
 def klamm_copier(subject: Subject, source: Cluster, folder: Path) -> Iterator[Copier]:
     with launch(subject, 1, None, folder) as target:
-        wait_for_listeners(target)
+        target.wait_for_listeners()
         broker = target.brokers[0]
 
         def mirror(*words: str) -> str:
@@ -132,7 +133,7 @@ def mirror_maker_copier(kafka: Subject, source: Cluster, folder: Path, class_pat
     with launch(kafka, 1, None, folder) as target, ExitStack() as stack:
         worker = MirrorMaker(class_path, folder, source.bootstrap, target.bootstrap, settings)
         stack.callback(worker.server.kill)
-        wait_for_listeners(target)
+        target.wait_for_listeners()
         worker.wait_until_ready()
         yield Copier(target, worker.server, worker.start, worker.stop)
 
@@ -153,14 +154,14 @@ def mirror(arguments: argparse.Namespace, loads: Loads, table: Table) -> None:
         room = f"{needed / 1e9:.1f} GB, but {loads.folder.parent} has {free / 1e9:.1f} GB free"
         raise BenchError(f"the source and a copy need {room}; choose another --folder, or fewer --megabytes")
     builds, settings = experiment.builds(arguments), {"tasks.max": str(PARTITIONS)} | dict(arguments.mirror_maker)
-    class_path = tools.class_path("mirror-maker", tools.PACKAGE / "mirror_maker.xml", version)
+    class_path = tools.class_path("mirror-maker", PACKAGE / "mirror_maker.xml", version)
     kafka = subjects.kafka("MirrorMaker 2", arguments.kafka_version, tools.kafka_class_path(arguments.kafka_version), flush=False)
     table.about += f" Kafka {arguments.kafka_version} is filled by {arguments.client}."
     table.about += f" MirrorMaker {version} has {', '.join(map('='.join, settings.items()))}."
     workload = Workload(Scenario.THROUGHPUT, 1, PARTITIONS, megabytes, FILL_S_MAX, arguments.client)
     case, folder = f"{megabytes:g} MB", loads.folder / "target"
     with launch(kafka, 1, None, loads.folder / "source") as source:
-        wait_for_listeners(source)
+        source.wait_for_listeners()
         warm_up, topic = fill(source, loads, replace(workload, megabytes=warm_up_megabytes)), fill(source, loads, workload)
         write_back(source.data)
         copiers = [(build, klamm_copier(build, source, folder)) for build in builds]

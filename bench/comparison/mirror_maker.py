@@ -1,14 +1,12 @@
 """MirrorMaker 2 as a connector in a standalone worker of Kafka Connect, so that a warm JVM can be given a further topic."""
 
 import json
-import time
 import urllib.request
 from pathlib import Path
 
-from .errors import BenchError
-from .processes import Server, free_ports
-from .runner import START_S
-from .subjects import KAFKA_JVM, QUIET_JAVA
+from brokers.processes import Server, free_ports
+from brokers.subjects import KAFKA_JVM, QUIET_JAVA
+from brokers.waiting import START_S
 
 # The heap is that of bin/connect-mirror-maker.sh.
 JVM = ["-Xms256M", "-Xmx2G", *(flag for flag in KAFKA_JVM if not flag.startswith("-Xm"))]
@@ -51,15 +49,7 @@ class MirrorMaker:
         urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=START_S).close()
 
     def wait_until_ready(self) -> None:
-        deadline = time.monotonic() + START_S
-        while True:
-            self.server.check()
-            try:
-                return self.call("GET", "/health")
-            except OSError as error:
-                if time.monotonic() > deadline:
-                    raise BenchError(f"MirrorMaker was not ready after {START_S} s: {error}") from error
-                time.sleep(0.2)
+        self.server.wait_for_response(lambda: self.call("GET", "/health"))
 
     def start(self, topic: str) -> None:
         self.call("PUT", f"/connectors/{CONNECTOR}/config", self.config | {"topics": topic})

@@ -4,8 +4,9 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
+from brokers.errors import BenchError
+
 from . import wire
-from .errors import BenchError
 
 INTERVAL_S = 0.02
 

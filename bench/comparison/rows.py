@@ -7,7 +7,7 @@ from fnmatch import fnmatchcase
 from itertools import product
 from typing import Literal
 
-from .errors import BenchError
+from brokers.errors import BenchError
 
 Client = Literal["librdkafka", "java"]
 Config = tuple[tuple[str, str], ...]

@@ -1,29 +1,30 @@
 """The order of a run: one cluster at a time, which serves all rows of its size and so stays warm."""
 
-import socket
 import sys
 import time
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, ExitStack, suppress
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, replace
 from itertools import zip_longest
 from pathlib import Path
 
-from . import cold, perf, scale, scenarios, steady, usage
-from .cluster import Cluster, launch
-from .errors import BenchError
+from brokers import usage
+from brokers.cluster import Cluster, launch
+from brokers.errors import BenchError
+from brokers.subjects import Subject
+from brokers.waiting import wait_for
+
+from . import cold, perf, scale, scenarios, steady
 from .report import Results, number
 from .rounds import Round, finished
 from .rows import Row, Scenario, Workload
 from .scenarios import Context, no_profile
-from .subjects import Subject
 from .topic import Kept, Loads, new_topic
 
 DISK_BYTES_MAX = 8e9
 # Room for what a broker stores beyond its replica of the records.
 STORED_PER_BYTE_MAX = 2
 RECLAIM_S = 60
-START_S = 120
 STOLEN_SHARE_MAX = 0.05
 SCENARIOS = {
     Scenario.THROUGHPUT: scenarios.throughput,
@@ -64,7 +65,7 @@ class Runner:
         with ExitStack() as stack:
             try:
                 cluster = stack.enter_context(launch(subject, brokers, delay_ms, self.loads.folder / "cluster"))
-                wait_for_listeners(cluster)
+                cluster.wait_for_listeners()
                 with new_topic(cluster, self.loads, Workload(Scenario.IDLE, brokers, 1, json_values=False)):
                     cluster.start_s = time.monotonic() - cluster.launched_at
             except (BenchError, OSError) as error:
@@ -130,25 +131,9 @@ class Runner:
         return result
 
 
-def wait_for_listeners(cluster: Cluster) -> None:
-    """A broker that refuses its configuration is reported at once, with its log."""
-    deadline = time.monotonic() + START_S
-    for address in cluster.bootstrap.split(","):
-        host, _, port = address.partition(":")
-        while True:
-            cluster.check()
-            with suppress(OSError), socket.create_connection((host, int(port))):
-                break
-            if time.monotonic() > deadline:
-                raise BenchError(f"nothing listens on {address} after {START_S} s")
-            time.sleep(0.05)
-
-
 def wait_for_disk(cluster: Cluster, workload: Workload) -> None:
     """Waits until the brokers have removed enough of the deleted topics for the round to fit."""
     needed = workload.megabytes * 1e6 * workload.brokers * STORED_PER_BYTE_MAX
-    deadline = time.monotonic() + RECLAIM_S
-    while (stored := cluster.stored_bytes()) > max(DISK_BYTES_MAX - needed, 1e9):
-        if time.monotonic() > deadline:
-            raise BenchError(f"the brokers still store {stored / 1e9:.1f} GB, {RECLAIM_S} s after their topics were deleted")
-        time.sleep(1)
+    stored_max = max(DISK_BYTES_MAX - needed, 1e9)
+    expected = f"the brokers to remove deleted topics, and store at most {stored_max / 1e9:.1f} GB"
+    wait_for(expected, lambda: cluster.stored_bytes() <= stored_max, RECLAIM_S, interval_s=1)

@@ -4,8 +4,10 @@ import resource
 import time
 import uuid
 
-from . import steady, usage, wire
-from .errors import BenchError
+from brokers import usage
+from brokers.errors import BenchError
+
+from . import steady, wire
 from .loads import Load
 from .rows import Metric
 from .scenarios import Context

@@ -1,8 +1,8 @@
 """Adds two brokers to one that serves 12 partitions from MinIO under a light load, and measures what moves, with no command.
 
-  bench/scale-out                               400 MB
-  bench/scale-out --megabytes 400,4000          a cluster for each size
-  bench/scale-out --binary old=/tmp/klamm --binary new=target/release/klamm
+  bench/run scale-out                               400 MB
+  bench/run scale-out --megabytes 400,4000          a cluster for each size
+  bench/run scale-out --binary old=/tmp/klamm --binary new=target/release/klamm
 
 bench/README.md has the method. The exit status is 1 if a run failed, and 2 if none could start."""
 
@@ -13,18 +13,19 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 
-from . import experiment, tools, usage
+from brokers import tools, usage
+from brokers.cluster import Cluster, join, launch
+from brokers.errors import BenchError
+from brokers.processes import free_ports
+from brokers.subjects import minio_traffic_bytes
+
+from . import experiment
 from .cli import positive
-from .cluster import Cluster, join, launch
-from .errors import BenchError
 from .experiment import Figures, Table
 from .loads import Reply
 from .meter import Meter
-from .processes import Server, free_ports
 from .rows import IDEMPOTENT, Scenario, Workload, full_batches
-from .runner import START_S, wait_for_listeners
 from .scenarios import QUIET_AFTER_PRODUCE_S
-from .subjects import minio_traffic_bytes
 from .topic import Loads, Topic, new_topic
 
 PARTITIONS = 12
@@ -36,7 +37,6 @@ LEAD_IN_S = 1
 FILL_S_MAX = 1800
 # The store has a record in a journal entry and in a segment, until the journal is trimmed.
 STORED_PER_BYTE_MAX = 2
-READY_LINE = b"Klamm is ready"
 
 
 @dataclass(frozen=True)
@@ -52,17 +52,6 @@ class Window:
     store_put_bytes: float
 
 
-def ready_times(cluster: Cluster, brokers: Sequence[Server]) -> list[float]:
-    deadline, times = time.monotonic() + START_S, dict[Server, float]()
-    while len(times) < len(brokers):
-        cluster.check()
-        if time.monotonic() > deadline:
-            raise BenchError(f"a new broker was not ready after {START_S} s")
-        time.sleep(0.005)
-        times |= {broker: time.monotonic() for broker in brokers if broker not in times and READY_LINE in broker.log.read_bytes()}
-    return [times[broker] for broker in brokers]
-
-
 def observe(cluster: Cluster, topic: Topic, ports: Sequence[int], stack: ExitStack) -> Window:
     """Runs the light load, and starts a broker on each of `ports` meanwhile. They live as long as `stack`."""
     admin, seconds = topic.loads.admin, topic.workload.seconds
@@ -73,7 +62,7 @@ def observe(cluster: Cluster, topic: Topic, ports: Sequence[int], stack: ExitSta
     admin.submit({"operation": "watch_leaders", "seconds": seconds, **topic.job})
     time.sleep(LEAD_IN_S)
     started_at = time.monotonic()
-    ready_at = ready_times(cluster, [stack.enter_context(join(cluster, port)) for port in ports])
+    ready_at = cluster.ready_times([stack.enter_context(join(cluster, port)) for port in ports], interval_s=0.005)
     produced, leaders = topic.finish_producing(), admin.result(seconds)
     cluster.check()
     sent = usage.loopback_bytes() - sent
@@ -129,7 +118,7 @@ def scale_out(arguments: argparse.Namespace, loads: Loads, table: Table) -> None
         for subject in builds:
             case, warnings = f"{megabytes:g} MB", list[str]()
             with table.attempt(case, subject), launch(subject, 1, None, loads.folder / "cluster") as cluster:
-                wait_for_listeners(cluster)
+                cluster.wait_for_listeners()
                 table.add(case, subject, measure(cluster, loads, megabytes, arguments.seconds, warnings), warnings)
 
 

@@ -7,9 +7,11 @@ from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, replace
 
-from . import probe, usage
-from .cluster import Cluster
-from .errors import BenchError
+from brokers import usage
+from brokers.cluster import Cluster
+from brokers.errors import BenchError
+
+from . import probe
 from .meter import Meter
 from .rounds import Round
 from .rows import Metric, Scenario, Workload, full_batches

@@ -3,8 +3,9 @@
 from collections.abc import Mapping
 from contextlib import suppress
 
-from . import usage
-from .errors import BenchError
+from brokers import usage
+from brokers.errors import BenchError
+
 from .loads import Load, Reply
 from .rows import Metric
 from .scenarios import Context

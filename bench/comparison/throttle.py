@@ -6,7 +6,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from .errors import BenchError
+from brokers.errors import BenchError
 
 CGROUPS = Path("/sys/fs/cgroup")
 

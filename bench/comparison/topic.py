@@ -7,8 +7,10 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from .cluster import Cluster
-from .errors import BenchError
+from brokers.cluster import Cluster
+from brokers.errors import BenchError
+from brokers.waiting import wait_for
+
 from .loads import TIMEOUT_S, Load, Reply
 from .payloads import values_file
 from .rows import Client, Metric, Workload
@@ -64,10 +66,11 @@ class Topic:
 
     def wait_for_timed_records(self, before: float = 0) -> None:
         """Returns once the load is past its untimed record for each partition, or has ended. The topic had `before` records."""
-        deadline = time.monotonic() + TIMEOUT_S
-        while not self.client.done(0.1) and self.describe()["records"] <= before + self.workload.partitions:
-            if time.monotonic() > deadline:
-                raise BenchError(f"the load produced nothing within {TIMEOUT_S} s")
+
+        def has_begun() -> bool:
+            return self.client.done(0.1) or self.describe()["records"] > before + self.workload.partitions
+
+        wait_for("the load's first timed record", has_begun, TIMEOUT_S, interval_s=0)
 
     def finish_producing(self) -> Reply:
         self.acknowledged = self.client.result(self.workload.seconds)

@@ -4,7 +4,7 @@ import socket
 import struct
 import time
 
-from .errors import BenchError
+from brokers.errors import BenchError
 
 PRODUCE, FETCH, API_VERSIONS = 0, 1, 18
 # The clients' default for `max.partition.fetch.bytes`.

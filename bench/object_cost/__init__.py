@@ -1,1 +1,1 @@
-"""The harness of bench/object-cost."""
+"""The harness of bench/run object-cost."""

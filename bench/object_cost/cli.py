@@ -1,8 +1,8 @@
 """Measures requests, traffic between zones, latency and CPU time of three brokers over an S3 server with S3's latency.
 
-  bench/object-cost budget --binary target/release/klamm --set klamm.put.interval.ms=500 --owners 1
-  bench/object-cost zones --binary target/release/klamm --clients franz-go
-  bench/object-cost bulk --binary target/release/klamm
+  bench/run object-cost budget --binary target/release/klamm --set klamm.put.interval.ms=500 --owners 1
+  bench/run object-cost zones --binary target/release/klamm --clients franz-go
+  bench/run object-cost bulk --binary target/release/klamm
 
 bench/README.md has the method. The exit status is 1 if a run failed, and 2 if none could start."""
 
@@ -14,11 +14,11 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from comparison import tools, usage
+from brokers import tools, usage
+from brokers.errors import BenchError
+from brokers.processes import Command
 from comparison.cli import comma_list, positive
-from comparison.errors import BenchError
 from comparison.experiment import Figures, Table
-from comparison.processes import Command
 
 from . import loads, scenarios
 from .cluster import Cluster
@@ -52,7 +52,7 @@ def parse() -> argparse.Namespace:
     for name, scenario in SCENARIOS.items():
         command = commands.add_parser(name, help=scenario.about, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
         add = command.add_argument
-        add("--binary", type=Path, default=tools.TARGET / "release/klamm", metavar="PATH", help="the broker, which is not built")
+        add("--binary", type=Path, default=tools.RELEASE, metavar="PATH", help="the broker, which is not built")
         add("-c", "--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of the brokers; may be repeated")
         add("--clients", type=comma_list, default=",".join(loads.CLIENTS), metavar="NAME,…", help="the clients to run")
         add("--variants", type=comma_list, default=",".join(scenario.variants), metavar="NAME,…", help="the runs of each client")
@@ -110,7 +110,7 @@ def run(options: argparse.Namespace, client: str, program: Command, variant: str
 def main() -> int:
     options = parse()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    table = Table(f"`bench/object-cost {' '.join(sys.argv[1:])}` on {usage.machine()}. One run for each column.")
+    table = Table(f"`bench/run object-cost {' '.join(sys.argv[1:])}` on {usage.machine()}. One run for each column.")
     try:
         options.binary = tools.executable(options.binary)
         # A build may download, which is impossible after the first network namespace is entered.

@@ -1,7 +1,6 @@
 """Three brokers in three zones, their store and their clients."""
 
 import json
-import re
 import shutil
 import tempfile
 import time
@@ -12,10 +11,11 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from comparison import usage
-from comparison.errors import BenchError
-from comparison.processes import ENVIRONMENT, Command, Server, run
-from comparison.subjects import BUCKET, s3_environment
+from brokers import usage
+from brokers.errors import BenchError
+from brokers.processes import ENVIRONMENT, Command, Server, run
+from brokers.subjects import BUCKET, s3_environment
+from brokers.waiting import poll
 
 from . import network
 from .loads import Load, Status
@@ -24,7 +24,6 @@ from .s3 import Store
 
 TOPIC = "cost"
 POLL_S = 0.2
-READY = re.compile(r"Klamm is ready on ([\d.:]+)")
 
 
 @dataclass(frozen=True)
@@ -87,8 +86,8 @@ class Cluster:
 
     def read_addresses(self) -> bool:
         for zone, broker in zip(self.zones, self.brokers, strict=True):
-            if ready := READY.search(broker.log.read_text()):
-                self.addresses[zone] = ready[1]
+            if address := broker.ready_address():
+                self.addresses[zone] = address
         return len(self.addresses) == len(self.zones)
 
     def admin(self, *words: str) -> str:
@@ -110,18 +109,20 @@ class Cluster:
         for log in self.folder.glob("*.log"):
             shutil.copy(log, folder)
 
+    def check(self) -> None:
+        for broker in self.brokers:
+            broker.check()
+        if self.store.bucket.overflowed:
+            raise BenchError("the store is full; raise --store-gigabytes")
+
     def sleep(self, seconds: float, until: Callable[[], bool] = lambda: False) -> bool:
         """Watches the brokers and the store meanwhile. Returns whether `until` ended the sleep."""
-        deadline = time.monotonic() + seconds
-        while (left_s := deadline - time.monotonic()) > 0:
-            for broker in self.brokers:
-                broker.check()
-            if self.store.bucket.overflowed:
-                raise BenchError("the store is full; raise --store-gigabytes")
-            if until():
-                return True
-            time.sleep(min(left_s, POLL_S))
-        return False
+
+        def has_ended() -> bool:
+            self.check()
+            return until()
+
+        return poll(has_ended, seconds, POLL_S)
 
     def wait_for(self, subject: str, condition: Callable[[], bool]) -> None:
         if not self.sleep(self.options.timeout, condition):

@@ -17,11 +17,10 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from comparison import tools
-from comparison.cli import KAFKA_VERSION
-from comparison.errors import BenchError
-from comparison.processes import ENVIRONMENT, Command, last_lines, run
-from comparison.subjects import QUIET_JAVA
+from brokers import tools
+from brokers.errors import BenchError
+from brokers.processes import ENVIRONMENT, Command, last_lines, run
+from brokers.subjects import KAFKA_VERSION, QUIET_JAVA
 
 PACKAGE = Path(__file__).resolve().parent
 CLIENTS = ("java", "librdkafka", "franz-go")

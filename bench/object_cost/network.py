@@ -7,8 +7,8 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from comparison.errors import BenchError
-from comparison.processes import Command, run
+from brokers.errors import BenchError
+from brokers.processes import Command, run
 
 CLONE_NEWNET = 0x40000000
 ZONES = "abc"

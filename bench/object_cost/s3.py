@@ -19,7 +19,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
-from comparison.processes import run
+from brokers.processes import run
 
 LATENCY_S = {"puts": 0.060, "deletes": 0.060, "gets": 0.025, "lists": 0.025}
 # The log-normal distribution of distance.rs: a median of 60 ms has a p99 of 200 ms.

@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from itertools import accumulate
 
-from comparison.errors import BenchError
+from brokers.errors import BenchError
+from brokers.processes import Command
 from comparison.experiment import Figures
-from comparison.processes import Command
 
 from .cluster import Cluster, Sample
 from .s3 import LATENCY_S

@@ -1,1 +1,1 @@
-"""The code of bench/isolation."""
+"""The code of bench/run isolation."""

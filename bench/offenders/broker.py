@@ -1,16 +1,15 @@
 """The broker under test, and a client for both of its protocols."""
 
 import json
-import tempfile
-import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from http.client import HTTPConnection
 from pathlib import Path
 
-from comparison.errors import BenchError
-from comparison.processes import Server, free_ports, last_lines
+from brokers import subjects
+from brokers.cluster import serve
+from brokers.errors import BenchError
 
 from . import wire
 
@@ -53,32 +52,10 @@ class Client:
         self.http.close()
 
 
-def wait_until_ready(server: Server, broker: Broker) -> None:
-    deadline = time.monotonic() + wire.TIMEOUT_S
-    while time.monotonic() < deadline:
-        server.check()
-        with suppress(OSError, BenchError), closing(Client(broker)) as client:
-            client.rest("GET", "/readyz")
-            return
-        time.sleep(0.05)
-    raise BenchError(f"the broker is not ready after {wire.TIMEOUT_S} s: {last_lines(server.log)}")
-
-
 @contextmanager
 def running(binary: Path, settings: Sequence[str], parent: Path | None) -> Iterator[Broker]:
     """A new broker, with its data in a temporary folder below `parent`."""
-    kafka_port, http_port = free_ports(2)
-    command = [str(binary), "serve", "--listen", f"127.0.0.1:{kafka_port}", "--http", f"127.0.0.1:{http_port}"]
-    command += [word for setting in settings for word in ("-c", setting)]
-    with tempfile.TemporaryDirectory(prefix="klamm-isolation-", dir=parent) as folder:
-        server = Server(command, Path(folder, "broker.log"))
-        try:
-            broker = Broker(server.process.pid, kafka_port, http_port)
-            wait_until_ready(server, broker)
-            yield broker
-        except (BenchError, OSError):
-            # If the broker has died, its log says more than the client's error.
-            server.check()
-            raise
-        finally:
-            server.kill()
+    with serve(subjects.klamm("klamm", binary, settings, with_http=True), parent=parent) as cluster:
+        [node], [server] = cluster.nodes, cluster.brokers
+        server.wait_for_response(lambda: subjects.http_get(f"http://127.0.0.1:{node.controller_port}/readyz"))
+        yield Broker(server.process.pid, node.client_port, node.controller_port)

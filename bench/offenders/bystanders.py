@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 
-from comparison.errors import BenchError
+from brokers.errors import BenchError
 
 from . import wire
 from .broker import Broker, expect

@@ -9,8 +9,8 @@ import signal
 import sys
 from pathlib import Path
 
-from comparison import tools, usage
-from comparison.errors import BenchError
+from brokers import tools, usage
+from brokers.errors import BenchError
 
 from .broker import running
 from .bystanders import BYSTANDERS
@@ -75,7 +75,7 @@ def main() -> int:
     try:
         binary = tools.executable(arguments.binary) if arguments.binary else tools.klamm(build=True)
     except BenchError as error:
-        sys.exit(f"bench/isolation: {error}")
+        sys.exit(f"bench/run isolation: {error}")
     settings = [f"klamm.memory.bytes={arguments.memory_mib}MiB", *arguments.set]
 
     load = f"{arguments.bystander}, {arguments.rate} records/s for {arguments.seconds:g} s"

@@ -10,8 +10,8 @@ from http.client import HTTPException
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 
-from comparison import usage
-from comparison.errors import BenchError
+from brokers import usage
+from brokers.errors import BenchError
 
 from . import bystanders, wire
 from .broker import Broker, Client

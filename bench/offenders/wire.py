@@ -4,7 +4,7 @@ import socket
 import struct
 from collections.abc import Sequence
 
-from comparison.errors import BenchError
+from brokers.errors import BenchError
 
 TIMEOUT_S = 60
 ACKS_ALL = -1

@@ -7,14 +7,14 @@ use std::{
 };
 
 use klamm_protocol::{
-    ApiVersionsRequest, CreateTopicsRequest, Decode as _, Decoder, DeleteTopicsRequest, ErrorCode,
-    FetchRequest, ProduceRequest, ProduceResponse, Request, decode_response_header,
+    CreateTopicsRequest, Decode as _, Decoder, DeleteTopicsRequest, ErrorCode, ProduceRequest,
+    ProduceResponse, Request, decode_response_header,
 };
 
 use crate::request;
 
 const DELETE_VERSION: i16 = 4;
-/// No answer takes so long; without a limit a dead server would stop the whole comparison.
+/// No answer takes so long; without a limit a dead server would stop the benchmark.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection.
@@ -74,17 +74,6 @@ impl Client {
         self.answer::<CreateTopicsRequest<'_>, _>(request::CREATE_VERSION, look).map(drop)
     }
 
-    /// Asks each partition of a topic for its beginning; an error if one is not served.
-    pub fn served(&mut self, topic: &str, partitions: i32) -> io::Result<()> {
-        let from: Vec<_> = (0..partitions).map(|partition| (partition, 0)).collect();
-        self.send(&request::fetch(topic, &from, 1, 0))?;
-        let look = |response: &klamm_protocol::FetchResponse<'_>| {
-            let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-            partitions.map(|partition| partition.error_code).find(|code| code.is_err()).map_or(Ok(()), Err)
-        };
-        self.answer::<FetchRequest<'_>, _>(request::FETCH_VERSION, look).map(drop)
-    }
-
     /// Deletes a topic.
     pub fn delete_topic(&mut self, topic: &str) -> io::Result<()> {
         let delete =
@@ -95,12 +84,6 @@ impl Client {
             code.map_or(Ok(()), Err)
         };
         self.answer::<DeleteTopicsRequest<'_>, _>(DELETE_VERSION, look).map(drop)
-    }
-
-    /// Sends the requests with which a client opens a connection.
-    pub fn greet(&mut self) -> io::Result<()> {
-        self.send(&request::frame(0, 1, &ApiVersionsRequest::default()))?;
-        self.answer::<ApiVersionsRequest<'_>, ()>(0, |_| Ok(())).map(drop)
     }
 }
 

@@ -1,19 +1,20 @@
-//! `klamm-bench compare`: Klamm, Apache Kafka and the floor under the same loads, in one run. `klamm-bench remote`: Klamm over
-//! object stores and databases.
+//! The measurements that `bench/run` calls `compression`, `controller` and `remote`.
 #![allow(
     clippy::disallowed_methods,
     reason = "a tool beside the broker: it measures time and runs processes"
 )]
 
+mod broker;
 mod compare;
+mod compression;
 mod remote;
 
-use std::{io, process::ExitCode};
+use std::{io, os::unix::process::CommandExt as _, process::ExitCode};
 
 use clap::{Parser, Subcommand};
 use klamm_bench::controller::{self, Size, Step};
 
-/// Benchmarks of whole servers. (The hot paths have `cargo bench`; see bench/README.md.)
+/// Benchmarks of whole servers. `bench/run --help` lists all benchmarks.
 #[derive(Parser)]
 struct Cli {
     #[command(subcommand)]
@@ -22,10 +23,10 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum What {
-    /// Runs the same workloads against Klamm, Apache Kafka and the floor, in turn, and compares what they cost.
+    /// Runs the nearest rows of `bench/run compare-brokers`.
     Compare(compare::Args),
-    /// Measures what the validation of compressed batches costs, in Klamm and in Apache Kafka.
-    Compression(compare::compression::Args),
+    /// Measures what the validation of compressed batches costs.
+    Compression(compression::Args),
     /// Measures a broker over remote stores, beside the same work without a broker.
     Remote(remote::Args),
     /// Measures the controller of a simulated cluster: by default 100 brokers with 1,000,000 partitions.
@@ -34,10 +35,23 @@ enum What {
 
 fn main() -> io::Result<ExitCode> {
     match Cli::parse().what {
-        What::Compare(args) => compare::run(&args),
-        What::Compression(args) => compare::compression::run(&args),
+        What::Compare(args) => forward(&args),
+        What::Compression(args) => compression::run(&args),
         What::Remote(args) => remote::run(&args),
         What::Controller(size) => measure_controller(size),
+    }
+}
+
+fn forward(args: &compare::Args) -> io::Result<ExitCode> {
+    match args.command() {
+        Ok(mut command) => {
+            eprintln!("klamm-bench compare: running {command:?}");
+            Err(command.exec())
+        }
+        Err(error) => {
+            eprintln!("klamm-bench compare: {error}");
+            Ok(ExitCode::from(2))
+        }
     }
 }
 

@@ -1,9 +1,9 @@
-//! The report of a finished load: one line of JSON. Both our load and librdkafka's print it, and the comparison reads it.
+//! The report of a finished load. `load --json` prints it as one line.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 /// The work that a load did, and its cost.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Outcome {
     /// Bytes of record values that were acknowledged or read.
     pub bytes: u64,
@@ -26,7 +26,7 @@ pub struct Outcome {
 }
 
 /// The middle and the tail of some times, in microseconds.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Quantiles {
     /// Half of the times are below.
     pub p50: u32,

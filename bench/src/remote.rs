@@ -1,15 +1,14 @@
 //! `klamm-bench remote`: a whole broker over remote stores, beside the same work on the store without a broker.
 
-mod broker;
 mod databases;
 mod far;
 mod objects;
 
-use std::{io, path::PathBuf, process::ExitCode};
+use std::{fs, io, path::PathBuf, process::ExitCode};
 
 use clap::ValueEnum;
 
-use crate::compare::{build, machine};
+use crate::broker;
 
 /// A kind of store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -52,7 +51,8 @@ struct Row<'a> {
 impl Row<'_> {
     /// Prints it at once: the whole takes minutes.
     fn print(self) {
-        let load = machine::load_average();
+        let averages = fs::read_to_string("/proc/loadavg").unwrap_or_default();
+        let load = averages.split(' ').next().unwrap_or_default();
         println!("| {} | {} | {} | {load} |", self.what, self.klamm, self.alone);
     }
 }
@@ -63,7 +63,7 @@ fn heading(store: &str) {
 
 /// Runs it.
 pub(crate) fn run(args: &Args) -> io::Result<ExitCode> {
-    let klamm = build::klamm(args.klamm.clone())?;
+    let klamm = broker::binary(args.klamm.as_deref())?;
     for store in &args.stores {
         match store {
             Store::S3 => objects::run(&klamm, args)?,

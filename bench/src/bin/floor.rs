@@ -4,7 +4,7 @@
 //!   of 64 MiB, and syncs every 4 MiB.
 //! - `floor send` sends from memory.
 //! - `floor run` does both in two processes. Each prints its own CPU seconds per GB.
-//! - `floor least` prints the floors of the table of `bench/compare-brokers` (`klamm_bench::floor::least`).
+//! - `floor least` prints the floors of the table of `bench/run compare-brokers` (`klamm_bench::floor::least`).
 //! - `floor paced` prints the floors of its rows of single records (`klamm_bench::floor::paced`).
 //! - `floor serve` is the floor as a server (`klamm_bench::floor`).
 #![allow(clippy::disallowed_methods, reason = "a tool beside the broker: it measures time and opens sockets")]

@@ -1,4 +1,4 @@
-//! The least CPU time that the rows of `bench/compare-brokers` can take with Klamm's guarantees. Each server is one thread that only
+//! The least CPU time that the rows of `bench/run compare-brokers` can take with Klamm's guarantees. Each server is one thread that only
 //! makes the system calls and computes the checksum. It has no protocol, index or second client.
 
 use std::{

@@ -1,4 +1,4 @@
-//! The least CPU time that the rows `small-*` and `tail-*` of `bench/compare-brokers` can take with a sync for each record.
+//! The least CPU time that the rows `small-*` and `tail-*` of `bench/run compare-brokers` can take with a sync for each record.
 //!
 //! Each broker is one thread that only makes the system calls. It knows which connection is next, so a blocking read replaces
 //! `epoll_wait`, and a reader's next request does not wake it.

@@ -13,7 +13,8 @@ use klamm_store::{Backend, Key, Name, Written};
 use klamm_testing::{TempDir, servers::Server};
 use tokio::runtime::Runtime;
 
-use super::{Row, broker::Broker, heading};
+use super::{Row, heading};
+use crate::broker::Broker;
 
 const RECORD_BYTES: usize = 1024;
 /// Nobody else has this shard.

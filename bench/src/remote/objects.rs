@@ -9,7 +9,8 @@ use klamm_bench::{
 };
 use klamm_store::Request;
 
-use super::{Args, Row, broker::Broker, far::Far, heading};
+use super::{Args, Row, far::Far, heading};
+use crate::broker::Broker;
 
 const PREFIX: &str = "broker";
 /// The steady load, in bytes a second, and who makes it.

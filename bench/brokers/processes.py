@@ -1,14 +1,17 @@
 """Child processes on loopback: their environment, ports, logs and end."""
 
+import itertools
 import os
 import random
+import re
 import socket
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from .errors import BenchError
+from .waiting import START_S, poll
 
 Command = Sequence[str | Path]
 # The user's settings for brokers and object stores must not reach the ones under test.
@@ -17,11 +20,14 @@ ENVIRONMENT = {name: os.environ[name] for name in ("PATH", "JAVA_HOME", "LD_LIBR
 PORTS = range(12000, 20000)
 # Klamm may also listen on the port that is so far above its peer port; no other port is chosen there.
 PEER_PORT_OFFSET = 1000
+# Successive calls continue in one order, so they do not return a port that is chosen but not yet bound.
+CANDIDATE_PORTS = itertools.cycle(random.sample(PORTS, len(PORTS)))
+READY_LINE = re.compile(rb"Klamm is ready on ([\d.:]+)")
 
 
 def free_ports(count: int) -> list[int]:
     found: list[int] = []
-    for port in random.sample(PORTS, len(PORTS)):
+    for port in itertools.islice(CANDIDATE_PORTS, len(PORTS)):
         if port // PEER_PORT_OFFSET % 2 == 0:
             with suppress(OSError), socket.create_server(("127.0.0.1", port)):
                 found.append(port)
@@ -51,6 +57,7 @@ class Server:
 
     def start(self) -> None:
         with self.log.open("ab") as log:
+            self.log_offset = log.tell()
             self.process = subprocess.Popen(
                 self.command, cwd=self.log.parent, env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
@@ -58,6 +65,25 @@ class Server:
     def check(self) -> None:
         if (status := self.process.poll()) is not None:
             raise BenchError(f"{self.log.stem} ended with status {status}: {last_lines(self.log)}")
+
+    def ready_address(self) -> str | None:
+        """The address in Klamm's ready line, if it has printed one since its last start. Raises if the process has ended."""
+        self.check()
+        ready = READY_LINE.search(self.log.read_bytes(), self.log_offset)
+        return ready[1].decode() if ready else None
+
+    def wait_for_response(self, request: Callable[[], object]) -> None:
+        """Repeats a request until it raises no OSError. A server that refuses its configuration is reported at once, with its log."""
+
+        def responds() -> bool:
+            self.check()
+            with suppress(OSError):
+                request()
+                return True
+            return False
+
+        if not poll(responds, START_S):
+            raise BenchError(f"{self.log.stem} did not respond within {START_S} s: {last_lines(self.log)}")
 
     def kill(self) -> None:
         """There is no orderly shutdown: the data is discarded, and the last broker of a quorum would wait for the others."""

@@ -1,25 +1,22 @@
-//! Broker CPU for compressed batches: Klamm with and without validation, and Apache Kafka, which always validates.
+//! Broker CPU for compressed batches, with and without validation.
 //!
 //! A GB is 10^9 bytes of record values before compression. Each cell is the median of its rounds, after a warm-up round.
 
 use std::{
-    fs,
+    fs::{self, File},
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
-    io,
+    io::{self, Write as _},
     path::{Path, PathBuf},
     process::ExitCode,
-    time::Duration,
 };
 
 use bytes::Bytes;
 use klamm_bench::{batch, client::Client, raw::Plan};
 use klamm_env::{Clock as _, OsClock};
 use klamm_records::{BatchBuilder, Codec, Compression};
+use klamm_testing::TempDir;
 
-use super::{
-    build, ending, machine,
-    server::{Launch, Server, Subject},
-};
+use crate::broker::{self, Broker};
 
 const RECORD_BYTES: usize = 1024;
 const PARTITIONS: i32 = 8;
@@ -37,46 +34,26 @@ pub(crate) struct Args {
     /// A klamm binary [default: a build of this checkout].
     #[arg(long, value_name = "FILE")]
     klamm: Option<PathBuf>,
-    /// The core of the servers.
+    /// The core of the broker.
     #[arg(long, default_value_t = 0)]
     server_core: usize,
 }
 
 pub(crate) fn run(args: &Args) -> io::Result<ExitCode> {
-    let folder = std::env::temp_dir().join(format!("klamm-compare-{}", std::process::id()));
-    ending::on_signal(&folder)?;
-    let launch = Launch {
-        core: args.server_core,
-        klamm: build::klamm(args.klamm.clone())?,
-        floor: PathBuf::new(),
-        kafka: Path::new(build::ROOT).join("testing/conformance/oracle/kafka"),
-        slow_sync: None,
-        folder,
-    };
-    let printed = print_table(args, &launch);
-    printed.and(fs::remove_dir_all(&launch.folder)).map(|()| ExitCode::SUCCESS)
-}
-
-fn print_table(args: &Args, launch: &Launch) -> io::Result<()> {
-    let (klamm, kafka) = (launch.klamm()?, launch.kafka()?);
-    machine::warm_page_cache(&launch.folder, 1 << 30)?;
-    let subjects: [(&Server, &[(&str, &str)]); 3] = [
-        (&klamm, &[]),
-        (&klamm, &[("klamm.validate.compressed", "false")]),
-        (&kafka, Subject::Kafka.topic_configs()),
-    ];
+    let (klamm, folder) = (broker::binary(args.klamm.as_deref())?, TempDir::new());
+    let broker = Broker::start_pinned(&klamm, args.server_core, &folder.path().join("data"))?;
+    warm_page_cache(folder.path())?;
+    let variants: [&[(&str, &str)]; 2] = [&[], &[("klamm.validate.compressed", "false")]];
     let records = batch::records_in(args.batch_bytes, RECORD_BYTES);
-    // The JVM compiles the produce path, which takes longer than a round.
-    measure(subjects[2], "warm-up", &json_batch(Codec::Lz4, records), records, 15.0 * args.seconds)?;
     println!("CPU s/GB; batches of {records} JSON records of {RECORD_BYTES} B, acks=all\n");
-    println!("| codec | ratio | Klamm | Klamm, not validated | Kafka |\n|---|---|---|---|---|");
+    println!("| codec | ratio | Klamm | Klamm, not validated |\n|---|---|---|---|");
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let batch = json_batch(codec, records);
-        let mut costs: [Vec<f64>; 3] = Default::default();
+        let mut costs: [Vec<f64>; 2] = Default::default();
         for round in 0..=ROUNDS {
-            for (index, subject) in subjects.into_iter().enumerate() {
-                let cost =
-                    measure(subject, &format!("{codec}-{round}-{index}"), &batch, records, args.seconds)?;
+            for (index, configs) in variants.into_iter().enumerate() {
+                let topic = format!("{codec}-{round}-{index}");
+                let cost = measure(&broker, &topic, configs, &batch, records, args.seconds)?;
                 costs[index].extend((round > 0).then_some(cost));
             }
         }
@@ -87,21 +64,30 @@ fn print_table(args: &Args, launch: &Launch) -> io::Result<()> {
         let ratio = (records * RECORD_BYTES) as f64 / batch.len() as f64;
         println!("| {codec} | {ratio:.1} | {} |", cells.join(" | "));
     }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Writes and removes 1 GiB, so that a virtual machine already has the memory that the page cache will use.
+fn warm_page_cache(folder: &Path) -> io::Result<()> {
+    let (path, mebibyte) = (folder.join("warm.tmp"), vec![7; 1 << 20]);
+    let mut file = File::create(&path)?;
+    (0..1024).try_for_each(|_| file.write_all(&mebibyte))?;
+    fs::remove_file(&path)
 }
 
 /// CPU seconds per GB of one run.
 fn measure(
-    (server, configs): (&Server, &[(&str, &str)]),
+    broker: &Broker,
     topic: &str,
+    configs: &[(&str, &str)],
     batch: &Bytes,
     records: usize,
     seconds: f64,
 ) -> io::Result<f64> {
-    server.create_topic(topic, PARTITIONS, configs, Duration::from_secs(60))?;
+    Client::connect(&broker.address)?.create_topic(topic, PARTITIONS, configs)?;
     let plan = Plan {
-        address: server.address.clone(),
-        pid: server.pid.to_string(),
+        address: broker.address.clone(),
+        pid: broker.pid(),
         topic: topic.to_owned(),
         partitions: PARTITIONS,
         connections: 4,
@@ -115,7 +101,7 @@ fn measure(
         rate: None,
     };
     let outcome = plan.produce_batch(batch, records as u64)?;
-    Client::connect(&server.address)?.delete_topic(topic)?;
+    Client::connect(&broker.address)?.delete_topic(topic)?;
     Ok(outcome.server_cpu_s / (outcome.bytes as f64 / 1e9))
 }
 

@@ -1,4 +1,4 @@
-"""The harness's exception."""
+"""The benchmarks' exception."""
 
 
 class BenchError(Exception):

@@ -2,17 +2,22 @@
 
 import math
 import shutil
+import socket
 import sys
+import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from . import usage
 from .processes import Command, Server, free_ports
-from .subjects import BUCKET, Node, Subject, minio_environment, s3_environment, wait_for_minio
-from .tools import PACKAGE
+from .subjects import BUCKET, Node, Subject, http_get, minio_environment, s3_environment
+from .waiting import wait_for
+
+PROXY = Path(__file__).resolve().with_name("proxy.py")
 
 
 @dataclass
@@ -20,6 +25,7 @@ class Cluster:
     """Broker `id` is `brokers[id - 1]`. `helpers` are the proxy and MinIO, whose CPU time does not count."""
 
     subject: Subject
+    nodes: list[Node]
     brokers: list[Server]
     helpers: list[Server]
     bootstrap: str
@@ -36,6 +42,27 @@ class Cluster:
     def check(self) -> None:
         for server in (*self.helpers, *self.brokers):
             server.check()
+
+    def wait_for_listeners(self) -> None:
+        for node, broker in zip(self.nodes, self.brokers, strict=True):
+            broker.wait_for_response(partial(self.connect, node))
+
+    def connect(self, node: Node) -> None:
+        """Checks the other processes too, because this broker may be waiting for one that has ended."""
+        self.check()
+        socket.create_connection(("127.0.0.1", node.client_port)).close()
+
+    def ready_times(self, brokers: Sequence[Server], interval_s: float = 0.001) -> list[float]:
+        """Waits for these Klamm brokers' ready lines, and returns when each appeared, by the monotonic clock."""
+        times: dict[Server, float] = {}
+
+        def all_ready() -> bool:
+            self.check()
+            times.update({broker: time.monotonic() for broker in brokers if broker not in times and broker.ready_address()})
+            return len(times) == len(brokers)
+
+        wait_for("the brokers' ready lines", all_ready, interval_s=interval_s)
+        return [times[broker] for broker in brokers]
 
     def pids(self) -> list[int]:
         self.check()
@@ -78,19 +105,36 @@ def launch(subject: Subject, count: int, delay_ms: float | None, folder: Path) -
         helpers, endpoint = [], ""
         if delay_ms is not None:
             routes = [f"{node.advertised_peer_port}:{node.peer_port}" for node in nodes]
-            helpers.append(start("proxy", [sys.executable, "-I", PACKAGE / "proxy.py", str(delay_ms / 2), *routes], {}))
+            helpers.append(start("proxy", [sys.executable, "-I", PROXY, str(delay_ms / 2), *routes], {}))
         if subject.minio:
             (data / "s3" / BUCKET).mkdir(parents=True)
             address = f"127.0.0.1:{ports[-1]}"
             endpoint = f"http://{address}"
             minio: Command = [subject.minio, "server", "--quiet", "--address", address, data / "s3"]
             helpers.append(start("minio", minio, minio_environment(folder)))
-            wait_for_minio(endpoint)
+            helpers[-1].wait_for_response(partial(http_get, f"{endpoint}/minio/health/cluster"))
         commands = [subject.command(node, nodes, endpoint) for node in nodes]
-        launched_at, environment = time.monotonic(), s3_environment(endpoint) if endpoint else {}
+        launched_at, environment = time.monotonic(), subject.environment | (s3_environment(endpoint) if endpoint else {})
         brokers = [start(f"broker-{index}", command, environment) for index, command in enumerate(commands, 1)]
         bootstrap = ",".join(f"127.0.0.1:{node.client_port}" for node in nodes)
-        yield Cluster(subject, brokers, helpers, bootstrap, data, launched_at, endpoint)
+        yield Cluster(subject, nodes, brokers, helpers, bootstrap, data, launched_at, endpoint)
+
+
+@contextmanager
+def serve(subject: Subject, count: int = 1, parent: Path | None = None) -> Iterator[Cluster]:
+    """A cluster of Klamm or Kafka in a temporary folder below `parent`, once Klamm is ready or Kafka listens."""
+    with tempfile.TemporaryDirectory(prefix="klamm-bench-", dir=parent) as folder:
+        with launch(subject, count, None, Path(folder, "cluster").resolve()) as cluster:
+            if subject.is_jvm:
+                cluster.wait_for_listeners()
+            else:
+                cluster.ready_times(cluster.brokers)
+            cluster.start_s = time.monotonic() - cluster.launched_at
+            try:
+                yield cluster
+            except Exception:
+                cluster.check()  # if a broker has died, its log says more than the client's error
+                raise
 
 
 @contextmanager

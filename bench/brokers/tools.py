@@ -9,10 +9,10 @@ from pathlib import Path
 from .errors import BenchError
 from .processes import run
 
-PACKAGE = Path(__file__).resolve().parent
-ROOT = PACKAGE.parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve()
 CACHE = Path(os.environ.get("KLAMM_CACHE") or Path.home() / ".cache/klamm").resolve()
+RELEASE = TARGET / "release/klamm"
 
 
 def executable(path: Path) -> Path:
@@ -21,13 +21,31 @@ def executable(path: Path) -> Path:
     return path.absolute()
 
 
+def cargo(subcommand: str, *options: str) -> None:
+    """Builds the broker's package in the release profile."""
+    if subprocess.call(["cargo", subcommand, "--release", "-p", "klamm", "--target-dir", str(TARGET), *options], cwd=ROOT):
+        raise BenchError("cargo did not build the broker (above)")
+
+
+def build(*options: str) -> None:
+    """Builds the broker, and what else `options` name for Cargo, unless the command line has --no-build."""
+    if "--no-build" not in sys.argv:
+        cargo("build", *options)
+
+
 def klamm(build: bool, symbols: bool = False) -> Path:
     """The release binary. It is stripped unless `symbols` is set, which a profile needs."""
-    keep_symbols = ["--", "-C", "strip=debuginfo"] if symbols else []
-    command = ["cargo", "rustc", "--release", "-p", "klamm", "--bin", "klamm", "--target-dir", str(TARGET), *keep_symbols]
-    if build and subprocess.call(command, cwd=ROOT):
-        raise BenchError("cargo did not build the broker (above)")
-    return executable(TARGET / "release/klamm")
+    if build:
+        cargo("rustc", "--bin", "klamm", *(["--", "-C", "strip=debuginfo"] if symbols else []))
+    return executable(RELEASE)
+
+
+def with_clients(tool: str = "python", folder: str = "python", setup: str = "testing/conformance/setup") -> None:
+    """Installs a Python environment of the tests, and starts the running script again in it. `folder` is its place in the cache."""
+    if Path(sys.prefix) != CACHE / folder:
+        subprocess.run([ROOT / setup, tool], check=True)
+        python = str(CACHE / folder / "bin/python")
+        os.execv(python, [python, "-B", *sys.argv])
 
 
 def installed(name: str, path: str, update: bool) -> Path:

@@ -1,11 +1,11 @@
 """The brokers under test, and the command that starts each."""
 
-import time
 import urllib.request
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from . import tools
 from .errors import BenchError
 from .processes import ENVIRONMENT, Command, run
 
@@ -14,6 +14,7 @@ KAFKA_JVM = (
     "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 "
     "-XX:+ExplicitGCInvokesConcurrent -XX:MaxInlineLevel=15 -Djava.awt.headless=true"
 ).split()
+KAFKA_VERSION = "4.4.0"
 QUIET_JAVA = "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
 BUCKET = "bench"
 S3_KEY = "klamm-bench"
@@ -44,14 +45,18 @@ class Subject:
     is_jvm: bool = False
     # Files that the broker keeps open for each partition.
     files_per_partition: int = 0
+    environment: dict[str, str] = field(default_factory=dict)
 
 
-def klamm(label: str, binary: Path, settings: list[str], minio: Path | None = None, with_http: bool = False) -> Subject:
-    """Klamm has no listener for its controller, so HTTP gets that port."""
+def klamm(
+    label: str, binary: Path, settings: Sequence[str], minio: Path | None = None, with_http: bool = False, listeners: Sequence[str] = ()
+) -> Subject:
+    """Klamm has no listener for its controller, so HTTP gets that port. `listeners` are further ones, each NAME://HOST:PORT."""
 
     def command(node: Node, nodes: list[Node], endpoint: str) -> Command:
         http = f"127.0.0.1:{node.controller_port}" if with_http else ""
-        words: list[str | Path] = [binary, "serve", "--listen", f"127.0.0.1:{node.client_port}", "--http", http, "--data", node.data]
+        listen = ",".join([f"PLAINTEXT://127.0.0.1:{node.client_port}", *listeners]) if listeners else f"127.0.0.1:{node.client_port}"
+        words: list[str | Path] = [binary, "serve", "--listen", listen, "--http", http, "--data", node.data]
         if endpoint:
             words += ["--store", f"s3://{BUCKET}/cluster?endpoint={endpoint}"]
         if len(nodes) > 1:
@@ -63,9 +68,9 @@ def klamm(label: str, binary: Path, settings: list[str], minio: Path | None = No
     return Subject(label, version, command, minio=minio, profiled=True)
 
 
-def kafka_properties(node: Node, nodes: list[Node]) -> str:
+def kafka_properties(node: Node, nodes: list[Node], listeners: Sequence[str]) -> str:
     """Defaults, but for the addresses, and that the files of deleted topics go after a second and not after a minute."""
-    clients = f"PLAINTEXT://127.0.0.1:{node.client_port}"
+    clients = ",".join([f"PLAINTEXT://127.0.0.1:{node.client_port}", *listeners])
     properties = {
         "process.roles": "broker,controller",
         "node.id": node.id,
@@ -77,6 +82,8 @@ def kafka_properties(node: Node, nodes: list[Node]) -> str:
         "controller.listener.names": "CONTROLLER",
         "log.dirs": node.data,
         "offsets.topic.replication.factor": len(nodes),
+        "transaction.state.log.replication.factor": len(nodes),
+        "transaction.state.log.min.isr": min(len(nodes), 2),
         "share.coordinator.state.topic.replication.factor": len(nodes),
         "share.coordinator.state.topic.min.isr": min(len(nodes), 2),
         "log.segment.delete.delay.ms": 1000,
@@ -85,10 +92,18 @@ def kafka_properties(node: Node, nodes: list[Node]) -> str:
     return "".join(f"{key}={value}\n" for key, value in properties.items())
 
 
-def kafka(label: str, version: str, class_path: str, flush: bool, settings: Sequence[str] = (), jvm: Sequence[str] = KAFKA_JVM) -> Subject:
+def kafka(
+    label: str,
+    version: str,
+    class_path: str,
+    flush: bool,
+    settings: Sequence[str] = (),
+    jvm: Sequence[str] = KAFKA_JVM,
+    listeners: Sequence[str] = (),
+) -> Subject:
     def command(node: Node, nodes: list[Node], _endpoint: str) -> Command:
         properties = node.data.parent.parent / f"kafka-{node.id}.properties"
-        properties.write_text(kafka_properties(node, nodes) + "".join(f"{setting}\n" for setting in settings))
+        properties.write_text(kafka_properties(node, nodes, listeners) + "".join(f"{setting}\n" for setting in settings))
         storage_tool = ["java", "-XX:TieredStopAtLevel=1", QUIET_JAVA, "-cp", class_path, "kafka.tools.StorageTool"]
         run([*storage_tool, "format", "-t", "AAAAAAAAQACAAAAAAAAAAQ", "-c", properties], ENVIRONMENT)
         return ["java", *jvm, QUIET_JAVA, "-cp", class_path, "kafka.Kafka", properties]
@@ -96,6 +111,14 @@ def kafka(label: str, version: str, class_path: str, flush: bool, settings: Sequ
     durability = "flush.messages=1" if flush else "does not sync"
     topic_config = {"flush.messages": "1"} if flush else {}
     return Subject(label, f"Apache Kafka {version}, {durability}", command, topic_config, is_jvm=True, files_per_partition=1)
+
+
+def by_name(name: str, settings: Sequence[str] = (), listeners: Sequence[str] = ()) -> Subject:
+    """The release build for `klamm`, and otherwise Apache Kafka. `kafka-flush` syncs each write to any topic."""
+    if name == "klamm":
+        return klamm(name, tools.RELEASE, settings, listeners=listeners)
+    flush = ["log.flush.interval.messages=1"] if name == "kafka-flush" else []
+    return kafka(name, KAFKA_VERSION, tools.kafka_class_path(KAFKA_VERSION), bool(flush), [*settings, *flush], listeners=listeners)
 
 
 def nisshi(binary: Path, minio: Path) -> Subject:
@@ -135,15 +158,3 @@ def minio_traffic_bytes(endpoint: str) -> tuple[float, float]:
         return sum(values)
 
     return counter("minio_api_requests_traffic_sent_bytes"), counter("minio_api_requests_traffic_received_bytes")
-
-
-def wait_for_minio(endpoint: str) -> None:
-    deadline = time.monotonic() + 60
-    while True:
-        try:
-            http_get(f"{endpoint}/minio/health/cluster")
-            return
-        except OSError as error:
-            if time.monotonic() > deadline:
-                raise BenchError(f"MinIO did not start: {error}") from error
-            time.sleep(0.1)
