@@ -4,19 +4,19 @@ import secrets
 
 from confluent_kafka import Consumer, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from runtime import LIMIT_S, eventually
+from klamm_harness import DEADLINE_S, wait_for
 
 Config = dict[str, str]
 
 
 def brokers(config: Config) -> set[str]:
     admin = AdminClient(config)
-    return {f"{broker.host}:{broker.port}" for broker in admin.list_topics(timeout=LIMIT_S).brokers.values()}
+    return {f"{broker.host}:{broker.port}" for broker in admin.list_topics(timeout=DEADLINE_S).brokers.values()}
 
 
 def create_topic(config: Config, topic: str, partitions: int) -> None:
     admin = AdminClient(config)
-    admin.create_topics([NewTopic(topic, partitions)], request_timeout=LIMIT_S)[topic].result()
+    admin.create_topics([NewTopic(topic, partitions)], request_timeout=DEADLINE_S)[topic].result()
 
 
 def produce(config: Config, topic: str, values: list[str]) -> None:
@@ -24,7 +24,7 @@ def produce(config: Config, topic: str, values: list[str]) -> None:
     producer, errors = Producer(config | {"enable.idempotence": "true"}), []
     for partition, value in enumerate(values):
         producer.produce(topic, value, partition=partition, on_delivery=lambda error, _: errors.append(error))
-    assert producer.flush(LIMIT_S) == 0 and not any(errors), errors
+    assert producer.flush(DEADLINE_S) == 0 and not any(errors), errors
 
 
 def consume(config: Config, topic: str, count: int, group: str = "") -> list[str]:
@@ -41,7 +41,7 @@ def consume(config: Config, topic: str, count: int, group: str = "") -> list[str
 
     try:
         consumer.subscribe([topic])
-        eventually(f"{count} records of {topic}", poll)
+        wait_for(f"{count} records of {topic} arrive", poll)
         consumer.commit(asynchronous=False)
     finally:
         consumer.close()

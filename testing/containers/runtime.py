@@ -13,28 +13,16 @@ import signal
 import socket
 import subprocess
 import threading
-import time
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 
 from image import Image
+from klamm_harness import DEADLINE_S, wait_for
 
-T = TypeVar("T")
-LIMIT_S = 120
 SUBNET = "172.30.0"
 ADDRESSES = (f"{SUBNET}.{number}" for number in itertools.count(2))
 LIBRARIES = [path for path in ("/lib", "/lib64", "/usr/lib", "/usr/lib64") if Path(path).is_dir()]
 DEVICES = ["/dev/null", "/dev/urandom"]
-
-
-def eventually(what: str, attempt: Callable[[], T | None]) -> T:
-    deadline = time.monotonic() + LIMIT_S
-    while not (result := attempt()):
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        time.sleep(0.05)
-    return result
 
 
 def ip(*commands: str, namespace: str = "") -> None:
@@ -165,16 +153,16 @@ class Container:
 
     def exec(self, command: list[str]) -> subprocess.CompletedProcess[bytes]:
         enter = ["nsenter", f"--target={self.first_process()}", "--mount", "--uts", "--net", "--pid", *self.as_user(command)]
-        return subprocess.run(enter, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=LIMIT_S)
+        return subprocess.run(enter, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=DEADLINE_S)
 
     def log(self) -> str:
         return self.log_file.read_text(errors="replace")
 
     def wait_for(self, text: str, times: int = 1) -> None:
-        eventually(f"{text!r} in the log", lambda: not self.is_running() or self.log().count(text) >= times)
+        wait_for(f"{text!r} is in the log", lambda: not self.is_running() or self.log().count(text) >= times)
         assert self.log().count(text) >= times, f"the container ended:\n{self.log()}"
 
-    def wait(self, limit_s: float = LIMIT_S) -> int:
+    def wait(self, limit_s: float = DEADLINE_S) -> int:
         assert self.process, "it was never started"
         return self.process.wait(limit_s)
 

@@ -7,7 +7,7 @@ import compose
 import pytest
 from image import CHECKOUT, of_program
 from kafka_client import brokers, consume, create_topic, produce
-from runtime import eventually
+from klamm_harness import wait_for
 
 FILES = sorted((CHECKOUT / "deploy/compose").glob("*.yml"))
 each_file = pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)
@@ -48,7 +48,7 @@ def up(project, addresses):
     for name in addresses:
         project.containers[name].wait_for("Klamm is ready")
     for address in addresses.values():
-        eventually(f"{address} to name all brokers", lambda address=address: brokers(client(address)) == set(addresses.values()))
+        wait_for(f"{address} names all brokers", lambda address=address: brokers(client(address)) == set(addresses.values()))
 
 
 @each_file

@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka import KafkaError, Producer
 from docker_api import Docker
 from kafka_client import brokers, consume, produce
-from runtime import LIMIT_S, eventually
+from klamm_harness import DEADLINE_S, wait_for
 
 MODULES = Path(__file__).parent / "modules"
 # Node's module and Python's take the tag for a version of Confluent Platform.
@@ -47,7 +47,7 @@ def start(klamm, create, tools, tmp_path):
                 [(container, _)] = docker.containers.values()
                 yield address, container
                 module.stdin.close()
-                assert module.wait(LIMIT_S) == 0
+                assert module.wait(DEADLINE_S) == 0
             finally:
                 module.kill()
         assert not docker.containers and not docker.unknown_calls
@@ -99,5 +99,5 @@ def test_nodes_sasl_listener_admits_only_its_user(start, tmp_path):
         use(config | {"sasl.password": "app-password"})
         errors = []
         stranger = Producer(config | {"sasl.password": "wrong", "error_cb": lambda error: errors.append(error.code())})
-        eventually("the refusal", lambda: stranger.poll(0.1) is not None and KafkaError._AUTHENTICATION in errors)
+        wait_for("the login is refused", lambda: stranger.poll(0.1) is not None and KafkaError._AUTHENTICATION in errors)
         assert "app-password" not in container.log() and "store-password" not in container.log()

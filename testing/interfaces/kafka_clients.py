@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 from confluent_kafka import OFFSET_END, Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
-from processes import DEADLINE_S, wait_until
+from klamm_harness import DEADLINE_S, wait_for
 
 
 @contextmanager
@@ -13,7 +13,7 @@ def group_member(address: str, group: str, topic: str) -> Iterator[None]:
     consumer = Consumer({"bootstrap.servers": address, "group.id": group, "enable.auto.commit": False})
     try:
         consumer.subscribe([topic])
-        wait_until(lambda: (message := consumer.poll(0.05)) is not None and not message.error(), "a member to read")
+        wait_for("a member reads", lambda: (message := consumer.poll(0.05)) is not None and not message.error())
         yield
     finally:
         consumer.close()
@@ -25,7 +25,7 @@ def open_transaction(address: str, transaction: str, topic: str) -> Iterator[Non
     producer.init_transactions(DEADLINE_S)
     producer.begin_transaction()
     producer.produce(topic, b"pending")
-    wait_until(lambda: producer.flush(0.05) == 0, "a transaction's record")
+    wait_for("the transaction's record is written", lambda: producer.flush(0.05) == 0)
     yield
     producer.abort_transaction(DEADLINE_S)
 

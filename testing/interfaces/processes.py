@@ -1,25 +1,19 @@
-"""A klamm of any release as a command and as a broker, and the object store that it uses."""
+"""A klamm of any release as a command and as a broker."""
 
 import http.client
 import json
 import os
-import random
 import re
-import socket
 import subprocess
-import time
 import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from klamm_harness import DEADLINE_S, S3_CREDENTIALS, BrokerProcess, wait_until_ready
 from snapshot import Snapshot
-
-CACHE = Path(os.environ.get("KLAMM_CACHE") or Path.home() / ".cache/klamm").resolve()
-DEADLINE_S = 120
-S3_KEY = "klamm-test"
 
 
 @dataclass
@@ -34,8 +28,7 @@ class Klamm:
 
     def environment(self) -> dict[str, str]:
         """Nothing of the caller's: no contexts, credentials or settings."""
-        s3 = {"AWS_ACCESS_KEY_ID": S3_KEY, "AWS_SECRET_ACCESS_KEY": S3_KEY, "AWS_REGION": "us-east-1"}
-        return {"HOME": str(self.folder), "PATH": os.defpath} | s3 | ({"KLAMM_BOOTSTRAP": self.address} if self.address else {})
+        return {"HOME": str(self.folder), "PATH": os.defpath} | S3_CREDENTIALS | ({"KLAMM_BOOTSTRAP": self.address} if self.address else {})
 
     def run(self, *arguments: str, records: bytes = b"", status: int = 0) -> str:
         command = [str(self.binary), *arguments]
@@ -56,15 +49,6 @@ class Klamm:
                     process.kill()
 
 
-def wait_until(condition: Callable[[], object], what: str) -> None:
-    deadline, pause_s = time.monotonic() + DEADLINE_S, 0.02
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"waited {DEADLINE_S} s for {what}")
-        time.sleep(pause_s)
-        pause_s = min(pause_s * 1.5, 0.5)
-
-
 def get(address: str, path: str) -> str:
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{address}{path}", timeout=DEADLINE_S) as response:
         return str(response.read().decode())
@@ -80,59 +64,17 @@ def request(url: str, route: str, body: object) -> tuple[int, Any]:
 
 
 @contextmanager
-def free_port() -> Iterator[int]:
-    """As in testing/support: the system assigns no port of this range, and its UDP twin keeps other tests off."""
-    for port in random.sample(range(12000, 13000), 1000):
-        with socket.socket(type=socket.SOCK_DGRAM) as claim:
-            try:
-                claim.bind(("127.0.0.1", port))
-                socket.create_server(("127.0.0.1", port)).close()
-            except OSError:
-                continue
-            yield port
-            return
-    raise OSError("no port is free")
-
-
-@contextmanager
-def minio(folder: Path) -> Iterator[str]:
-    """Runs an S3 server on loopback, and gives the URL of a store in it."""
-    (folder / "s3/klamm").mkdir(parents=True)
-    settings = {"MINIO_ROOT_USER": S3_KEY, "MINIO_ROOT_PASSWORD": S3_KEY, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
-    environment = settings | {"HOME": str(folder), "PATH": os.defpath}
-    with free_port() as port:
-        address = f"127.0.0.1:{port}"
-        with subprocess.Popen([CACHE / "minio/minio", "server", "--quiet", "--address", address, folder / "s3"], env=environment) as server:
-
-            def is_ready() -> bool:
-                try:
-                    get(address, "/minio/health/cluster")
-                except OSError:
-                    return False
-                return True
-
-            try:
-                wait_until(is_ready, "MinIO")
-                yield f"s3://klamm/cluster?endpoint=http://{address}"
-            finally:
-                server.kill()
-
-
-@contextmanager
 def broker(klamm: Klamm, *flags: str) -> Iterator[str]:
     """Runs a broker on loopback, and gives its HTTP address, if it has one."""
-    output = klamm.folder / "output"
-    command = [str(klamm.binary), "serve", "--listen=127.0.0.1:0", *flags, *(["--http=127.0.0.1:0"] if klamm.has("serve --http") else [])]
-    with output.open("w") as log, subprocess.Popen(command, stdout=log, stderr=log, cwd=klamm.folder, env=klamm.environment()) as process:
+    arguments = ["serve", "--listen=127.0.0.1:0", *flags, *(["--http=127.0.0.1:0"] if klamm.has("serve --http") else [])]
+    with ExitStack() as stack:
+        process = BrokerProcess(stack, klamm.folder / "output", arguments=arguments, binary=klamm.binary, environment=klamm.environment())
+        process.start()
+        klamm.address = re.findall(r"ready on ([\d.:]+)", process.log_since_start())[0]
         try:
-            wait_until(lambda: process.poll() is not None or re.search("ready on .*\n", output.read_text()), f"the broker; see {output}")
-            if process.poll() is not None:
-                raise RuntimeError(f"the broker did not start: {output.read_text()}")
-            klamm.address = re.findall(r"ready on ([\d.:]+)", output.read_text())[0]
-            yield "".join(re.findall(r'broker started.* http="?([\d.:]+)', output.read_text()))
+            yield "".join(re.findall(r'broker started.* http="?([\d.:]+)', process.log_since_start()))
         finally:
             klamm.address = ""
-            process.kill()
 
 
 @contextmanager
@@ -140,7 +82,5 @@ def dev(klamm: Klamm, *flags: str) -> Iterator[dict[str, Any]]:
     """Runs `klamm dev` on free ports of the loopback, and gives its ready line."""
     output = klamm.folder / "dev.out"
     with replace(klamm, address="").background("dev", "dev", "--json", *flags) as process:
-        wait_until(lambda: process.poll() is not None or "\n" in output.read_text(), "klamm dev")
-        if process.poll() is not None:
-            raise RuntimeError(f"klamm dev did not start: {output.with_suffix('.err').read_text()}")
+        wait_until_ready(process, output.with_suffix(".err"), lambda: "\n" in output.read_text())
         yield json.loads(output.read_text())

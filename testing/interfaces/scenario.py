@@ -9,8 +9,9 @@ import scenario_mirror
 import scenario_schemas
 import shapes
 from kafka_clients import group_member, open_transaction
+from klamm_harness import S3, claim_address, wait_for
 from printed import Printed
-from processes import Klamm, broker, free_port, get, minio, wait_until
+from processes import Klamm, broker, get
 
 TOPIC, GROUP, IDLE_GROUP, TRANSACTION = "orders", "billing", "audit", "checkout"
 # Series that appear some time after their cause.
@@ -75,7 +76,7 @@ def scrape(http: str, series: set[str]) -> str:
         exposition = get(http, "/metrics")
         return shapes.metrics(exposition).outputs.keys() >= series
 
-    wait_until(is_complete, f"the metrics {series}")
+    wait_for(f"the metrics {series} exist", is_complete)
     return exposition
 
 
@@ -122,8 +123,7 @@ def run(klamm: Klamm) -> Printed:
         settings += ["--set=broker.rack=east", "--set=authorization=acls", "--set=super.users=User:ANONYMOUS"]
     with ExitStack() as running:
         if klamm.has("serve --bootstrap-expect"):  # a cluster of one: it lists shards, and has metrics of disks and of an object store
-            store, port = running.enter_context(minio(klamm.folder)), running.enter_context(free_port())
-            settings += ["--bootstrap-expect=1", f"--set=peer.listen=127.0.0.1:{port}", f"--store=tiered+{store}"]
+            settings += ["--bootstrap-expect=1", f"--set=peer.listen={claim_address(running)}", f"--store=tiered+{S3(running).url}"]
         http = running.enter_context(broker(klamm, *settings))
         write_records(klamm, printed)
         for command, arguments in (each for each in CHANGES if klamm.has(each[0])):

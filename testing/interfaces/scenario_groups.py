@@ -4,8 +4,9 @@ import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from klamm_harness import wait_for
 from printed import Printed
-from processes import Klamm, wait_until
+from processes import Klamm
 from streams_member import StreamsMember
 
 TOPIC, CONSUMER_GROUP, SHARE_GROUP, STREAMS_GROUP = "jobs", "reports", "workers", "counts"
@@ -23,7 +24,7 @@ def describe_when_settled(klamm: Klamm, printed: Printed, group: str, kind: str)
         printed.add(f"group describe ({kind} group)", output)
         return True
 
-    wait_until(is_settled, f"a member of the group {group} to catch up")
+    wait_for(f"a member of the group {group} catches up", is_settled)
 
 
 @contextmanager
@@ -60,4 +61,4 @@ def describe_streams_group(klamm: Klamm, printed: Printed) -> None:
         printed.add("group describe (streams group)", output)
         return True
 
-    wait_until(is_settled, "the tasks of the streams group")
+    wait_for("the streams group has its tasks", is_settled)

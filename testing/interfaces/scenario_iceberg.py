@@ -3,8 +3,9 @@
 import json
 
 from kafka_clients import delete_records, open_transaction
+from klamm_harness import wait_for
 from printed import Printed
-from processes import Klamm, wait_until
+from processes import Klamm
 
 TOPIC = "lake"
 SERIES = {"klamm_iceberg_lag", "klamm_iceberg_last_commit_timestamp_seconds"}
@@ -16,12 +17,12 @@ def run(klamm: Klamm, printed: Printed) -> None:
 
     klamm.run("topic", "create", TOPIC, "--partitions=1", "-c", "klamm.iceberg.mode=append", "-c", "klamm.iceberg.commit.interval.ms=100")
     klamm.run("produce", TOPIC, records=b"first\n")
-    wait_until(lambda: row_counts() == [1], "the table's first row")
+    wait_for("the table has its first row", lambda: row_counts() == [1])
     # The export can't pass an open transaction, and DeleteRecords can.
     with open_transaction(klamm.address, "blocking", TOPIC):
         klamm.run("produce", TOPIC, records=b"deleted\n")
         delete_records(klamm.address, TOPIC)
     klamm.run("produce", TOPIC, records=b"last\n")
-    wait_until(lambda: row_counts() == [2], "the row after the gap")
+    wait_for("the table has the row after the gap", lambda: row_counts() == [2])
     printed.run(klamm, "iceberg status")
     printed.run(klamm, "iceberg status", TOPIC, "--catalog-url", "http://localhost/iceberg")

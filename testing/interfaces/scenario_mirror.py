@@ -6,8 +6,9 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from kafka_clients import open_transaction
+from klamm_harness import DEADLINE_S, wait_for
 from printed import Printed
-from processes import DEADLINE_S, Klamm, dev, request, wait_until
+from processes import Klamm, dev, request
 
 TOPIC, PROMOTED_TOPIC = "imports", "impressions"
 SERIES = {"klamm_mirror_lag"}
@@ -38,7 +39,7 @@ def running(klamm: Klamm, printed: Printed) -> Iterator[None]:
             add_discrepancies(klamm, printed, replace(klamm, address=source["bootstrap"]))
         # The record of an open transaction is not copied, so a forced promotion lists it as missing.
         with open_transaction(source["bootstrap"], "pending", PROMOTED_TOPIC):
-            wait_until(lambda: json.loads(klamm.run("mirror", "status", "-o", "json"))[0]["lag"], "the mirror to see the transaction")
+            wait_for("the mirror sees the transaction", lambda: json.loads(klamm.run("mirror", "status", "-o", "json"))[0]["lag"])
             printed.add("mirror promote", klamm.run("mirror", "promote", "--topics", PROMOTED_TOPIC, "--force", "-o", "json"))
         request(source["control"], "POST /reset", {})
         printed.run(klamm, "mirror verify", status=1)

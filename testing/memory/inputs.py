@@ -20,9 +20,9 @@ from operator import xor
 from threading import Event
 
 import zstandard
-from broker import Broker
 from confluent_kafka import KafkaError
 from kafka.record.util import calc_crc32c, encode_varint
+from klamm_harness import Broker
 
 MEMBER = "alice:alice-pw"
 TIMEOUT_S = 180
@@ -79,7 +79,8 @@ class Connection:
             self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1400)
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32768)
         self.socket.settimeout(TIMEOUT_S)
-        self.socket.connect(broker.claims[0].getsockname())
+        host, port = broker.address.split(":")
+        self.socket.connect((host, int(port)))
         self.log_in()
 
     def log_in(self) -> None:

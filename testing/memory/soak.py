@@ -20,9 +20,9 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from threading import Event, Thread
 
-import broker as harness
 from confluent_kafka import Consumer, KafkaError, Message, Producer
 from inputs import INPUTS, MEMBER, TIMEOUT_S
+from klamm_harness import KLAMM, Broker
 
 ADMIN, ORDINARY, MONITOR = "admin:admin-pw", "bob:bob-pw", "monitor:monitor-pw"
 PAUSE_S_MAX = 30
@@ -31,7 +31,7 @@ PAUSE_S_MAX = 30
 class OrdinaryClient:
     """Produces numbered records of 1 kB, up to 50 a second, and consumes them in a group. A pause is a time without a new record."""
 
-    def __init__(self, broker: harness.Broker) -> None:
+    def __init__(self, broker: Broker) -> None:
         self.acknowledged: set[bytes] = set()
         self.received: set[bytes] = set()
         self.errors: list[str] = []
@@ -62,7 +62,7 @@ class OrdinaryClient:
 class Life:
     """The measurements of one broker process. Memory is in MiB."""
 
-    def __init__(self, broker: harness.Broker, client: OrdinaryClient, budget_mib: int) -> None:
+    def __init__(self, broker: Broker, client: OrdinaryClient, budget_mib: int) -> None:
         self.broker, self.process, self.client, self.budget_mib = broker, broker.process, client, budget_mib
         self.peak_mib, self.pause_s, self.scraped_at, self.peak_age_s = 0, 0.0, time.monotonic(), 0.0
         self.components: dict[str, int] = {}
@@ -118,7 +118,8 @@ def listed(figures: dict[str, int]) -> str:
 def soak(options: argparse.Namespace, folder: Path, lives: list[Life], failures: list[str], cleanup: ExitStack) -> None:
     pool, stop_inputs, stop_client = cleanup.enter_context(ThreadPoolExecutor(len(INPUTS) + 2)), Event(), Event()
     logins = ["listen=SASL_PLAINTEXT://{address}", f"sasl.first.user={ADMIN}", f"sasl.initial.users={MEMBER},{ORDINARY},{MONITOR}"]
-    broker = harness.Broker(folder, *logins, "audit.topic=_audit", f"klamm.memory.bytes={options.budget_mib}MiB", *options.set, login=ADMIN)
+    configs = [*logins, "audit.topic=_audit", f"klamm.memory.bytes={options.budget_mib}MiB", *options.set]
+    broker = Broker(folder, *configs, login=ADMIN, binary=options.binary)
     for callback in (broker.kill, stop_inputs.set, stop_client.set):
         cleanup.callback(callback)
     broker.klamm("team", "create", "shop", "--member", "alice")
@@ -168,15 +169,15 @@ def soak(options: argparse.Namespace, folder: Path, lives: list[Life], failures:
 def main() -> int:
     parser = argparse.ArgumentParser("testing/memory/run", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.epilog = "inputs:\n" + "\n".join(f"  {name:12}{start.__doc__}" for name, (start, _) in INPUTS.items())
-    parser.add_argument("--binary", default=harness.KLAMM, help="a broker with the feature iceberg (default: KLAMM_BIN, or that of ./test)")
+    parser.add_argument("--binary", default=KLAMM, help="a broker with the feature iceberg (default: KLAMM_BIN, or that of ./test)")
     parser.add_argument("--budget-mib", type=int, default=1024, help="klamm.memory.bytes (default: 1024)")
     parser.add_argument("--without", nargs="+", action="extend", default=[], choices=INPUTS, metavar="INPUT", help="inputs to leave out")
     parser.add_argument("--seconds", type=float, default=60, help="the least time under load, and after the restart (default: 60)")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a further configuration of the broker")
     options = parser.parse_args()
-    harness.KLAMM = os.path.abspath(options.binary)
-    if not os.access(harness.KLAMM, os.X_OK):
-        parser.error(f"{harness.KLAMM} is no executable: name one with --binary")
+    options.binary = Path(options.binary).absolute()
+    if not os.access(options.binary, os.X_OK):
+        parser.error(f"{options.binary} is no executable: name one with --binary")
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     folder = Path(tempfile.mkdtemp(prefix="klamm-memory-"))
     lives: list[Life] = []

@@ -1,6 +1,5 @@
 """One side of the migration, as real clients see it. Nothing here uses Klamm's own client."""
 
-import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from dataclasses import dataclass
@@ -10,6 +9,7 @@ from typing import Any, NamedTuple, TypeVar
 import kafka
 from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic, OffsetSpec
+from klamm_harness import WaitTimeout, poll
 
 DEADLINE_S = 180
 REQUEST_S = 10
@@ -35,16 +35,18 @@ Logs = dict[Partition, dict[int, Record]]
 
 def wait_for(what: str, condition: Callable[[], T | None], pause_s: float = 0.5) -> T:
     """Returns the first result that is true. An error of the client counts as false: brokers come and go."""
-    deadline, error = time.monotonic() + DEADLINE_S, ""
-    while time.monotonic() < deadline:
+
+    def attempt() -> Any:
         try:
-            if result := condition():
-                return result
-            error = ""
-        except KafkaException as raised:
-            error = f" ({raised})"
-        time.sleep(pause_s)
-    raise Failure(f"not within {DEADLINE_S} s: {what}{error}")
+            return condition()
+        except KafkaException as error:
+            return error
+
+    try:
+        result: T = poll(what, attempt, lambda outcome: outcome and not isinstance(outcome, KafkaException), DEADLINE_S, pause_s)
+    except WaitTimeout as timeout:
+        raise Failure(str(timeout)) from None
+    return result
 
 
 def results(futures: Mapping[Any, Any]) -> dict[Any, Any]:

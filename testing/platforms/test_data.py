@@ -8,14 +8,14 @@ import test_stored as stored
 import workload
 from cluster import NEWEST_LEVEL, Backend, Cluster
 from emulation import NATIVE, mixed
-from processes import PORTS
+from klamm_harness import PORTS
 from report import report
 
 from clients import create_topic, new_producer, send, values
 
 
 def emulated_brokers(cluster):
-    running = enumerate(cluster.processes[-len(cluster.plain) :], start=1)
+    running = enumerate(cluster.processes, start=1)
     return {broker for broker, process in running if "qemu" in Path(f"/proc/{process.pid}/comm").read_text()}
 
 
@@ -23,9 +23,8 @@ def emulated_brokers(cluster):
 def new_cluster(binary, replicas=0):
     with ExitStack() as stack:
         cluster = Cluster(stack, binary, Backend(replicas=replicas), NEWEST_LEVEL, "127.0.0.1", PORTS)
-        stack.callback(lambda: print(*(f"--- the end of {name}\n{log[-3000:]}" for name, log in cluster.logs().items())))
+        stack.callback(cluster.check_logs)
         yield cluster
-        assert not [name for name, log in cluster.logs().items() if "panicked" in log]
 
 
 @pytest.mark.parametrize(("arm64_writers", "arm64_readers"), [(set(), {1}), ({1}, set())], ids=["x86-to-arm64", "arm64-to-x86"])

@@ -9,7 +9,7 @@ import pytest
 import tour
 from common import ROOT, output
 from emulation import ARM64, NATIVE, emulated
-from processes import CACHE, run
+from klamm_harness import CACHE, run
 
 
 @pytest.fixture(scope="module")

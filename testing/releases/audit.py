@@ -5,7 +5,7 @@ from typing import Any
 
 from cluster import AUDIT_TOPIC, Cluster
 from confluent_kafka import KafkaError, Producer
-from processes import wait_for
+from klamm_harness import wait_for
 
 from clients import set_topic_config, topics, values, write_error
 

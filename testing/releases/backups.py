@@ -3,7 +3,7 @@
 import json
 
 from cluster import Cluster
-from processes import wait_for
+from klamm_harness import wait_for
 
 from clients import topics, views_have_read_all
 

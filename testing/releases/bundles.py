@@ -6,7 +6,7 @@ from typing import Any
 
 from cluster import Cluster
 from confluent_kafka.admin import AdminClient
-from processes import DEADLINE_S, wait_for
+from klamm_harness import DEADLINE_S, wait_for
 
 from clients import create_topic, delete_records, new_producer, send, values
 

@@ -1,6 +1,5 @@
 """Writing, reading and waiting with librdkafka, for the workload and for the tests."""
 
-import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from typing import Any, TypeVar
@@ -8,7 +7,7 @@ from typing import Any, TypeVar
 from cluster import Cluster
 from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, OffsetSpec, ResourceType
-from processes import DEADLINE_S, PASSWORD, wait_for
+from klamm_harness import DEADLINE_S, PASSWORD, poll, wait_for
 
 Partition = tuple[str, int]
 T = TypeVar("T")
@@ -31,14 +30,17 @@ TRANSIENT = [
 
 def retried(request: Callable[..., T], *arguments: object, **keywords: object) -> T:
     """For the requests that librdkafka does not repeat by itself."""
-    deadline = time.monotonic() + DEADLINE_S
-    while True:
+
+    def attempt() -> Any:
         try:
             return request(*arguments, **keywords)
         except KafkaException as error:
-            if error.args[0].code() not in TRANSIENT or time.monotonic() > deadline:
+            if error.args[0].code() not in TRANSIENT:
                 raise
-        time.sleep(0.2)
+            return error
+
+    result: T = poll("the error passes", attempt, lambda outcome: not isinstance(outcome, KafkaException), pause_s_max=0.2)
+    return result
 
 
 def results(futures: Mapping[Any, Any]) -> list[Any]:

@@ -12,8 +12,21 @@ from typing import Any
 import psycopg
 from confluent_kafka.admin import AdminClient
 from fixtures import below, prefixed
-from processes import DEADLINE_S, PASSWORD, claim_port, run, spawn, wait_for, wait_for_line
-from servers import S3, S3_CREDENTIALS, Postgres, Redis, Server, temporary
+from klamm_harness import (
+    DEADLINE_S,
+    ENVIRONMENT,
+    PASSWORD,
+    S3,
+    S3_CREDENTIALS,
+    BrokerProcess,
+    check_logs,
+    claim_address,
+    run,
+    start_together,
+    temporary,
+    wait_for,
+)
+from servers import Postgres, Redis, Server
 
 # The format level that each release writes. 0.1.0 has no transactions, compaction, forks, users, ACLs, quotas or SQL.
 LEVELS = {"4549bc0": 0, "d0f5763": 1, "e625685": 2, "5e9e82f": 3}
@@ -87,10 +100,10 @@ class Cluster:
         self.host, self.ports = host, ports
         self.folder = temporary(stack)
         self.server = backend.server(stack) if backend.server else None
-        self.processes: list[subprocess.Popen[bytes]] = []
+        self.brokers: list[BrokerProcess] = []
 
         def addresses() -> list[str]:
-            return [f"{host}:{claim_port(stack, host, ports)}" for _ in range(max(backend.replicas, len(backend.zones), 1))]
+            return [claim_address(stack, host, ports) for _ in range(max(backend.replicas, len(backend.zones), 1))]
 
         self.plain, self.sasl, self.peers, self.postgres, self.http = (addresses() for _ in range(5))
         # One connection, so that the broker verifies the password once. It connects with the first request.
@@ -124,14 +137,19 @@ class Cluster:
         return settings
 
     def start(self, compacts: bool = False) -> None:
-        logs = [self.folder / f"klamm-{index + 1}-{len(self.processes)}.log" for index in range(len(self.plain))]
-        for index, log in enumerate(logs):
-            flags = [f"--set={key}={value}" for key, value in self.settings(index, compacts).items()]
-            self.processes.append(spawn(self.stack, [self.binary, "serve", *flags], log, **S3_CREDENTIALS))
-        for process, log in zip(self.processes[-len(logs) :], logs, strict=True):
-            wait_for_line(process, log, "Klamm is ready")
+        environment = ENVIRONMENT | S3_CREDENTIALS
+        logs = [self.folder / f"klamm-{index + 1}.log" for index in range(len(self.plain))]
+        self.brokers = [
+            BrokerProcess(self.stack, log, self.settings(index, compacts), binary=self.binary, environment=environment)
+            for index, log in enumerate(logs)
+        ]
+        start_together(self.brokers)
         self.admin = AdminClient(self.client())
         wait_for("all brokers are listed", lambda: set(self.plain) == self.listed())
+
+    @property
+    def processes(self) -> list[subprocess.Popen[bytes]]:
+        return [broker.process for broker in self.brokers]
 
     def listed(self) -> set[str]:
         return {f"{broker.host}:{broker.port}" for broker in self.admin.list_topics(timeout=DEADLINE_S).brokers.values()}
@@ -147,12 +165,15 @@ class Cluster:
     def stop(self) -> None:
         """SIGTERM for a single broker, at which SlateDB writes its tables. Several would wait to hand their shards to each other."""
         if len(self.plain) == 1:
-            self.processes[-1].terminate()
-            self.processes[-1].wait(DEADLINE_S)
+            self.processes[0].terminate()
+            self.processes[0].wait(DEADLINE_S)
         self.kill()
 
     def logs(self) -> dict[str, str]:
         return {log.name: log.read_text() for log in sorted(self.folder.glob("*.log"))}
+
+    def check_logs(self) -> None:
+        check_logs(self.folder.glob("*.log"))
 
     def client(self, **settings: object) -> dict[str, object]:
         """The configuration of a librdkafka client. In keywords, underscores stand for dots."""

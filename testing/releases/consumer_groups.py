@@ -5,7 +5,7 @@ from typing import Any
 
 from cluster import SESSION_TIMEOUT_MS, Cluster
 from confluent_kafka import Consumer, ConsumerGroupType, TopicPartition
-from processes import DEADLINE_S, wait_for
+from klamm_harness import DEADLINE_S, wait_for
 
 from clients import results, retried
 

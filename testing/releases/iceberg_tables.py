@@ -8,8 +8,7 @@ import fastavro
 import schemas
 from cluster import WORKING_DIRECTORY, Cluster
 from confluent_kafka import OFFSET_END
-from processes import wait_for
-from servers import S3
+from klamm_harness import S3, wait_for
 
 from clients import BEGIN_MS, create_topic, delete_records, new_producer, send
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from cluster import Cluster
 from confluent_kafka import KafkaError, Producer, TopicPartition
-from processes import DEADLINE_S, PASSWORD, wait_for
+from klamm_harness import DEADLINE_S, PASSWORD, wait_for
 
 from clients import commit, create_topic, group_offsets, new_producer, read, send, values, write_error
 

@@ -18,9 +18,9 @@ import workload
 from cluster import BACKENDS, Backend, Cluster, level_of
 from confluent_kafka import OFFSET_END
 from fixtures import Fixture
-from processes import claim_port
+from klamm_harness import claim_address
+from klamm_harness.processes import TEMPORARY_PREFIX
 from report import report
-from servers import TEMPORARY_PREFIX
 from workload import BadTiming
 
 from clients import delete_records, topics, unstable
@@ -127,7 +127,7 @@ def record(binary: Path, backend: Backend, level: int) -> Fixture:
         cluster = Cluster(stack, binary, backend, level, HOST, PORTS)
         try:
             if level >= 2:
-                cluster.source.sasl = [f"{SOURCE_HOST}:{claim_port(stack, SOURCE_HOST, PORTS)}"]
+                cluster.source.sasl = [claim_address(stack, SOURCE_HOST, PORTS)]
                 cluster.source.start()
             fixture = record_backups(cluster) if backend.is_backup else record_store(cluster)
             check_privacy(fixture.files)

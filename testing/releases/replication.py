@@ -4,7 +4,7 @@ from typing import Any
 
 from cluster import Cluster
 from confluent_kafka.admin import NewTopic
-from processes import DEADLINE_S, wait_for
+from klamm_harness import DEADLINE_S, wait_for
 
 from clients import new_producer, results, send, set_topic_config, values
 

@@ -30,7 +30,7 @@ from confluent_kafka.admin import (
     ResourcePatternType,
     ResourceType,
 )
-from processes import DEADLINE_S
+from klamm_harness import DEADLINE_S
 from workload import ROUNDS, padding_groups
 
 from clients import BEGIN_MS, Partition, group_offsets, offsets, read, results, retried, topics

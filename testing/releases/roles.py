@@ -5,7 +5,7 @@ from typing import Any
 
 from cluster import Cluster
 from confluent_kafka import KafkaError
-from processes import PASSWORD, wait_for
+from klamm_harness import PASSWORD, wait_for
 
 from clients import write_as
 

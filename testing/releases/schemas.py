@@ -6,7 +6,7 @@ from typing import Any
 
 from cluster import Cluster
 from confluent_kafka import KafkaError, Producer
-from processes import PASSWORD, wait_for
+from klamm_harness import PASSWORD, wait_for
 
 from clients import create_topic, new_producer, send, write_error
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from cluster import Cluster
 from confluent_kafka import AcknowledgeType, ShareConsumer
-from processes import DEADLINE_S, wait_for
+from klamm_harness import DEADLINE_S, wait_for
 
 from clients import create_topic, new_producer, send, values
 

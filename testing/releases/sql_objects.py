@@ -5,7 +5,7 @@ from typing import Any
 
 import schemas
 from cluster import Cluster
-from processes import wait_for
+from klamm_harness import wait_for
 
 from clients import BEGIN_MS, create_topic, new_producer, send, set_topic_config, views_have_read_all
 

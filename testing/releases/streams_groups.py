@@ -5,7 +5,7 @@ from typing import Any
 
 from cluster import SESSION_TIMEOUT_MS, Cluster
 from confluent_kafka import TopicPartition
-from processes import wait_for
+from klamm_harness import wait_for
 from streams_member import LEAVE_EPOCH, StreamsMember
 
 from clients import commit

@@ -25,7 +25,7 @@ import streams_groups
 from cluster import BACKENDS, Cluster, level_of
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 from fixtures import Fixture
-from processes import DEADLINE_S, KLAMM, PORTS, claim_address, wait_for
+from klamm_harness import DEADLINE_S, KLAMM, PORTS, claim_given_address, wait_for
 from report import Report, report
 from workload import ROUNDS, send_orders
 
@@ -60,9 +60,7 @@ def cluster(commit: str, backend: str, with_sql: bool) -> Iterator[Cluster]:
         # Today's binary opens the folder of 0.1.0 at level 1.
         cluster = Cluster(stack, KLAMM, replace(BACKENDS[backend], has_sql=with_sql), max(level_of(commit), 1), "127.0.0.1", PORTS)
         yield cluster
-        for name, log in cluster.logs().items():
-            print(f"--- the end of {name}\n{log[-4000:]}")
-        assert not [name for name, log in cluster.logs().items() if "panicked" in log]
+        cluster.check_logs()
 
 
 def assert_contains(found: Report, expected: Report) -> None:
@@ -176,7 +174,7 @@ def open_fixture(cluster: Cluster, fixture: Fixture, level: int) -> Report:
         return report(cluster, level) | {"backups": verified}
     if level >= 2:
         cluster.source.sasl = [mirrors.source_address(fixture.report)]
-        claim_address(cluster.stack, cluster.source.sasl[0])
+        claim_given_address(cluster.stack, cluster.source.sasl[0])
         cluster.source.load(fixtures.below("source/", fixture.files))
         cluster.source.start()
     cluster.start()

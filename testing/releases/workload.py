@@ -22,7 +22,7 @@ import streams_groups
 from cluster import Cluster
 from confluent_kafka import OFFSET_END, Consumer, TopicPartition
 from confluent_kafka.admin import NewPartitions
-from processes import DEADLINE_S, PASSWORD, wait_for
+from klamm_harness import DEADLINE_S, PASSWORD, wait_for
 
 from clients import (
     BEGIN_MS,

@@ -4,38 +4,30 @@ from contextlib import ExitStack, closing
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from processes import DEADLINE_S, KLAMM, claim_port, run, spawn, wait_for_line
+from klamm_harness import DEADLINE_S, KLAMM, BrokerProcess, check_logs, claim_address, run, start_together
 
 PARTITIONS = 4
 
 
 class Cluster:
+    """Its brokers are started as a user would: with flags, and without a subcommand."""
+
     def __init__(self, stack, folder, size):
-        self.stack, self.folder, self.brokers = stack, folder, {}
-        self.addresses, self.peers = ([f"127.0.0.1:{claim_port(stack)}" for _ in range(size)] for _ in range(2))
-        self.config = {"bootstrap.servers": ",".join(self.addresses), "reconnect.backoff.max.ms": 500}
-        self.start(*range(1, size + 1))
-        run(KLAMM, "topic", "create", "orders", "--partitions", str(PARTITIONS), "-b", self.addresses[0])
-
-    def start(self, *ids):
-        logs = {each: self.folder / f"{each}.log" for each in ids}
-        for each, log in logs.items():
-            command = [KLAMM, "--listen", self.addresses[each - 1], "--http=", "--data", f"data-{each}", "-c", f"node.id={each}"]
-            command += ["-c", "group.initial.rebalance.delay.ms=0", "-c", "klamm.journal.file.bytes=1MiB"]
-            command += ["--cluster", ",".join(self.peers)] if len(self.peers) > 1 else []
-            log.unlink(missing_ok=True)
-            self.brokers[each] = spawn(self.stack, command, log)
-        for each, log in logs.items():
-            wait_for_line(self.brokers[each], log, "Klamm is ready")
-
-    def kill(self, *ids):
-        for each in ids:
-            self.brokers[each].kill()
-            self.brokers[each].wait()
+        addresses, peers = ([claim_address(stack) for _ in range(size)] for _ in range(2))
+        self.config = {"bootstrap.servers": ",".join(addresses), "reconnect.backoff.max.ms": 500}
+        self.brokers = {}
+        for node, address in enumerate(addresses, 1):
+            flags = ["--listen", address, "--http=", "--data", f"data-{node}", "-c", f"node.id={node}"]
+            flags += ["-c", "group.initial.rebalance.delay.ms=0", "-c", "klamm.journal.file.bytes=1MiB"]
+            flags += ["--cluster", ",".join(peers)] if size > 1 else []
+            self.brokers[node] = BrokerProcess(stack, folder / f"{node}.log", arguments=flags)
+        start_together(self.brokers.values())
+        run(KLAMM, "topic", "create", "orders", "--partitions", str(PARTITIONS), "-b", addresses[0])
 
     def crash(self):
-        self.kill(*self.brokers)
-        self.start(*self.brokers)
+        for broker in self.brokers.values():
+            broker.kill()
+        start_together(self.brokers.values())
 
     def producer(self, **config):
         return Producer(self.config | {"enable.idempotence": True} | config)
@@ -48,8 +40,7 @@ class Cluster:
 def cluster(size, tmp_path):
     with ExitStack() as stack:
         yield Cluster(stack, tmp_path, size)
-    for log in sorted(tmp_path.glob("*.log")):
-        print(log.read_text())
+    check_logs(tmp_path.glob("*.log"))
 
 
 def produce(producer, numbers):
@@ -118,8 +109,8 @@ def test_only_committed_transactions_are_read(cluster):
 def test_any_two_brokers_take_writes(cluster):
     producer = cluster.producer()
     for each in (1, 2, 3):
-        cluster.kill(each)
+        cluster.brokers[each].kill()
         produce(producer, range(each * 100, (each + 1) * 100))
-        cluster.start(each)
+        cluster.brokers[each].start()
     with cluster.consumer("readers") as consumer:
         expect(consumer, range(100, 400))

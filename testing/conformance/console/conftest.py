@@ -3,21 +3,17 @@
 import shutil
 
 import pytest
+from klamm_harness import Launcher
 from playwright.sync_api import sync_playwright
 
-pytest.register_assert_rewrite("broker", "harness", "web")
-from harness import Broker, Console  # noqa: E402
+pytest.register_assert_rewrite("harness", "web")
+from harness import Console  # noqa: E402
 
 SECURED = ["listen=SASL_PLAINTEXT://{address}", "sasl.first.user=admin:admin-secret"]
 
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "optional: needs a binary with optional features")
-
-
-def end(broker):
-    broker.kill()
-    assert "panic" not in broker.log(), broker.log()[-3000:]
 
 
 @pytest.fixture(scope="session")
@@ -28,37 +24,27 @@ def browser():
 
 @pytest.fixture(scope="session")
 def broker(tmp_path_factory):
-    broker = Broker(tmp_path_factory.mktemp("open"), "group.initial.rebalance.delay.ms=0")
-    yield broker
-    end(broker)
+    with Launcher(tmp_path_factory.mktemp("open")) as start:
+        yield start("group.initial.rebalance.delay.ms=0")
 
 
 @pytest.fixture(scope="session")
 def secured(tmp_path_factory):
     """admin may do everything, viewer may describe the cluster, and guest may do nothing. Each password is NAME-secret."""
-    broker = Broker(tmp_path_factory.mktemp("secured"), *SECURED, login="admin:admin-secret")
-    for user in ["viewer", "guest"]:
-        broker.call("PUT", f"/api/v1/users/{user}", {"password": f"{user}-secret"})
-    acl = {"principal": "User:viewer", "permission": "allow", "operation": "describe", "resource": "cluster"}
-    broker.call("POST", "/api/v1/acls", [acl])
-    yield broker
-    end(broker)
+    with Launcher(tmp_path_factory.mktemp("secured")) as start:
+        broker = start(*SECURED, login="admin:admin-secret")
+        for user in ["viewer", "guest"]:
+            broker.call("PUT", f"/api/v1/users/{user}", {"password": f"{user}-secret"})
+        acl = {"principal": "User:viewer", "permission": "allow", "operation": "describe", "resource": "cluster"}
+        broker.call("POST", "/api/v1/acls", [acl])
+        yield broker
 
 
 @pytest.fixture
 def start(tmp_path):
-    """Starts a broker for this test alone."""
-    brokers = []
-
-    def start(*configs, **more):
-        brokers.append(Broker(tmp_path / f"broker-{len(brokers)}", *configs, **more))
-        return brokers[-1]
-
-    yield start
-    for broker in brokers:
-        broker.kill()
-    for broker in brokers:
-        end(broker)
+    """Starts brokers for this test alone."""
+    with Launcher(tmp_path) as start:
+        yield start
 
 
 @pytest.fixture

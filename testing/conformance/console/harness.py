@@ -9,16 +9,18 @@ from typing import Any
 
 from playwright.sync_api import Browser, Locator, Route, expect
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "common"))
-from broker import CACHE, CLEAN, KLAMM, WAIT_SECONDS, Broker, claim_port, eventually  # noqa: E402
+# The benchmarks put only this folder on the path, and take the broker from here.
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
+from klamm_harness import CACHE, DEADLINE_S, KLAMM, Broker, eventually  # noqa: E402
+from klamm_harness import ENVIRONMENT as CLEAN  # noqa: E402
 
-__all__ = ["CACHE", "CLEAN", "KLAMM", "MARKUP", "WAIT_SECONDS", "Broker", "Console", "claim_port", "eventually", "segment"]
+__all__ = ["CLEAN", "KLAMM", "MARKUP", "NARROW", "WIDE", "Broker", "Console", "segment"]
 
 WIDE, NARROW = {"width": 1280, "height": 800}, {"width": 390, "height": 800}
 # As markup, it would make an element that `Console.check` finds.
 MARKUP = "<img src=x class=injected onerror=alert(1)>\"'&amp;</td>"
 
-expect.set_options(timeout=WAIT_SECONDS * 1000)
+expect.set_options(timeout=DEADLINE_S * 1000)
 
 
 def segment(name: str) -> str:
@@ -34,7 +36,7 @@ class Console:
         # A test adds the prefixes of other URLs that it leads the browser to.
         self.other_urls = ["blob:", "data:"]
         self.context = browser.new_context(viewport=WIDE, locale="en-US", timezone_id=zone, reduced_motion="reduce")
-        self.context.set_default_timeout(WAIT_SECONDS * 1000)
+        self.context.set_default_timeout(DEADLINE_S * 1000)
         if folder := os.environ.get("KLAMM_CONSOLE"):
             self.context.route(re.compile(r"/console/console\.(js|css)"), lambda route: from_folder(route, pathlib.Path(folder)))
         self.page = self.context.new_page()

@@ -1,12 +1,12 @@
 """Users, roles, ACLs, quotas, and "may this user do that?"."""
 
-import time
 import urllib.parse
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import AclBinding, AdminClient
-from harness import MARKUP, WAIT_SECONDS, eventually, segment
+from harness import MARKUP, segment
+from klamm_harness import DEADLINE_S, eventually, wait_for
 from playwright.sync_api import expect
 
 CHECK = "/api/v1/acls/check"
@@ -38,7 +38,7 @@ def submit(console, action):
 def may_produce(config, topic):
     producer, errors = Producer(config), []
     producer.produce(topic, b"x", on_delivery=lambda error, _: errors.append(error and error.code()))
-    producer.flush(WAIT_SECONDS)
+    producer.flush(DEADLINE_S)
     assert errors in ([None], [KafkaError.TOPIC_AUTHORIZATION_FAILED])
     return errors == [None]
 
@@ -46,9 +46,7 @@ def may_produce(config, topic):
 def may_consume(config, topic, group):
     consumer = Consumer({**config, "group.id": group, "group.protocol": "consumer", "auto.offset.reset": "earliest"})
     consumer.subscribe([topic])
-    until = time.monotonic() + WAIT_SECONDS
-    while (message := consumer.poll(0.1)) is None:
-        assert time.monotonic() < until
+    [message] = wait_for("a record or an error arrives", lambda: consumer.consume(1, 0.1))
     consumer.close()
     assert not message.error() or "authorization failed" in message.error().str().lower()
     return not message.error()

@@ -3,7 +3,8 @@
 import json
 
 from conftest import SECURED
-from harness import MARKUP, eventually, segment
+from harness import MARKUP, segment
+from klamm_harness import eventually
 from playwright.sync_api import expect
 from web import cookie_of, log_in, session_of
 

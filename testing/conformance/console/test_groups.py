@@ -4,9 +4,10 @@ import contextlib
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-from harness import MARKUP, WAIT_SECONDS, eventually, segment
+from harness import MARKUP, segment
+from klamm_harness import DEADLINE_S, eventually
+from klamm_harness.streams_member import StreamsMember
 from playwright.sync_api import expect
-from streams_member import StreamsMember
 
 
 def fill(broker, topic, counts):
@@ -20,7 +21,7 @@ def produce(broker, topic, counts):
     for partition, count in enumerate(counts):
         for index in range(count):
             producer.produce(topic, b"record", partition=partition, timestamp=1_500_000_000_000 + index * 60_000)
-    assert producer.flush(WAIT_SECONDS) == 0
+    assert producer.flush(DEADLINE_S) == 0
 
 
 def reset(broker, group, topic, to="earliest", **more):
@@ -143,10 +144,10 @@ def test_an_open_transaction_is_named_and_aborted(broker, visit, consumer):
     fill(broker, "gt-payments", [2])
     reset(broker, "gt-ledger", "gt-payments", "latest")
     hanging = Producer(broker.client(**{"transactional.id": f"gt {MARKUP}", "transaction.timeout.ms": 600_000}))
-    hanging.init_transactions(WAIT_SECONDS)
+    hanging.init_transactions(DEADLINE_S)
     hanging.begin_transaction()
     hanging.produce("gt-payments", b"never")
-    assert hanging.flush(WAIT_SECONDS) == 0
+    assert hanging.flush(DEADLINE_S) == 0
     produce(broker, "gt-payments", [1])
     member = consumer(broker, "gt-ledger", "gt-payments", {"isolation.level": "read_committed"})
     wait_for_assignment(member)
@@ -164,9 +165,9 @@ def test_an_open_transaction_is_named_and_aborted(broker, visit, consumer):
     console.click("Abort transaction")
     console.confirm(f"gt {MARKUP}", "Abort")
     console.sees("No cause was found")
-    assert member.poll(WAIT_SECONDS).offset() == 3
+    assert member.poll(DEADLINE_S).offset() == 3
     with pytest.raises(KafkaException):
-        hanging.commit_transaction(WAIT_SECONDS)
+        hanging.commit_transaction(DEADLINE_S)
 
 
 def test_a_quota_and_a_partition_without_a_member_are_named(broker, visit, consumer):
@@ -230,10 +231,10 @@ def test_a_user_without_rights_sees_why(secured, visit):
     for group in ["gs-hidden", "gs-shown"]:
         reset(secured, group, "gs-orders")
     hanging = Producer(secured.client(**{"transactional.id": "gs-writer", "transaction.timeout.ms": 600_000}))
-    hanging.init_transactions(WAIT_SECONDS)
+    hanging.init_transactions(DEADLINE_S)
     hanging.begin_transaction()
     hanging.produce("gs-orders", b"open")
-    assert hanging.flush(WAIT_SECONDS) == 0
+    assert hanging.flush(DEADLINE_S) == 0
 
     def allow(operation, resource):
         acl = {"principal": "User:gs-user", "permission": "allow", "operation": operation, "resource": resource}
@@ -263,7 +264,7 @@ def test_a_user_without_rights_sees_why(secured, visit):
     assert found["transaction"]["id"] is None
     abort = {"topic": "gs-orders", "partition": 0, "producer": found["transaction"]["producer"], "offset": 2}
     assert secured.request("POST", "/api/v1/transactions/abort", abort, login=login)[0] == 403
-    hanging.commit_transaction(WAIT_SECONDS)
+    hanging.commit_transaction(DEADLINE_S)
 
 
 def test_a_streams_group_shows_why_it_is_not_ready_and_then_its_tasks(broker, visit):

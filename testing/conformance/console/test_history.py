@@ -2,7 +2,7 @@
 
 import re
 
-from harness import claim_port, eventually
+from klamm_harness import eventually
 
 FAST = "http.history.interval.ms=200"
 
@@ -81,11 +81,7 @@ def test_totals_need_the_right_to_describe_everything(start, visit):
 
 
 def test_a_cluster_keeps_its_history_across_a_restart_of_the_controller(start):
-    claims = [claim_port() for _ in range(3)]
-    peers = ",".join(f"127.0.0.1:{claim.getsockname()[1]}" for claim in claims)
-    brokers = {id: start(FAST, f"cluster.brokers={peers}", f"node.id={id}", wait=False) for id in (1, 2, 3)}
-    for broker in brokers.values():
-        broker.wait_until_ready()
+    brokers = start.cluster(3, FAST)
     eventually(lambda: [one["state"] for one in brokers[1].call("GET", "/api/v1/overview")["brokers"]], ["ready"] * 3)
     wait_for_shape(brokers[1], "qqq$")
     fill(brokers[1], "orders", partitions=6)
@@ -108,11 +104,7 @@ def test_a_cluster_keeps_its_history_across_a_restart_of_the_controller(start):
 
 
 def test_a_controller_without_http_keeps_the_history(start):
-    claims = [claim_port() for _ in range(3)]
-    peers = ",".join(f"127.0.0.1:{claim.getsockname()[1]}" for claim in claims)
-    brokers = {id: start(FAST, f"cluster.brokers={peers}", f"node.id={id}", "http=", wait=False) for id in (1, 2, 3)}
-    for broker in brokers.values():
-        broker.wait_until_ready()
+    brokers = start.cluster(3, FAST, "http=")
     controller = int(re.search(r'"controller": ?(\d)', brokers[1].klamm("cluster", "status", "-o", "json"))[1])
     follower = brokers[controller % 3 + 1]
     follower.kill()

@@ -1,7 +1,8 @@
 """A topic's Iceberg tab."""
 
 import pytest
-from harness import MARKUP, eventually
+from harness import MARKUP
+from klamm_harness import eventually
 from playwright.sync_api import expect
 
 

@@ -3,7 +3,7 @@
 import re
 
 from confluent_kafka.admin import AdminClient, NewTopic
-from harness import eventually
+from klamm_harness import eventually
 from playwright.sync_api import expect
 
 

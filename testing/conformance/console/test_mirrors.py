@@ -5,7 +5,8 @@ import subprocess
 
 from confluent_kafka import Producer
 from conftest import SECURED
-from harness import MARKUP, eventually
+from harness import MARKUP
+from klamm_harness import eventually
 from playwright.sync_api import expect
 
 MIRRORS = "/api/v1/mirrors"

@@ -7,7 +7,8 @@ import signal
 import subprocess
 
 from confluent_kafka.admin import AdminClient, ConfigResource
-from harness import CLEAN, KLAMM, MARKUP, claim_port, eventually
+from harness import MARKUP
+from klamm_harness import ENVIRONMENT, KLAMM, eventually
 from playwright.sync_api import expect
 
 
@@ -42,9 +43,9 @@ def test_an_empty_broker_shows_commands_that_work_and_then_its_traffic(start, vi
         expect(console.field("Command")).to_contain_text(re.compile(rf"(^|\| ){tool} "))
         commands[tool] = console.field("Command").inner_text()
     assert broker.url in commands["curl"] and broker.address in commands["kcat"] and broker.address in commands["klamm"]
-    path = f"{pathlib.Path(KLAMM).parent}:{CLEAN['PATH']}"
+    path = f"{pathlib.Path(KLAMM).parent}:{ENVIRONMENT['PATH']}"
     for command in commands.values():
-        subprocess.run(["sh", "-ec", command], env=CLEAN | {"PATH": path}, check=True, capture_output=True)
+        subprocess.run(["sh", "-ec", command], env=ENVIRONMENT | {"PATH": path}, check=True, capture_output=True)
     expect(stat(console, "Stored")).to_contain_text("3 records")
     expect(console.field("Command")).to_have_count(0)
 
@@ -184,11 +185,7 @@ def test_only_what_the_user_may_describe_counts(secured, visit):
 
 
 def test_a_cluster_is_shown_whole_and_says_which_broker_hangs_or_is_gone(start, visit):
-    claims = [claim_port() for _ in range(3)]
-    peers = ",".join(f"127.0.0.1:{claim.getsockname()[1]}" for claim in claims)
-    brokers = {id: start(f"cluster.brokers={peers}", f"node.id={id}", wait=False) for id in (1, 2, 3)}
-    for broker in brokers.values():
-        broker.wait_until_ready()
+    brokers = start.cluster(3)
     fill(brokers[1], "orders", "readers", partitions=6)
 
     def summary(broker):

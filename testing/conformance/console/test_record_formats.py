@@ -6,7 +6,8 @@ import struct
 import uuid
 
 import pytest
-from harness import MARKUP, NARROW, WIDE, eventually
+from harness import MARKUP, NARROW, WIDE
+from klamm_harness import eventually
 from playwright.sync_api import expect
 from test_records import BIG, EPOCH_MS, b64, create, downloaded, produce, scan, send, shows, step
 

@@ -6,7 +6,8 @@ import json
 import urllib.parse
 
 from confluent_kafka import Producer
-from harness import MARKUP, eventually
+from harness import MARKUP
+from klamm_harness import eventually
 from playwright.sync_api import expect
 
 BIG = "9007199254740993"

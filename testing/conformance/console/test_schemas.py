@@ -2,7 +2,8 @@
 
 import json
 
-from harness import MARKUP, eventually, segment
+from harness import MARKUP, segment
+from klamm_harness import eventually
 from playwright.sync_api import expect
 
 ITEM = {"name": "item", "type": "string"}

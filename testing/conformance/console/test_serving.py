@@ -6,10 +6,12 @@ import json
 import re
 import subprocess
 import time
+from contextlib import ExitStack
 
 import pytest
-from conftest import SECURED, end
-from harness import CLEAN, KLAMM, MARKUP, Broker, eventually
+from conftest import SECURED
+from harness import MARKUP
+from klamm_harness import ENVIRONMENT, KLAMM, Broker, check_logs, eventually
 from playwright.sync_api import expect
 from web import SESSION, cookie_of, create_key, log_in, send, serving, sign, user_of
 
@@ -45,9 +47,10 @@ def guarded(tmp_path_factory):
     folder = tmp_path_factory.mktemp("guarded")
     (folder / "jwks.json").write_text(json.dumps(create_key(folder / "key.pem")))
     tokens = ["sasl.enabled.mechanisms=SCRAM-SHA-256,OAUTHBEARER", f"sasl.oauthbearer.jwks.endpoint.url=file://{folder}/jwks.json"]
-    broker = Broker(folder, *SECURED, *tokens, "http.console=read-only", "http.path.prefix=/kafka/prod/", login="admin:admin-secret")
-    yield broker
-    end(broker)
+    with ExitStack() as stack:
+        settings = ["http.console=read-only", "http.path.prefix=/kafka/prod/"]
+        yield Broker(folder, *SECURED, *tokens, *settings, login="admin:admin-secret", stack=stack)
+    check_logs([folder / "log"])
 
 
 def test_files_need_no_login_and_are_small(secured):
@@ -220,7 +223,7 @@ def test_off_leaves_only_the_api(start):
 @pytest.mark.parametrize("prefix", ["kafka", "https://example.com/kafka", "/a//b", "/a/../b", "/a?b", "/api/kafka", "/schemas"])
 def test_bad_prefix_is_refused(prefix, tmp_path):
     command = [KLAMM, "config", "check", "-c", f"http.path.prefix={prefix}"]
-    done = subprocess.run(command, cwd=tmp_path, env=CLEAN, text=True, capture_output=True, check=False)
+    done = subprocess.run(command, cwd=tmp_path, env=ENVIRONMENT, text=True, capture_output=True, check=False)
     assert done.returncode != 0 and "a path such as /kafka/prod" in done.stderr
 
 

@@ -11,8 +11,9 @@ import time
 import urllib.parse
 
 import pytest
-from conftest import SECURED, end
-from harness import CACHE, MARKUP, Broker, claim_port, eventually
+from conftest import SECURED
+from harness import MARKUP
+from klamm_harness import CACHE, Launcher, claim_address, claim_port, eventually
 from playwright.sync_api import expect
 from web import SESSION, base64url, cookies_set_by, create_key, send, serving, session_of, sign, user_of
 
@@ -40,11 +41,10 @@ def real_provider(port, brokers):
 @pytest.fixture
 def cluster(start):
     """Three brokers and their provider's issuer. The group finance has all rights on the prefix `billing.`, through a role."""
-    claims = [claim_port() for _ in range(4)]
-    port, *peer_ports = (claim.getsockname()[1] for claim in claims)
-    issuer, peers = f"http://127.0.0.2:{port}", ",".join(f"127.0.0.1:{each}" for each in peer_ports)
-    configs = [*SECURED, *CLIENT, f"http.oidc.issuer={issuer}", f"cluster.brokers={peers}", "cluster.secret=the-secret-of-these-brokers"]
-    brokers = [start(*configs, f"node.id={id}", login="admin:admin-secret", wait=False) for id in (1, 2, 3)]
+    port = claim_port(start.stack)
+    issuer = f"http://127.0.0.2:{port}"
+    configs = [*SECURED, *CLIENT, f"http.oidc.issuer={issuer}", "cluster.secret=the-secret-of-these-brokers"]
+    brokers = list(start.cluster(3, *configs, login="admin:admin-secret", wait=False).values())
     with real_provider(port, brokers):
         for broker in brokers:
             broker.wait_until_ready()
@@ -174,10 +174,9 @@ class Forger:
 def forger(tmp_path_factory):
     folder = tmp_path_factory.mktemp("forger")
     forger = Forger(folder)
-    with serving(forger.respond) as forger.issuer:
-        forger.broker = Broker(folder, *SECURED, *CLIENT, f"http.oidc.issuer={forger.issuer}", login="admin:admin-secret")
+    with serving(forger.respond) as forger.issuer, Launcher(folder) as start:
+        forger.broker = start(*SECURED, *CLIENT, f"http.oidc.issuer={forger.issuer}", login="admin:admin-secret")
         yield forger
-        end(forger.broker)
 
 
 def test_claims_come_from_the_id_token_or_the_userinfo(forger):
@@ -227,13 +226,9 @@ def test_a_login_returns_only_to_the_console(forger):
 
 def test_a_login_begins_on_one_broker_and_finishes_on_another(forger, start):
     """The brokers are behind one public URL, which the provider must get in both requests."""
-    claims = [claim_port() for _ in range(2)]
-    peers = ",".join(f"127.0.0.1:{claim.getsockname()[1]}" for claim in claims)
     configs = [*SECURED, *CLIENT, f"http.oidc.issuer={forger.issuer}", "http.oidc.console.url=https://kafka.example.com/console"]
-    configs += [f"cluster.brokers={peers}", "cluster.secret=the-secret-of-these-brokers"]
-    first, second = brokers = [start(*configs, f"node.id={id}", login="admin:admin-secret", wait=False) for id in (1, 2)]
-    for broker in brokers:
-        broker.wait_until_ready()
+    configs += ["cluster.secret=the-secret-of-these-brokers"]
+    first, second = brokers = list(start.cluster(2, *configs, login="admin:admin-secret").values())
     eventually(lambda: [broker.request("GET", "/api/v1/topics")[0] for broker in brokers], [200] * 2)
 
     response = forger.finish(*forger.begin(broker=first), second)
@@ -279,9 +274,8 @@ def test_a_session_ends_when_its_provider_is_changed_or_removed(forger, start):
 
 def test_without_a_provider(secured, start):
     assert (send(secured, "GET", f"{SESSION}/oidc").status, session_of(secured, {})["oidc_login"]) == (404, False)
-    with claim_port() as unused:
-        broker = start(*SECURED, *CLIENT, f"http.oidc.issuer=http://127.0.0.1:{unused.getsockname()[1]}")
-        assert_refused(broker, send(broker, "GET", f"{SESSION}/oidc"), 502)
+    broker = start(*SECURED, *CLIENT, f"http.oidc.issuer=http://{claim_address(start.stack)}")
+    assert_refused(broker, send(broker, "GET", f"{SESSION}/oidc"), 502)
 
 
 def test_a_large_session_keeps_the_groups_that_the_cluster_uses(forger, start):

@@ -4,7 +4,8 @@ import csv
 import json
 
 import pytest
-from harness import MARKUP, eventually, segment
+from harness import MARKUP, segment
+from klamm_harness import eventually
 from playwright.sync_api import expect
 
 

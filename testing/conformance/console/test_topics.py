@@ -4,7 +4,8 @@ import json
 import re
 
 from confluent_kafka.admin import AdminClient, NewTopic
-from harness import MARKUP, eventually
+from harness import MARKUP
+from klamm_harness import eventually
 from playwright.sync_api import expect
 
 TOPICS = "/api/v1/topics"

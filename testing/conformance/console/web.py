@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
-from harness import Broker
+from klamm_harness import Broker
 
 SESSION = "/api/v1/session"
 

@@ -7,9 +7,9 @@ import pytest
 pytest.register_assert_rewrite("lake", "topic")
 
 from cluster import Backend  # noqa: E402
+from klamm_harness import S3  # noqa: E402
 from lake import running  # noqa: E402
 from readers import Spark, Trino  # noqa: E402
-from servers import S3  # noqa: E402
 from topic import Topic  # noqa: E402
 
 

@@ -1,7 +1,6 @@
 """Brokers that export topics, with their catalog and the tables' store."""
 
 import os
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cached_property
@@ -10,9 +9,8 @@ from urllib.parse import urlparse
 
 import requests
 from cluster import NEWEST_LEVEL, Backend, Cluster
-from processes import DEADLINE_S, KLAMM, PASSWORD, PORTS, spawn, wait_for_line
+from klamm_harness import DEADLINE_S, KLAMM, PASSWORD, PORTS
 from readers import Access, DuckDb, PyIceberg, Reader
-from servers import S3_CREDENTIALS
 
 
 class Lake(Cluster):
@@ -50,24 +48,17 @@ class Lake(Cluster):
 
     def crash(self, broker: int) -> None:
         """Kills a broker, and starts it again."""
-        process, log = self.processes[broker - 1], self.folder / f"klamm-{broker}-{time.monotonic_ns()}.log"
-        process.kill()
-        process.wait()
+        self.brokers[broker - 1].kill()
         self.session.close()
-        self.processes[broker - 1] = spawn(self.stack, process.args, log, **S3_CREDENTIALS)
-        wait_for_line(self.processes[broker - 1], log, "Klamm is ready")
+        self.brokers[broker - 1].start()
 
 
 @contextmanager
 def running(backend: Backend, has_logins: bool = False) -> Iterator[Lake]:
     with ExitStack() as stack:
         lake = Lake(stack, backend, has_logins)
-        try:
-            lake.start(compacts=True)
-            if lake.user:
-                lake.klamm("user", "set", lake.user, "--password", PASSWORD)
-            yield lake
-        finally:
-            for log in sorted(lake.folder.glob("*.log"), key=os.path.getmtime)[-3:]:
-                print(f"--- the end of {log.name}\n{log.read_text()[-3000:]}")
-        assert not [log[log.index("panicked") :][:500] for log in lake.logs().values() if "panicked" in log]
+        stack.callback(lake.check_logs)
+        lake.start(compacts=True)
+        if lake.user:
+            lake.klamm("user", "set", lake.user, "--password", PASSWORD)
+        yield lake

@@ -7,9 +7,8 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 import duckdb
-from processes import CACHE, PASSWORD, claim_port, spawn, wait_for
+from klamm_harness import CACHE, PASSWORD, claim_port, spawn, temporary, wait_for_line
 from pyiceberg.catalog.rest import RestCatalog
-from servers import temporary
 
 Row = dict[str, Any]
 JAVA_HOME = CACHE / "trino/lib/jvm"
@@ -110,11 +109,11 @@ class Trino:
         (folder / "plugin").mkdir()
         (folder / "plugin/iceberg").symlink_to(home / "plugin/iceberg")
         options = ["-Xmx2G", "-XX:+UseG1GC", "-XX:TieredStopAtLevel=1", "-Djdk.attach.allowAttachSelf=true"]
-        command = [JAVA_HOME / "bin/java", *options, "-Dconfig=etc/config.properties", "-cp", home / "lib/*", "io.trino.server.TrinoServer"]
+        options += ["-Dconfig=etc/config.properties", "-cp", f"{home}/lib/*"]
+        command = [f"{JAVA_HOME}/bin/java", *options, "io.trino.server.TrinoServer"]
         log = folder / "trino.log"
         process = spawn(stack, command, log, AWS_EC2_METADATA_DISABLED="true")
-        wait_for("Trino starts", lambda: process.poll() is not None or "SERVER STARTED" in log.read_text(), 400)
-        assert process.poll() is None, log.read_text()[-4000:]
+        wait_for_line(process, log, "SERVER STARTED", 400)
         self.connection = stack.enter_context(closing(trino.dbapi.connect("127.0.0.1", port, user="test", timezone="UTC")))
 
     def rows(self, namespace: str, table: str, where: str) -> list[Row]:

@@ -4,10 +4,9 @@ import sys
 
 import pytest
 from cluster import Backend
+from klamm_harness import PASSWORD, S3, run
 from lake import running
-from processes import PASSWORD, run
 from readers import connect_duckdb
-from servers import S3
 from topic import Topic, record
 
 

@@ -9,7 +9,7 @@ from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 
 import pytest
-from processes import CACHE, run
+from klamm_harness import CACHE, run
 from topic import EPOCH, record, reject
 
 from clients import BEGIN_MS

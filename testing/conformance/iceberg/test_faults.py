@@ -12,10 +12,9 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 from cluster import Backend
+from klamm_harness import DEADLINE_S, S3, poll, run
 from lake import running
-from processes import DEADLINE_S, run
-from servers import S3
-from topic import Topic, poll, record
+from topic import Topic, record
 
 from clients import BEGIN_MS
 
@@ -65,7 +64,7 @@ def produce(topic, encode, stopped):
 def next_commit(topic, broker=1):
     """Waits for a commit, so that faults hit a working export, and returns the exporting broker."""
     now_ms = time.time() * 1000
-    return poll(lambda: topic.status(broker), lambda status: (status.get("last_commit_ms") or 0) > now_ms, "a commit")["broker"]
+    return poll("a commit", lambda: topic.status(broker), lambda status: (status.get("last_commit_ms") or 0) > now_ms)["broker"]
 
 
 @pytest.mark.timeout(0)

@@ -8,8 +8,8 @@ import fastavro
 import pyarrow.parquet
 import pytest
 from cluster import Backend
+from klamm_harness import DEADLINE_S, wait_for
 from lake import running
-from processes import DEADLINE_S, wait_for
 from pyiceberg.table import StaticTable
 from topic import Topic, record
 

@@ -9,13 +9,14 @@ from urllib.parse import parse_qsl, urlparse
 
 import pytest
 from cluster import Backend
+from klamm_harness import poll
 from lake import running
 from pyiceberg.catalog import MetastoreCatalog
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.exceptions import CommitFailedException
 from pyiceberg.table import CommitTableRequest
 from pyiceberg.table.update import update_table_metadata
-from topic import assert_same_rows, poll, record
+from topic import assert_same_rows, record
 
 SECRET = "s3cret:&+"
 # Whether the commit is applied, and the response's status. None drops the connection.
@@ -127,7 +128,7 @@ def wait_until_published(catalog, topic, outside="kafka", own="topics"):
         tables = [catalog.tables.get((outside, topic.name)), topic.table(own).metadata]
         return [table and (table.table_uuid, [each.snapshot_id for each in table.snapshots]) for table in tables]
 
-    poll(versions, lambda pair: pair[0] == pair[1], "both catalogs have the same snapshots")
+    poll("both catalogs have the same snapshots", versions, lambda pair: pair[0] == pair[1])
 
 
 def check(catalog, topic):
@@ -158,7 +159,7 @@ def test_unknown_outcomes_leave_exact_rows(catalog, topic, mode):
     assert [row["value"] for row in catalog.rows("kafka_errors", topic.name)] == [b"not Avro"]
 
     topic.configure(snapshot_retention_ms=0)
-    poll(lambda: len(catalog.tables["kafka", topic.name].snapshots), lambda count: count == 1, "the snapshots expire")
+    poll("the snapshots expire", lambda: len(catalog.tables["kafka", topic.name].snapshots), lambda count: count == 1)
     check(catalog, topic)
 
 

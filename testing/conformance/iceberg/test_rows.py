@@ -8,7 +8,7 @@ from operator import eq, ge, le
 
 import pytest
 from confluent_kafka.admin import NewPartitions
-from processes import DEADLINE_S, wait_for
+from klamm_harness import DEADLINE_S, wait_for
 from topic import record, reject
 
 from clients import BEGIN_MS, new_producer, results, send, unstable

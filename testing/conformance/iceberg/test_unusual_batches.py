@@ -6,7 +6,7 @@ import struct
 import google_crc32c
 import pyarrow
 import pytest
-from processes import DEADLINE_S
+from klamm_harness import DEADLINE_S
 
 from clients import BEGIN_MS
 

@@ -5,15 +5,14 @@ import json
 import math
 import re
 import struct
-import time
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from typing import Any
 
 import fastavro
+from klamm_harness import poll
 from lake import Lake
-from processes import DEADLINE_S
 from readers import PyIceberg, Row
 
 # mypy takes the folder clients/ at the root for this module of testing/releases.
@@ -72,14 +71,6 @@ def assert_same_rows(actual: list[Row], expected: list[Row], source: str) -> Non
         assert not differences, f"{source} at {position(left)}, as (table, topic): {differences}"
 
 
-def poll(fetch: Callable[[], Any], is_done: Callable[[Any], object], goal: str) -> Any:
-    deadline = time.monotonic() + DEADLINE_S
-    while not is_done(value := fetch()):
-        assert time.monotonic() < deadline, f"timed out before {goal}: {value}"
-        time.sleep(0.05)
-    return value
-
-
 class Topic:
     def __init__(self, lake: Lake, name: str) -> None:
         self.lake, self.name, self.mode = lake, name, "append"
@@ -107,7 +98,7 @@ class Topic:
     def register(self, kind: str, schema: str, decode: Callable[[bytes], Row | None], part: str = "value") -> bytes:
         """Returns the prefix of the schema's records."""
         subject = f"{self.name}-{part}"
-        poll(lambda: self.lake.call("PUT", f"/config/{subject}", json={"compatibility": "NONE"}), bool, "the registry responds")
+        poll("the registry responds", lambda: self.lake.call("PUT", f"/config/{subject}", json={"compatibility": "NONE"}), bool)
         response = self.lake.call("POST", f"/subjects/{subject}/versions", json={"schemaType": kind, "schema": schema})
         assert response.ok, response.text
         prefix = struct.pack(">bi", 0, response.json()["id"])
@@ -143,14 +134,14 @@ class Topic:
 
     def wait(self, **fields: object) -> Row:
         """Returns the first status that has these fields."""
-        return dict(poll(self.status, lambda status: fields.items() <= status.items(), f"{self.name} has {fields}"))
+        return dict(poll(f"{self.name} has {fields}", self.status, lambda status: fields.items() <= status.items()))
 
     def caught_up(self) -> Row:
         return self.wait(state="running", lag=0, mode=self.mode)
 
     def wait_for_metric(self, name: str, value: int) -> None:
         pattern = re.compile(rf'^klamm_iceberg_{name}\{{.*"{self.name}".*\}} (\S+)', re.MULTILINE)
-        poll(lambda: list(map(float, pattern.findall(self.lake.call("GET", "/metrics").text))), [value].__eq__, f"{name} is {value}")
+        poll(f"{name} is {value}", lambda: list(map(float, pattern.findall(self.lake.call("GET", "/metrics").text))), [value].__eq__)
 
     def table(self, namespace: str = "topics") -> Any:
         return self.lake.pyiceberg.catalog.load_table((namespace, self.name))
@@ -162,7 +153,7 @@ class Topic:
     def compact(self, records: list[bytes | Row]) -> None:
         """Commits the records repeatedly, until all current data files are rewritten."""
         old = self.data_files()
-        poll(lambda: self.commit(records) and old & self.data_files(), lambda left: not left, "the files are merged")
+        poll("the files are merged", lambda: self.commit(records) and old & self.data_files(), lambda left: not left)
 
     def messages(self) -> list[Any]:
         partitions = [(self.name, index) for index in range(topics(self.lake)[self.name])]
@@ -242,5 +233,5 @@ class Topic:
         """Expires all replaced snapshots, and checks that no file is leaked or missing."""
         self.caught_up()
         self.configure(snapshot_retention_ms=0)
-        poll(self.file_problems, lambda problems: not problems, "only the current files are stored")
+        poll("only the current files are stored", self.file_problems, lambda problems: not problems)
         self.configure(snapshot_retention_ms=3_600_000)

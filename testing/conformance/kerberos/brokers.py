@@ -7,7 +7,7 @@ from pathlib import Path
 
 from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, AdminClient, NewTopic, ResourcePatternType, ResourceType
 from kdc import REALM, Kdc
-from processes import CACHE, DEADLINE_S, ENVIRONMENT, KLAMM, claim_port, spawn, wait_for, wait_for_line
+from klamm_harness import CACHE, DEADLINE_S, ENVIRONMENT, BrokerProcess, claim_address, claim_port, spawn, wait_for, wait_for_line
 
 ORACLE = Path(__file__).resolve().parent.parent / "oracle/kafka"
 RULES = [
@@ -77,21 +77,22 @@ class Kafka(Broker):
 
 
 class Klamm(Broker):
-    def launch(self, *settings: str) -> None:
-        """Starts the broker without waiting for it. After a restart, it has the same data directory and a new log."""
-        file, self.log = self.jaas.with_suffix(".properties"), self.kdc.new_path("log")
+    def prepare(self, *settings: str) -> BrokerProcess:
+        """Returns the broker's process, which is not started yet."""
+        file = self.jaas.with_suffix(".properties")
         listeners = f"PLAINTEXT://{self.plain},{self.listeners}"
         file.write_text(f"listeners={listeners.replace('localhost', '127.0.0.1')}\nadvertised.listeners={listeners}\n{self.properties}")
         common = f"data={file.with_suffix('.data')}", "http=", "sql.enable=false", f"sasl.jaas.location={self.jaas}"
-        flags = [f"--set={each}" for each in (*common, *settings)]
-        self.process = spawn(self.stack, [KLAMM, "serve", "--config", file, *flags], self.log, **self.kdc.variables)
+        arguments = ["serve", "--config", str(file), *(f"--set={each}" for each in (*common, *settings))]
+        environment = ENVIRONMENT | self.kdc.variables
+        self.process = BrokerProcess(self.stack, self.kdc.new_path("log"), arguments=arguments, environment=environment)
+        return self.process
 
     def start(self, *settings: str) -> None:
-        self.launch(f"peer.listen=127.0.0.1:{claim_port(self.stack)}", *settings)
-        self.await_line("Klamm is ready")
+        self.prepare(f"peer.listen={claim_address(self.stack)}", *settings).start()
 
     def await_line(self, text: str) -> None:
-        wait_for_line(self.process, self.log, text)
+        self.process.wait_for_line(text)
 
 
 def kcat(address: str) -> list[str]:

@@ -7,8 +7,7 @@ from contextlib import ExitStack
 import pytest
 from brokers import ORACLE, Kafka, Klamm
 from kdc import Kdc
-from processes import ENVIRONMENT
-from servers import temporary
+from klamm_harness import ENVIRONMENT, check_logs, temporary
 
 
 @pytest.fixture
@@ -22,8 +21,7 @@ def kdc():
     with ExitStack() as stack:
         kdc = Kdc(stack, temporary(stack))
         yield kdc
-        for log in kdc.folder.glob("*.log"):
-            assert "panicked" not in log.read_text()
+        check_logs(kdc.folder.glob("*.log"))
 
 
 def started(broker):

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from processes import CACHE, DEADLINE_S, ENVIRONMENT, PASSWORD, claim_port, spawn, wait_for_line
+from klamm_harness import CACHE, DEADLINE_S, ENVIRONMENT, PASSWORD, claim_port, spawn, wait_for_line
 
 REALM = "KLAMM.TEST"
 

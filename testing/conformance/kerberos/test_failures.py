@@ -4,8 +4,8 @@ import socket
 import sys
 
 import pytest
-from brokers import KLAMM, Klamm, as_old_client, kcat
-from processes import DEADLINE_S, claim_port, spawn
+from brokers import Klamm, as_old_client, kcat
+from klamm_harness import DEADLINE_S, KLAMM, claim_address, spawn
 
 
 def assert_refused(klamm, message, cache, *flags):
@@ -65,7 +65,7 @@ def test_damaged_tokens_are_refused(klamm, token):
 
 
 def start_error(stack, kdc, *settings, **variables):
-    listen, peer = (f"127.0.0.1:{claim_port(stack)}" for _ in range(2))
+    listen, peer = (claim_address(stack) for _ in range(2))
     common = f"listen=SASL_PLAINTEXT://{listen}", f"peer.listen={peer}", "http=", f"data={kdc.new_path('data')}"
     done = kdc.run(KLAMM, "serve", *(f"--set={each}" for each in (*common, *settings)), **variables)
     assert done.returncode != 0

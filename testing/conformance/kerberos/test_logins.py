@@ -4,7 +4,7 @@ import re
 
 import pytest
 from brokers import ORACLE, SHORT_NAMES, Klamm, as_old_client, kcat
-from processes import claim_port
+from klamm_harness import claim_address, start_together
 
 
 @pytest.mark.parametrize(("principal", "name"), SHORT_NAMES.items())
@@ -54,16 +54,13 @@ def test_a_ticket_works_while_the_kdc_is_down(kdc, broker):
 def test_the_audit_log_has_the_short_name(kdc, klamm):
     klamm.visible_topics(kdc.kinit("audited/desk"))
     klamm.await_line("User:audited")
-    assert re.search(r"login succeeded.*GSSAPI.*User:audited\b(?!/)", klamm.log.read_text())
+    assert re.search(r"login succeeded.*GSSAPI.*User:audited\b(?!/)", klamm.process.log())
 
 
 def test_three_brokers_with_a_restart(stack, kdc):
     brokers, cache = [Klamm(stack, kdc) for _ in range(3)], kdc.kinit("alice")
-    cluster = "cluster.brokers=" + ",".join(f"127.0.0.1:{claim_port(stack)}" for _ in brokers)
-    for number, each in enumerate(brokers, 1):
-        each.launch(cluster, f"node.id={number}")
-    for each in brokers:
-        each.await_line("Klamm is ready")
+    cluster = "cluster.brokers=" + ",".join(claim_address(stack) for _ in brokers)
+    start_together([each.prepare(cluster, f"node.id={number}") for number, each in enumerate(brokers, 1)])
     brokers[0].create_topics()
 
     def produce(through, value):
@@ -72,9 +69,7 @@ def test_three_brokers_with_a_restart(stack, kdc):
 
     produce(brokers[0], "a")
     brokers[0].process.kill()
-    brokers[0].process.wait()
     produce(brokers[1], "b")
-    brokers[0].launch(cluster, "node.id=1")
-    brokers[0].await_line("Klamm is ready")
+    brokers[0].process.start()
     values = kdc.check(*kcat(brokers[0].sasl), "-C", "-e", "-t", "alice", KRB5CCNAME=cache)
     assert set(values.split()) == {"a0", "a1", "a2", "b0", "b1", "b2"}

@@ -3,9 +3,9 @@
 import json
 import time
 
-from brokers import KLAMM, Klamm
+from brokers import Klamm
 from kdc import REALM
-from processes import wait_for
+from klamm_harness import KLAMM, wait_for
 
 TICKET_LIFETIME_S = 8
 

@@ -5,21 +5,20 @@ from contextlib import ExitStack
 
 from browser import Browser
 from confluent_kafka import KafkaError, KafkaException, Producer
-from processes import DEADLINE_S, KLAMM, PASSWORD, claim_port, run, spawn, wait_for, wait_for_line
+from klamm_harness import DEADLINE_S, KLAMM, PASSWORD, BrokerProcess, claim_address, run, temporary, wait_for
 from provider import Provider
-from servers import temporary
 
 TOPICS = ["billing", "shipping"]
 
 
-class Broker:
+class Broker(BrokerProcess):
     def __init__(self, stack: ExitStack, provider: Provider) -> None:
-        self.stack, self.provider, self.folder = stack, provider, temporary(stack)
-        self.address, self.starts = f"127.0.0.1:{claim_port(stack)}", 0
-        self.settings = {
+        super().__init__(stack, temporary(stack) / "klamm.log")
+        self.provider, self.address = provider, claim_address(stack)
+        self.configs = {
             "data": "data",
             "listen": f"SASL_PLAINTEXT://{self.address}",
-            "peer.listen": f"127.0.0.1:{claim_port(stack)}",
+            "peer.listen": claim_address(stack),
             "sql.enable": "false",
             "sasl.first.user": f"admin:{PASSWORD}",
             "http": provider.broker_http,
@@ -34,17 +33,6 @@ class Broker:
             "sasl.oauthbearer.sub.prefix": "idp/",
             "sasl.oauthbearer.groups.claim.name": "groups",
         }
-
-    def start(self) -> None:
-        self.starts += 1
-        log, flags = self.folder / f"{self.starts}.log", [f"--set={key}={value}" for key, value in self.settings.items()]
-        self.process = spawn(self.stack, [KLAMM, "serve", *flags], log)
-        wait_for_line(self.process, log, "Klamm is ready")
-
-    def restart(self) -> None:
-        self.process.kill()
-        self.process.wait()
-        self.start()
 
     def klamm(self, *arguments: str) -> None:
         run(KLAMM, *arguments, "--bootstrap", self.address, "--as", f"admin:{PASSWORD}")

@@ -10,7 +10,7 @@ from urllib.error import HTTPError
 from urllib.parse import urlencode
 from urllib.request import HTTPCookieProcessor, ProxyHandler, Request, build_opener
 
-from processes import DEADLINE_S, PASSWORD
+from klamm_harness import DEADLINE_S, PASSWORD
 
 
 @dataclass

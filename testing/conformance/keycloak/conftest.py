@@ -4,6 +4,7 @@ from contextlib import ExitStack
 
 import pytest
 from broker import TOPICS, Broker
+from klamm_harness import check_logs
 from provider import Provider
 
 
@@ -20,12 +21,11 @@ def start(provider):
         broker = Broker(stack, provider)
 
         def start(settings=None):
-            broker.settings |= settings or {}
+            broker.configs |= settings or {}
             broker.start()
             for topic in TOPICS:
                 broker.klamm("topic", "create", topic)
             return broker
 
         yield start
-        for log in broker.folder.glob("*.log"):
-            assert "panicked" not in log.read_text()
+        check_logs(broker.folder.glob("*.log"))

@@ -5,8 +5,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from browser import Browser
-from processes import CACHE, DEADLINE_S, PASSWORD, claim_port, spawn, wait_for, wait_for_line, wait_until_ready
-from servers import temporary
+from klamm_harness import CACHE, DEADLINE_S, PASSWORD, claim_port, spawn, temporary, wait_for_line, wait_until_ready
 
 # Their names alone exceed nginx's buffer for a response's headers, which is 4 KiB on x86-64.
 MANY_GROUPS = [f"department-{number:03}-of-the-company-readers" for number in range(150)]
@@ -84,8 +83,7 @@ class Provider:
         # The script passes SIGTERM on to its JVM, which would outlive a SIGKILL.
         stack.callback(keycloak.wait, DEADLINE_S)
         stack.callback(keycloak.terminate)
-        wait_for("Keycloak starts", lambda: keycloak.poll() is not None or "Listening on" in log.read_text(), 4 * DEADLINE_S)
-        wait_for_line(keycloak, log, "Listening on")
+        wait_for_line(keycloak, log, "Listening on", 4 * DEADLINE_S)
         wait_until_ready(keycloak, log, lambda: Browser(self.url).call("GET", "/realms/master").status == 200)
         self.admin().call("POST", "/admin/realms", realm(self.console_url)).expect(201)
 

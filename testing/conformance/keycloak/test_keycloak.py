@@ -4,7 +4,7 @@ import time
 from contextlib import closing
 
 from confluent_kafka import Consumer, KafkaError
-from processes import wait_for
+from klamm_harness import wait_for
 from provider import MANY_GROUPS
 
 BY_EMAIL = {"sasl.oauthbearer.sub.claim.name": "email", "sasl.oauthbearer.require.verified.email": "true"}
@@ -99,7 +99,7 @@ def test_prefix_separates_provider_admin_from_local_admin(start, provider):
     assert browser.session()["user"] == "idp/admin"
     assert browser.topics() == broker.kafka_topics(provider.token("admin")) == []
 
-    del broker.settings["sasl.oauthbearer.sub.prefix"]
+    del broker.configs["sasl.oauthbearer.sub.prefix"]
     broker.restart()
     assert browser.session()["user"] is None
     assert broker.signed_on("admin").topics() == broker.kafka_topics(provider.token("admin")) == ["billing", "shipping"]
@@ -113,7 +113,7 @@ def test_service_account_is_named_by_fallback_claim(start):
     broker.produce("billing", "paid")
 
     for key in FALLBACK:
-        del broker.settings[key]
+        del broker.configs[key]
     broker.restart()
     assert broker.kafka_topics() is None
 

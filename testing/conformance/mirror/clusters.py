@@ -8,11 +8,12 @@ import struct
 import subprocess
 import time
 from collections.abc import Iterable, Iterator
+from functools import partial
 from typing import Any, NamedTuple
 
-from broker import CLEAN, KLAMM, WAIT_SECONDS, Broker, eventually
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, IsolationLevel, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic, OffsetSpec
+from klamm_harness import DEADLINE_S, ENVIRONMENT, KLAMM, Broker, eventually
 
 # librdkafka's pauses, which would be most of the tests' time.
 PROMPT = {"retry.backoff.ms": 10, "retry.backoff.max.ms": 100, "reconnect.backoff.ms": 10, "reconnect.backoff.max.ms": 100}
@@ -37,7 +38,7 @@ class Batch(NamedTuple):
 def result(futures: dict[Any, Any]) -> Any:
     """That of an admin client's call about one thing."""
     (future,) = futures.values()
-    return future.result(WAIT_SECONDS)
+    return future.result(DEADLINE_S)
 
 
 def numbered(count: int, prefix: str = "record") -> list[bytes]:
@@ -47,17 +48,17 @@ def numbered(count: int, prefix: str = "record") -> list[bytes]:
 def send(producer: Any, topic: str, values: Iterable[bytes | dict[str, Any]], partition: int = 0) -> list[Any]:
     """Sends values, or the arguments of `produce`, as one batch. Returns each record's offset, or its error."""
     outcomes: list[Any] = []
-    producer.list_topics(topic, timeout=WAIT_SECONDS)
+    producer.list_topics(topic, timeout=DEADLINE_S)
     for value in values:
         fields = value if isinstance(value, dict) else {"value": value}
         producer.produce(topic, partition=partition, on_delivery=lambda error, sent: outcomes.append(error or sent.offset()), **fields)
-    assert producer.flush(WAIT_SECONDS) == 0
+    assert producer.flush(DEADLINE_S) == 0
     return outcomes
 
 
 def receive(consumer: Any, count: int) -> list[Any]:
     messages: list[Any] = []
-    until = time.monotonic() + WAIT_SECONDS
+    until = time.monotonic() + DEADLINE_S
     while len(messages) < count:
         assert time.monotonic() < until, f"{len(messages)} of {count} records came"
         if (message := consumer.poll(0.1)) is not None:
@@ -82,7 +83,7 @@ class Cluster:
 
     def partitions(self, topic: str) -> int:
         """0 if there is no such topic, or if it is so new that a partition has no leader."""
-        found = self.admin.list_topics(timeout=WAIT_SECONDS).topics.get(topic)
+        found = self.admin.list_topics(timeout=DEADLINE_S).topics.get(topic)
         return len(found.partitions) if found and all(each.leader >= 0 for each in found.partitions.values()) else 0
 
     def create(self, topic: str, partitions: int = 1, **configs: object) -> None:
@@ -126,8 +127,8 @@ class Cluster:
 
     def transactional(self, transactional_id: str) -> Any:
         producer = self.producer(transactional_id=transactional_id, transaction_timeout_ms=600_000)
-        producer.list_topics(timeout=WAIT_SECONDS)  # Without a connection, it would look for its coordinator half a second later.
-        producer.init_transactions(WAIT_SECONDS)
+        producer.list_topics(timeout=DEADLINE_S)  # Without a connection, it would look for its coordinator half a second later.
+        producer.init_transactions(DEADLINE_S)
         return producer
 
     @contextlib.contextmanager
@@ -144,16 +145,16 @@ class Cluster:
 
         def offsets(at: Any) -> list[int]:
             found = self.admin.list_offsets(dict.fromkeys(partitions, at), isolation_level=IsolationLevel[level.upper()])
-            return [found[each].result(WAIT_SECONDS).offset for each in partitions]
+            return [found[each].result(DEADLINE_S).offset for each in partitions]
 
         return list(zip(offsets(OffsetSpec.earliest()), offsets(OffsetSpec.latest()), strict=True))
 
     def read(self, topic: str, level: str = "read_committed") -> list[Record]:
         bounds = self.bounds(topic)
         records, unread = [], set(range(len(bounds)))
-        until = time.monotonic() + WAIT_SECONDS
+        until = time.monotonic() + DEADLINE_S
         with self.consumer(isolation_level=level, enable_partition_eof=True) as consumer:
-            consumer.list_topics(topic, timeout=WAIT_SECONDS)
+            consumer.list_topics(topic, timeout=DEADLINE_S)
             consumer.assign([TopicPartition(topic, each, bounds[each][0]) for each in unread])
             while unread:
                 assert time.monotonic() < until, f"the end of {topic} {unread} did not come"
@@ -176,7 +177,7 @@ class Cluster:
         request = struct.pack(">hhih iiiib", 1, 4, 0, 0, -1, 0, 0, size, 0)
         request += struct.pack(f">ih{len(name)}s iiqi", 1, len(name), name, 1, partition, 0, size)
         host, port = self.address.split(":")
-        with socket.create_connection((host, int(port)), WAIT_SECONDS) as connection, connection.makefile("rb") as reader:
+        with socket.create_connection((host, int(port)), DEADLINE_S) as connection, connection.makefile("rb") as reader:
             connection.sendall(struct.pack(">i", len(request)) + request)
             response = reader.read(int.from_bytes(reader.read(4)))
         head = struct.Struct(f">12x {2 + len(name)}x 8x h 16x i")
@@ -201,8 +202,8 @@ class Cluster:
 
 
 class Klamm(Broker, Cluster):
-    def __init__(self, folder: pathlib.Path, *configs: str, login: str | None = None) -> None:
-        Broker.__init__(self, folder, "group.initial.rebalance.delay.ms=0", *configs, login=login)
+    def __init__(self, folder: pathlib.Path, *configs: str, **more: Any) -> None:
+        Broker.__init__(self, folder, "group.initial.rebalance.delay.ms=0", *configs, **more)
 
     def start(self, wait: bool = True) -> None:
         super().start(wait)
@@ -211,11 +212,6 @@ class Klamm(Broker, Cluster):
     def kill(self) -> None:
         self.admin = None  # It would go on connecting.
         super().kill()
-
-    def restart(self) -> None:
-        """After kill -9."""
-        self.kill()
-        self.start()
 
     def save(self) -> None:
         """Copies the data directory, between a kill and a start."""
@@ -234,15 +230,16 @@ class Klamm(Broker, Cluster):
 class Dev(Klamm):
     """A broker in memory."""
 
-    def command(self) -> list[str]:
-        return ["dev", "--listen", self.address]
+    def start(self, wait: bool = True) -> None:
+        self.arguments = ["dev", "--listen", self.address]
+        super().start(wait)
 
 
 def klamm(cluster: Cluster, *arguments: object, **environment: str) -> subprocess.CompletedProcess[str]:
     """Runs the command line, which may fail."""
     login = getattr(cluster, "login", None)
-    command = [KLAMM, "-b", cluster.address, *(["--as", login] if login else []), *map(str, arguments)]
-    return subprocess.run(command, env=CLEAN | environment, stdin=subprocess.DEVNULL, text=True, capture_output=True, check=False)
+    command = [str(KLAMM), "-b", cluster.address, *(["--as", login] if login else []), *map(str, arguments)]
+    return subprocess.run(command, env=ENVIRONMENT | environment, stdin=subprocess.DEVNULL, text=True, capture_output=True, check=False)
 
 
 def assert_equal(source: Cluster, target: Cluster, topic: str) -> None:
@@ -251,5 +248,5 @@ def assert_equal(source: Cluster, target: Cluster, topic: str) -> None:
     bounds = source.bounds(topic)
     assert bounds, f"the source has no topic {topic}"
     for level in LEVELS:
-        eventually(lambda level=level: target.bounds(topic, level), bounds)
+        eventually(partial(target.bounds, topic, level), bounds)
         assert target.read(topic, level) == source.read(topic, level)

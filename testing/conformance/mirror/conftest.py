@@ -5,8 +5,9 @@ import secrets
 import time
 
 import pytest
+from klamm_harness import Launcher
 
-pytest.register_assert_rewrite("broker", "clusters", "mirrors")
+pytest.register_assert_rewrite("clusters", "mirrors")
 from clusters import Cluster, Klamm, send  # noqa: E402
 from mirrors import Mirror  # noqa: E402
 
@@ -15,13 +16,6 @@ COMPACTED = f"mirror-{secrets.token_hex(4)}"
 
 def pytest_collection_modifyitems(items):
     items.sort(key=lambda item: "compacted" in item.fixturenames)
-
-
-def end(*brokers):
-    for broker in brokers:
-        broker.kill()
-    for broker in brokers:
-        assert "panic" not in broker.log(), broker.log()[-3000:]
 
 
 @pytest.fixture
@@ -52,31 +46,21 @@ def compacted(kafka):
 
 @pytest.fixture(scope="session")
 def source(tmp_path_factory):
-    broker = Klamm(tmp_path_factory.mktemp("source"), "log.cleaner.backoff.ms=200")
-    yield broker
-    end(broker)
+    with Launcher(tmp_path_factory.mktemp("source"), Klamm) as start:
+        yield start("log.cleaner.backoff.ms=200")
 
 
 @pytest.fixture(scope="session")
 def target(tmp_path_factory):
-    broker = Klamm(tmp_path_factory.mktemp("target"))
-    yield broker
-    end(broker)
+    with Launcher(tmp_path_factory.mktemp("target"), Klamm) as start:
+        yield start()
 
 
 @pytest.fixture
 def start(tmp_path):
-    """Starts a broker for this test alone."""
-    brokers = []
-
-    def start(*configs, kind=Klamm, **more):
-        brokers.append(kind(tmp_path / f"broker-{len(brokers)}", *configs, **more))
-        return brokers[-1]
-
-    yield start
-    for broker in brokers:
-        print(f"--- {broker.address}\n{broker.log()[-3000:]}")
-    end(*brokers)
+    """Starts brokers for this test alone."""
+    with Launcher(tmp_path, Klamm) as start:
+        yield start
 
 
 @pytest.fixture

@@ -5,8 +5,8 @@ import subprocess
 import time
 from typing import Any
 
-from broker import WAIT_SECONDS, eventually
 from clusters import Cluster, Klamm, klamm
+from klamm_harness import DEADLINE_S, eventually
 
 
 class Mirror:
@@ -46,7 +46,7 @@ class Mirror:
         return next((each for each in self.status()["topics"] if each["name"] == name), {})
 
     def catch_up(self) -> None:
-        self.json("status", "--wait", f"{WAIT_SECONDS}s")
+        self.json("status", "--wait", f"{DEADLINE_S}s")
 
     def sync(self) -> None:
         """Waits for a whole comparison that begins after this call. What it leaves alone is left alone."""
@@ -68,4 +68,4 @@ class Mirror:
         return sorted(each["name"] for each in self.json("verify", *arguments, exits_with=1)["discrepancies"])
 
     def promote(self, *arguments: object) -> Any:
-        return self.json("promote", "--wait", f"{WAIT_SECONDS}s", *arguments)
+        return self.json("promote", "--wait", f"{DEADLINE_S}s", *arguments)

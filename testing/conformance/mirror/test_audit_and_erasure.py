@@ -2,8 +2,8 @@
 
 import contextlib
 
-from broker import Broker, claim_port, eventually
 from clusters import klamm
+from klamm_harness import Broker, eventually
 from mirrors import Mirror
 
 PASSWORD = "password-of-the-source"
@@ -67,15 +67,11 @@ def holders(broker):
 
 def test_the_password_leaves_the_raft_log_with_the_next_erasure(start, name, tmp_path):
     source = start("listen=SASL_PLAINTEXT://{address}", f"sasl.first.user=admin:{PASSWORD}", login=f"admin:{PASSWORD}")
-    with claim_port() as first, claim_port() as second, claim_port() as third:
-        peers = ",".join(f"127.0.0.1:{claim.getsockname()[1]}" for claim in [first, second, third])
-        shared = [f"cluster.brokers={peers}", "cluster.secret=the-secret-of-three-brokers", "klamm.erase.interval.ms=2000"]
-        brokers = [start(f"node.id={node}", *shared, kind=Broker, wait=False) for node in [1, 2, 3]]
-        for broker in brokers:
-            broker.wait_until_ready()
-        mirror = Mirror(name, source, brokers[0])
-        (tmp_path / "password").write_text(PASSWORD)
-        mirror.start("--from-user", "admin", "--from-password-file", tmp_path / "password")
-        eventually(lambda: all(holders(broker) for broker in brokers))
-        mirror.stop()
-        eventually(lambda: [holders(broker) for broker in brokers], [[], [], []])
+    shared = ["cluster.secret=the-secret-of-three-brokers", "klamm.erase.interval.ms=2000"]
+    brokers = list(start.cluster(3, *shared, kind=Broker).values())
+    mirror = Mirror(name, source, brokers[0])
+    (tmp_path / "password").write_text(PASSWORD)
+    mirror.start("--from-user", "admin", "--from-password-file", tmp_path / "password")
+    eventually(lambda: all(holders(broker) for broker in brokers))
+    mirror.stop()
+    eventually(lambda: [holders(broker) for broker in brokers], [[], [], []])

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from broker import eventually
 from clusters import Klamm, assert_equal, numbered, result
+from klamm_harness import eventually
 from mirrors import Mirror
 
 Start = Callable[..., Klamm]

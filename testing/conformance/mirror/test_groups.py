@@ -3,8 +3,8 @@
 import json
 
 import pytest
-from broker import eventually
 from clusters import klamm, numbered, receive, send
+from klamm_harness import eventually
 
 
 def test_offsets_follow_with_their_metadata_and_also_back(kafka, target, mirror, name):

@@ -5,9 +5,9 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from broker import eventually
 from clusters import Klamm, numbered
 from confluent_kafka import TIMESTAMP_LOG_APPEND_TIME
+from klamm_harness import eventually
 from mirrors import Mirror
 from old_kafka import LOG_APPEND_TIME, Entry, OldKafka, message, wrapper
 

@@ -6,9 +6,9 @@ import re
 import threading
 
 import pytest
-from broker import eventually
 from clusters import LEVELS, assert_equal, numbered, receive, send
 from confluent_kafka import KafkaError
+from klamm_harness import eventually
 
 
 def is_read_only(cluster, topic):

@@ -3,9 +3,9 @@
 import os
 import time
 
-from broker import eventually
 from clusters import LEVELS, assert_equal, numbered, send
 from confluent_kafka import TIMESTAMP_LOG_APPEND_TIME, TopicPartition
+from klamm_harness import eventually
 from mirrors import Mirror
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]

@@ -1,7 +1,9 @@
 """A move by HTTP alone."""
 
-from broker import claim_port, eventually
+from contextlib import ExitStack
+
 from clusters import assert_equal, numbered
+from klamm_harness import claim_address, eventually
 
 
 def test_from_the_dry_run_to_the_stop(source, target, mirror_of, name):
@@ -34,8 +36,8 @@ def test_from_the_dry_run_to_the_stop(source, target, mirror_of, name):
 def test_bad_settings_are_refused_with_the_cause(source, target, mirror_of):
     path, good = mirror_of(source).path, {"source": {"bootstrap": [source.address]}}
     login = {"mechanism": "GSSAPI", "user": "alice", "password": "wonderland"}
-    with claim_port() as claim:
-        nobody = f"127.0.0.1:{claim.getsockname()[1]}"
+    with ExitStack() as stack:
+        nobody = claim_address(stack)
         for settings, cause in [
             ({"source": {"bootstrap": []}}, "no address"),
             ({"source": {"bootstrap": [nobody]}}, nobody),

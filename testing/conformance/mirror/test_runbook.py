@@ -7,8 +7,8 @@ import pathlib
 import re
 import subprocess
 
-from broker import CLEAN, KLAMM, eventually
 from clusters import assert_equal, numbered, receive, send
+from klamm_harness import ENVIRONMENT, KLAMM, eventually
 
 PAGE = pathlib.Path(__file__).parents[3] / "docs/migrate/from-kafka.md"
 
@@ -33,7 +33,7 @@ def test_the_runbook(kafka, start, name, tmp_path):
     names |= {"standby:9092": standby.address, "AAAAAAAAQACAAAAAAAAAAQ": kafka.admin.list_topics(timeout=60).cluster_id}
     (tmp_path / "server.properties").write_text("node.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\nlog.retention.hours=72\n")
     (tmp_path / "klamm").symlink_to(pathlib.Path(KLAMM).resolve())
-    environment = CLEAN | {"PATH": f"{tmp_path}:{os.environ['PATH']}", "KLAMM_BOOTSTRAP": target.address}
+    environment = ENVIRONMENT | {"PATH": f"{tmp_path}:{os.environ['PATH']}", "KLAMM_BOOTSTRAP": target.address}
     commands = examples()
 
     def ours(text):

@@ -5,9 +5,9 @@ import types
 from collections.abc import Callable
 
 import pytest
-from broker import claim_port, eventually
 from clusters import Klamm, assert_equal, klamm, numbered
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
+from klamm_harness import Launcher, claim_address, eventually
 from mirrors import Mirror
 
 PASSWORD = "s3cret-of-the-mirror"
@@ -25,21 +25,18 @@ def secured(tmp_path_factory, target):
     certs = tmp_path_factory.mktemp("certs")
     target.klamm("cert", "dev", "--out", str(certs))
     (certs / "password").write_text(PASSWORD)
-    with claim_port() as claim:
-        address = f"127.0.0.1:{claim.getsockname()[1]}"
+    with Launcher(tmp_path_factory.mktemp("secured"), Klamm) as start:
+        address = claim_address(start.stack)
         tls = [f"ssl.certificate.location={certs}/broker.pem", f"ssl.key.location={certs}/broker.key", f"ssl.ca.location={certs}/ca.pem"]
         listeners = [f"listen=SASL_PLAINTEXT://{{address}},SASL_SSL://{address}", "listener.name.sasl_ssl.ssl.client.auth=required"]
-        broker = Klamm(tmp_path_factory.mktemp("secured"), *SECURED, *listeners, *tls, login=ADMIN)
-        try:
-            for user in ["mirror", "reader"]:
-                broker.klamm("user", "set", user, lines=PASSWORD)
-            broker.klamm("acl", "allow", "mirror", "read,describeconfigs", "topic:*")
-            broker.klamm("acl", "allow", "mirror", "describe", "group:*")
-            broker.klamm("acl", "allow", "mirror", "describe,describeconfigs", "cluster")
-            flags = ["--from-tls-ca", certs / "ca.pem", "--from-tls-cert", certs / "client.pem", "--from-tls-key", certs / "client.key"]
-            yield types.SimpleNamespace(broker=broker, address=address, certs=certs, tls=flags)
-        finally:
-            broker.kill()
+        broker = start(*SECURED, *listeners, *tls, login=ADMIN)
+        for user in ["mirror", "reader"]:
+            broker.klamm("user", "set", user, lines=PASSWORD)
+        broker.klamm("acl", "allow", "mirror", "read,describeconfigs", "topic:*")
+        broker.klamm("acl", "allow", "mirror", "describe", "group:*")
+        broker.klamm("acl", "allow", "mirror", "describe,describeconfigs", "cluster")
+        flags = ["--from-tls-ca", certs / "ca.pem", "--from-tls-cert", certs / "client.pem", "--from-tls-key", certs / "client.key"]
+        yield types.SimpleNamespace(broker=broker, address=address, certs=certs, tls=flags)
 
 
 def test_tls_scram_and_a_certificate_and_no_output_has_a_secret(secured, start, mirror_of, name):

@@ -4,8 +4,8 @@ import os
 import time
 
 import pytest
-from broker import eventually
 from clusters import assert_equal, numbered, result
+from klamm_harness import eventually
 
 
 def test_the_copy_goes_on_after_a_kill_of_the_source(start, target, mirror_of, name):

@@ -3,9 +3,9 @@
 import json
 
 import pytest
-from broker import eventually
 from clusters import klamm, numbered
-from streams_member import StreamsMember
+from klamm_harness import eventually
+from klamm_harness.streams_member import StreamsMember
 
 STANDBYS = "streams.num.standby.replicas"
 

@@ -1,9 +1,9 @@
 """Topics, partitions and configurations follow the source, and clients of the target can't change them."""
 
 import pytest
-from broker import eventually
 from clusters import Dev, assert_equal, klamm, numbered, result, send
 from confluent_kafka import KafkaError, KafkaException
+from klamm_harness import eventually
 
 
 def test_topics_partitions_and_configurations_follow(kafka, target, mirror, name):

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from processes import CACHE, ENVIRONMENT, claim_port, run, spawn, wait_until_ready
+from klamm_harness import CACHE, ENVIRONMENT, claim_port, run, spawn, wait_until_ready
 from s3_client import REGION, Client
 
 SERVERS = ["minio", "seaweedfs-4.09", "seaweedfs-4.18", "garage-2.2.0"]

@@ -9,8 +9,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from klamm_harness import BUILT, CACHE, KLAMM, claim_port, spawn, wait_for
 from measure import race
-from processes import BUILT, CACHE, KLAMM, claim_port, spawn, wait_for
 from s3_client import REGION, Client
 from s3_servers import STOPPED_MESSAGE, running
 

@@ -5,6 +5,8 @@ import os
 import pathlib
 import subprocess
 
+from klamm_harness import CACHE
+
 HERE = pathlib.Path(__file__).parent
 
 
@@ -15,11 +17,11 @@ def run(*command, **variables):
 
 
 def test_franz_go(broker):
-    assert run(broker.cache / "schemas/sr", broker.url) == ["versions", "references", "compatibility", "deletion", "import"]
+    assert run(CACHE / "schemas/sr", broker.url) == ["versions", "references", "compatibility", "deletion", "import"]
 
 
 def test_kafkajs(broker):
-    modules = str(broker.cache / "schemas/node/node_modules")
+    modules = str(CACHE / "schemas/node/node_modules")
     assert run("node", HERE / "node/client.cjs", broker.address, broker.url, NODE_PATH=modules) == ["AVRO", "JSON", "PROTOBUF"]
     # This client leaves the message's indexes out of Protobuf records, so only it can read them.
     for kind in ["AVRO", "JSON"]:

@@ -52,7 +52,7 @@ class Registry:
         self.call("POST", "/api/v1/topics", {"name": prefix, "partitions": 1})
 
     def call(self, method, path, body=None):
-        status, response = self.broker.call(method, path, body)
+        status, response = self.broker.request(method, path, body)
         assert status < 300, response
         return response
 
@@ -60,7 +60,7 @@ class Registry:
         """Returns the schema's id, or an error. Each import is the subject of that name."""
         references = [{"name": name, "subject": f"{self.prefix}.{name}", "version": 1} for name in imports]
         body = {"schemaType": "PROTOBUF", "schema": text, "references": references}
-        _, response = self.broker.call("POST", f"/subjects/{self.prefix}.{subject}/versions", body)
+        _, response = self.broker.request("POST", f"/subjects/{self.prefix}.{subject}/versions", body)
         return response.get("id"), response.get("message")
 
     def schema(self, subject, form=""):

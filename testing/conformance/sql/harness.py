@@ -1,8 +1,11 @@
 """A klamm with SQL as a child process, and the ways into it. The tests and bench/sql use it."""
 
-import base64, json, os, pathlib, random, re, socket, subprocess, time, urllib.error, urllib.request
+import base64, json, os, pathlib, random, re, socket, subprocess, sys, urllib.error, urllib.request
 
 import psycopg
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "harness"))  # bench/sql puts only this folder on the path
+from klamm_harness import eventually
 
 CACHE = pathlib.Path(os.environ.get("KLAMM_CACHE", pathlib.Path.home() / ".cache/klamm"))
 KLAMM = os.environ.get("KLAMM_BIN", f"{os.environ.get('CARGO_TARGET_DIR', pathlib.Path(__file__).parents[3] / 'target')}/full/debug/klamm")
@@ -12,13 +15,6 @@ WAIT_SECONDS = 90
 
 class Refused(Exception):
     """The status of an answer, and its error."""
-
-
-def eventually(look, expected=True, seconds=WAIT_SECONDS):
-    until = time.monotonic() + seconds
-    while (found := look()) != expected and time.monotonic() < until:
-        time.sleep(0.1)
-    assert found == expected
 
 
 def claim_port():

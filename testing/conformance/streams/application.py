@@ -11,9 +11,9 @@ from pathlib import Path
 from threading import Event
 from typing import Any
 
-from broker import CACHE, eventually
 from confluent_kafka import TopicPartition
 from groups import Group
+from klamm_harness import CACHE, eventually
 from wire import CLASSPATH
 
 PRICES = {f"product-{index}": index + 2 for index in range(12)}

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
-pytest.register_assert_rewrite("application", "broker", "clusters", "groups", "targets", "wire")
+pytest.register_assert_rewrite("application", "clusters", "groups", "targets", "wire")
 from groups import Group  # noqa: E402
 from targets import GROUP_TIMINGS, STREAMS_SETTINGS, KafkaBroker, KlammCluster, Target  # noqa: E402
 

@@ -4,7 +4,7 @@ import enum
 from collections.abc import Iterable
 from typing import Any
 
-from broker import eventually
+from klamm_harness import eventually
 from targets import Target
 from wire import Message, call, error_of, first_error
 

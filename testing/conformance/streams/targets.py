@@ -4,13 +4,12 @@ import os
 import secrets
 import signal
 import subprocess
-import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from broker import WAIT_SECONDS, Broker, claim_port, eventually
 from clusters import Cluster
+from klamm_harness import DEADLINE_S, Launcher, claim_address, eventually, poll
 from wire import Error, Message, call, first_error
 
 ORACLE = Path(__file__).parent.parent / "oracle/kafka"
@@ -24,8 +23,8 @@ COMMON_SETTINGS = ["super.users=User:ANONYMOUS", "sasl.enabled.mechanisms=PLAIN"
 RETRIABLE = {Error.COORDINATOR_LOAD_IN_PROGRESS, Error.COORDINATOR_NOT_AVAILABLE, Error.NOT_COORDINATOR}
 
 
-def free_address(stack: ExitStack) -> str:
-    return f"127.0.0.1:{stack.enter_context(claim_port()).getsockname()[1]}"
+def retried(request: Callable[[], Message]) -> Message:
+    return poll("the coordinator is ready", request, lambda response: first_error(response) not in RETRIABLE, pause_s_max=0.1)
 
 
 class Target(Cluster):
@@ -64,19 +63,13 @@ class Target(Cluster):
         assert self.configure_group(f"barrier-{secrets.token_hex(4)}", {"consumer.session.timeout.ms": "50000"}) == 0
 
     def coordinator(self, key: str, key_type: int = 0, user: str | None = None) -> str:
-        address, deadline = self.sasl_address if user else self.addresses[0], time.monotonic() + WAIT_SECONDS
-        while first_error(found := call(address, "FindCoordinator", 3, user, key=key, key_type=key_type)) in RETRIABLE:
-            assert time.monotonic() < deadline, found
-            time.sleep(0.1)
+        address = self.sasl_address if user else self.addresses[0]
+        found = retried(lambda: call(address, "FindCoordinator", 3, user, key=key, key_type=key_type))
         # Any broker can refuse a user who may not look the coordinator up.
         return address if first_error(found) else f"{found['host']}:{found['port']}"
 
     def call_coordinator(self, key: str, api: str, version: int, fields: Message, key_type: int = 0, user: str | None = None) -> Message:
-        deadline = time.monotonic() + WAIT_SECONDS
-        while first_error(response := call(self.coordinator(key, key_type, user), api, version, user, **fields)) in RETRIABLE:
-            assert time.monotonic() < deadline, response
-            time.sleep(0.1)
-        return response
+        return retried(lambda: call(self.coordinator(key, key_type, user), api, version, user, **fields))
 
     def is_complete(self) -> bool:
         """True if every broker serves, and lists all the others."""
@@ -87,24 +80,13 @@ class Target(Cluster):
 
 class KlammCluster(Target):
     def __init__(self, stack: ExitStack, folder: Path, settings: list[str]) -> None:
-        peers, sasl = ([free_address(stack) for _ in range(3)] for _ in range(2))
-        settings = [*settings, *COMMON_SETTINGS, f"cluster.brokers={','.join(peers)}", f"sasl.plain.users={USER}:{USER}"]
+        start, sasl = stack.enter_context(Launcher(folder)), [claim_address(stack) for _ in range(3)]
+        settings = [*settings, *COMMON_SETTINGS, f"sasl.plain.users={USER}:{USER}"]
         settings += ["group.initial.rebalance.delay.ms=0", "sql.enable=false"]
-        self.brokers: dict[str, Broker] = {}
-        for node, address in enumerate(sasl, 1):
-            listeners = f"listen=PLAINTEXT://{{address}},SASL_PLAINTEXT://{address}"
-            broker = Broker(folder / f"broker-{node}", *settings, f"node.id={node}", listeners, wait=False)
-            stack.callback(self.stop, broker)
-            self.brokers[broker.address] = broker
-        for broker in self.brokers.values():
-            broker.wait_until_ready()
+        brokers = start.cluster(3, *settings, own=lambda node: [f"listen=PLAINTEXT://{{address}},SASL_PLAINTEXT://{sasl[node - 1]}"])
+        self.brokers = {broker.address: broker for broker in brokers.values()}
         super().__init__(list(self.brokers), sasl[0])
         eventually(self.is_complete)
-
-    @staticmethod
-    def stop(broker: Broker) -> None:
-        broker.kill()
-        assert "panic" not in broker.log(), broker.log()[-3000:]
 
     @contextmanager
     def killed(self, address: str) -> Iterator[None]:
@@ -122,7 +104,7 @@ class KlammCluster(Target):
 
 class KafkaBroker(Target):
     def __init__(self, stack: ExitStack, folder: Path) -> None:
-        self.stack, self.folder, sasl = stack, folder, free_address(stack)
+        self.stack, self.folder, sasl = stack, folder, claim_address(stack)
         module = "org.apache.kafka.common.security.plain.PlainLoginModule"
         settings = [
             *STREAMS_SETTINGS,
@@ -147,5 +129,5 @@ class KafkaBroker(Target):
         self.stack.callback(process.wait)
         self.stack.callback(process.kill)
         (self.folder / "pid").write_text(str(process.pid))
-        eventually(self.is_complete, wait_seconds=5 * WAIT_SECONDS)
+        eventually(self.is_complete, seconds=5 * DEADLINE_S)
         yield

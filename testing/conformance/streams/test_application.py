@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from application import Application
-from broker import eventually
+from klamm_harness import eventually
 from wire import CLASSPATH
 
 

@@ -1,8 +1,8 @@
 """Epochs, fencing, timeouts, static members and shutdown requests."""
 
 import pytest
-from broker import eventually
 from groups import ROLES, Member, Status, encode_tasks, tasks
+from klamm_harness import eventually
 from targets import MEMBERS_MAX
 from wire import CLIENT_ID, Error, error_of, first_error
 
@@ -92,7 +92,7 @@ def test_silent_member_is_removed(group):
     assert group.commit() == 0
     group.configure(session_timeout_ms=2000)
     member = group.join("a")
-    eventually(group.state, "Empty", wait_seconds=30)
+    eventually(group.state, "Empty", seconds=30)
     assert first_error(member.send()) == Error.UNKNOWN_MEMBER_ID
 
 

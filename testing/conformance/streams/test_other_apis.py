@@ -1,8 +1,8 @@
 """Offsets of streams groups, migration, and the responses of the other group types' APIs."""
 
 import pytest
-from broker import eventually
 from groups import tasks
+from klamm_harness import eventually
 from wire import Error, error_of, first_error
 
 

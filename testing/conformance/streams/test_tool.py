@@ -6,8 +6,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from broker import eventually
 from clusters import numbered
+from klamm_harness import eventually
 
 
 @pytest.fixture(scope="module")

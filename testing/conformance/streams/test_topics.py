@@ -1,9 +1,9 @@
 """Source topics, co-partitioning, and the creation of internal topics with the member's rights."""
 
 import pytest
-from broker import eventually
 from confluent_kafka.admin import AclOperation, AclPermissionType, ResourceType
 from groups import Status, internal, subtopology, tasks, topology
+from klamm_harness import eventually
 from targets import USER
 from wire import Error, call, error_of, first_error
 

@@ -1,8 +1,8 @@
 """Invalid requests, and invalid and oversized topologies. The socket's timeout bounds the time of every response."""
 
 import pytest
-from broker import eventually
 from groups import Member, Status, encode_tasks, internal, subtopology, tasks, topology
+from klamm_harness import eventually
 from wire import Error, error_of, first_error
 
 ONE_TASK = encode_tasks(tasks(1))

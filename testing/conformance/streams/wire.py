@@ -10,7 +10,7 @@ import struct
 import zipfile
 from typing import Any
 
-from broker import CACHE, WAIT_SECONDS
+from klamm_harness import CACHE, DEADLINE_S
 
 Message = dict[str, Any]
 
@@ -155,7 +155,7 @@ def exchange(connection: socket.socket, api: str, version: int, fields: Message)
 def call(address: str, api: str, version: int, user: str | None = None, **fields: object) -> Message:
     """Sends a request on a new connection. A user logs in with PLAIN, and the password is the user's name."""
     host, port = address.split(":")
-    with socket.create_connection((host, int(port)), WAIT_SECONDS) as connection:
+    with socket.create_connection((host, int(port)), DEADLINE_S) as connection:
         if user:
             assert not first_error(exchange(connection, "SaslHandshake", 1, {"mechanism": "PLAIN"}))
             assert not first_error(exchange(connection, "SaslAuthenticate", 1, {"auth_bytes": f"\0{user}\0{user}"}))

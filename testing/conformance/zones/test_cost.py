@@ -7,7 +7,7 @@ import time
 from zlib import crc32
 
 from confluent_kafka import Producer
-from processes import DEADLINE_S, wait_for
+from klamm_harness import DEADLINE_S, wait_for
 from zoned_cluster import BROKER_IDS, PARTITIONS, running, stored
 
 from clients import create_topic, new_producer, send

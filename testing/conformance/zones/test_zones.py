@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import AcknowledgeType, Consumer, KafkaError, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import OffsetSpec
-from processes import DEADLINE_S, ENVIRONMENT, PASSWORD, wait_for
+from klamm_harness import DEADLINE_S, ENVIRONMENT, PASSWORD, wait_for
 from zoned_cluster import BROKER_IDS, KLAMM, PARTITIONS, ZonedCluster, running, stored
 
 from clients import BEGIN_MS, delete_records, new_producer, offsets, send, write_error

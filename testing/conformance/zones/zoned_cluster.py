@@ -2,15 +2,13 @@
 
 import base64
 import re
-import time
 import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from cluster import NEWEST_LEVEL, Backend, Cluster
 from confluent_kafka.admin import AdminClient
-from processes import DEADLINE_S, KLAMM, PASSWORD, PORTS, spawn, wait_for, wait_for_line
-from servers import S3, S3_CREDENTIALS
+from klamm_harness import DEADLINE_S, KLAMM, PASSWORD, PORTS, S3, wait_for
 
 from clients import create_topic, read  # type: ignore[attr-defined]  # mypy finds the folder clients/ at the root
 
@@ -28,14 +26,11 @@ class ZonedCluster(Cluster):
     @contextmanager
     def killed(self, broker_id: int) -> Iterator[None]:
         """Kills a broker, and starts it again at the end of the block."""
-        process, log = self.processes[broker_id - 1], self.folder / f"klamm-{broker_id}-{time.monotonic_ns()}.log"
-        process.kill()
-        process.wait()
+        self.brokers[broker_id - 1].kill()
         try:
             yield
         finally:
-            self.processes[broker_id - 1] = spawn(self.stack, process.args, log, **S3_CREDENTIALS)
-            wait_for_line(self.processes[broker_id - 1], log, "Klamm is ready")
+            self.brokers[broker_id - 1].start()
 
     def login(self, user: str) -> dict[str, str]:
         sasl = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "SCRAM-SHA-256", "sasl_username": user, "sasl_password": PASSWORD}
@@ -84,14 +79,10 @@ def running(settings: dict[str, str]) -> Iterator[ZonedCluster]:
     with ExitStack() as stack:
         backend = Backend(S3, {"store": "{}"} | ZONE_SETTINGS | settings, replicas=len(BROKER_IDS))
         cluster = ZonedCluster(stack, KLAMM, backend, NEWEST_LEVEL, "127.0.0.1", PORTS)
-        try:
-            cluster.start()
-            cluster.klamm("user", "set", "analyst", "--password", PASSWORD)
-            yield cluster
-        finally:
-            for name, log in cluster.logs().items():
-                print(f"--- the end of {name}\n{log[-4000:]}")
-        assert not [name for name, log in cluster.logs().items() if "panicked" in log]
+        stack.callback(cluster.check_logs)
+        cluster.start()
+        cluster.klamm("user", "set", "analyst", "--password", PASSWORD)
+        yield cluster
 
 
 def stored(cluster: Cluster, topic: str, partitions: int = PARTITIONS) -> list[list[bytes]]:

@@ -3,7 +3,7 @@
 import socket
 import struct
 
-from broker import WAIT_SECONDS
+from .waiting import DEADLINE_S
 
 STREAMS_GROUP_HEARTBEAT = 88
 LEAVE_EPOCH = -1
@@ -36,7 +36,7 @@ class StreamsMember:
         # The member has no endpoint, tags or task offsets, and requests no shutdown.
         request += ABSENT + NULL * 3 + struct.pack("?", False) + NO_TAGS
         host, port = self.address.split(":")
-        with socket.create_connection((host, int(port)), WAIT_SECONDS) as connection, connection.makefile("rb") as stream:
+        with socket.create_connection((host, int(port)), DEADLINE_S) as connection, connection.makefile("rb") as stream:
             connection.sendall(struct.pack(">i", len(request)) + request)
             response = stream.read(int.from_bytes(stream.read(4), "big"))
         # The error code follows the header and the throttle time. The epoch follows a null message and the member id.
