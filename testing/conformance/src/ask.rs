@@ -1,8 +1,5 @@
 //! The requests that most raw tests need, in few words.
 
-use std::thread;
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
 use klamm_protocol::create_topics::{CreatableTopic, CreatableTopicConfig};
 use klamm_protocol::fetch::{FetchPartition, FetchTopic, PartitionData};
@@ -14,6 +11,7 @@ use klamm_protocol::{
     InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, ProduceRequest, Records, Uuid,
 };
 use klamm_records::{BatchBuilder, Codec, Compression, RecordIter, batches_lenient, decompress};
+use klamm_testing::{eventually, wait_until};
 
 use crate::Raw;
 
@@ -103,16 +101,14 @@ impl Raw {
             [ErrorCode::NONE, ErrorCode::REQUEST_TIMED_OUT].contains(&made.topics[0].error_code),
             "{made:?}"
         );
-        let deadline = Instant::now() + Duration::from_secs(90);
-        loop {
+        // Kafka's metadata follow a little later.
+        eventually(|| {
             let topic = self.topic(name);
             let mut serves = |index| self.offset(name, index, -1, -1).error_code.is_ok();
-            if topic.error_code.is_ok() && topic.partitions.iter().all(|p| serves(p.partition_index)) {
-                return topic;
-            }
-            assert!(Instant::now() < deadline, "{topic:?}");
-            thread::sleep(Duration::from_millis(20)); // Kafka's metadata follow a little later.
-        }
+            let is_ready =
+                topic.error_code.is_ok() && topic.partitions.iter().all(|p| serves(p.partition_index));
+            if is_ready { Ok(topic) } else { Err(format!("{topic:?}")) }
+        })
     }
 
     /// Returns a topic's metadata, without auto-creating the topic.
@@ -179,9 +175,8 @@ impl Raw {
     /// question, and says NOT_COORDINATOR for each of its partitions meanwhile.
     ///
     /// # Panics
-    /// When they do not within 30 s.
+    /// If they do not serve in time.
     pub fn wait_for_coordinators(&mut self) {
-        let deadline = Instant::now() + Duration::from_secs(30);
         let find = FindCoordinatorRequest { coordinator_keys: vec!["any".into()], ..Default::default() };
         let is_loading = |code: ErrorCode| {
             matches!(
@@ -197,34 +192,25 @@ impl Raw {
             groups: groups.iter().map(|group| group.clone().into()).collect(),
             ..Default::default()
         };
-        loop {
-            let found = self.ask(4, &find).coordinators.iter().any(|each| is_loading(each.error_code));
-            if !found && !self.ask(5, &describe).groups.iter().any(|group| is_loading(group.error_code)) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "the coordinators do not serve");
-            thread::sleep(Duration::from_millis(50));
-        }
+        wait_until("the coordinators serve", || {
+            !self.ask(4, &find).coordinators.iter().any(|each| is_loading(each.error_code))
+                && !self.ask(5, &describe).groups.iter().any(|group| is_loading(group.error_code))
+        });
     }
 
     /// A new producer id and its epoch.
     ///
     /// # Panics
-    /// When it is refused for more than 20 s (a fresh Kafka has its coordinators still to load).
+    /// If the broker keeps refusing. A new Kafka refuses until it has loaded its coordinators.
     pub fn producer(&mut self) -> (i64, i16) {
-        let deadline = Instant::now() + Duration::from_secs(20);
-        loop {
-            let request = InitProducerIdRequest {
-                transactional_id: None,
-                transaction_timeout_ms: 60_000,
-                ..Default::default()
-            };
-            let answer = self.ask(4, &request);
-            if answer.error_code.is_ok() {
-                return (answer.producer_id, answer.producer_epoch);
-            }
-            assert!(Instant::now() < deadline, "{answer:?}");
-            thread::sleep(Duration::from_millis(50));
-        }
+        let request = InitProducerIdRequest {
+            transactional_id: None,
+            transaction_timeout_ms: 60_000,
+            ..Default::default()
+        };
+        eventually(|| match self.ask(4, &request) {
+            answer if answer.error_code.is_ok() => Ok((answer.producer_id, answer.producer_epoch)),
+            answer => Err(format!("{answer:?}")),
+        })
     }
 }

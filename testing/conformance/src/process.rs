@@ -3,7 +3,9 @@
 use std::io::{Read, Write};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use klamm_testing::watch;
 
 /// The exit status and the output of a process.
 #[derive(Debug)]
@@ -40,7 +42,7 @@ pub fn run(mut command: Command, input: Vec<u8>, limit: Duration) -> Finished {
     let writer = thread::spawn(move || drop(stdin.write_all(&input)));
     let stdout = drain(child.stdout.take().expect("piped"));
     let stderr = drain(child.stderr.take().expect("piped"));
-    let status = wait(&mut child, limit);
+    let status = watch(limit, || child.try_wait().expect("a child can be waited for"));
     if status.is_none() {
         end(&mut child);
     }
@@ -52,20 +54,6 @@ pub fn run(mut command: Command, input: Vec<u8>, limit: Duration) -> Finished {
         panic!("{name} was still running after {limit:?}\nstdout: {seen}\nstderr: {stderr}");
     };
     Finished { status, stdout, stderr }
-}
-
-/// Waits for the end of `child`, at most `limit`.
-fn wait(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
-    let deadline = Instant::now() + limit;
-    loop {
-        if let Some(status) = child.try_wait().expect("a child can be waited for") {
-            return Some(status);
-        }
-        if Instant::now() > deadline {
-            return None;
-        }
-        thread::sleep(Duration::from_millis(5));
-    }
 }
 
 /// Ends `child` at once.

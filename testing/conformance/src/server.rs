@@ -1,22 +1,16 @@
 //! The `klamm` binary as a child process with a folder of its own.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 use std::{env, thread};
 
-use klamm_testing::{Process, command};
+use klamm_testing::{Process, Serve, command, free_address};
 
 use crate::{Finished, Signal, TempDir, process};
 
-const START_LIMIT: Duration = Duration::from_secs(90);
 const STOP_LIMIT: Duration = Duration::from_secs(20);
-
-/// Not port 0: the system may give such a port to another process during a restart.
-fn free_address() -> String {
-    format!("127.0.0.1:{}", klamm_testing::servers::free_port())
-}
 
 /// A running (or ended, see [`Server::kill9`]) broker.
 #[derive(Debug)]
@@ -184,15 +178,12 @@ impl Server {
     }
 
     fn launch(&mut self) {
-        let log = File::options().create(true).append(true).open(self.dir.file("log")).expect("a log");
-        let mut command = command(binary());
-        command.args(["serve", "--listen", &self.address, "--data"]).arg(self.data()).args(&self.arguments);
-        // Health and metrics are told where a test asks for it.
-        command.env("KLAMM_HTTP", "").envs(self.variables.iter().copied());
-        let mut process = Process::spawn(command.stderr(log)).expect("klamm can be started");
-        let ready = process.ready(START_LIMIT);
-        self.process = Some(process);
-        self.address = ready.unwrap_or_else(|why| panic!("klamm does not serve: {why}\n{}", self.log()));
+        let serve =
+            Serve::new(binary()).args(["--listen", &self.address]).data(self.data()).args(&self.arguments);
+        // The HTTP listener is off unless a test's arguments enable it.
+        let serve = serve.envs([("KLAMM_HTTP", "")]).envs(self.variables.iter().copied());
+        let broker = serve.log(self.dir.file("log")).start();
+        (self.process, self.address) = (Some(broker.process), broker.address);
     }
 }
 

@@ -1,7 +1,6 @@
 //! The klamm binary as a child process: the same address and data over all its lives. It ends with its value.
 
 use std::{
-    ffi::OsStr,
     fs::{self, File},
     io::{Seek as _, SeekFrom},
     path::{Path, PathBuf},
@@ -9,10 +8,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_testing::{
-    Process, Signal, command,
-    servers::{environment, free_port},
-};
+use klamm_testing::{Process, Serve, Signal, command, free_address, servers::environment};
 
 use crate::{
     bench::Bench,
@@ -41,11 +37,6 @@ pub(crate) struct Broker {
     /// A command that runs it where that address is.
     wrapper: Vec<String>,
     child: Option<Process>,
-}
-
-/// An address of this machine that nobody has, and that the system gives to nobody while its broker is down.
-pub(crate) fn free_address() -> String {
-    format!("127.0.0.1:{}", free_port())
 }
 
 /// The outcome of a start.
@@ -134,24 +125,14 @@ impl Broker {
     /// Starts the process under `wrapper`, a command that runs its arguments, and waits for nothing.
     pub(crate) fn launch(&mut self, wrapper: &[String]) -> Result<(), Stop> {
         assert!(self.child.is_none(), "one process at a time");
-        let log = File::options().create(true).append(true).open(&self.log);
-        let log = log.map_err(Stop::io("open", &self.log))?;
-        let mut words = wrapper.iter().map(OsStr::new).chain([self.binary.as_os_str()]);
-        let mut command = command(words.next().expect("there is the binary"));
-        command.args(words).arg("serve").args(["--insecure", "--listen", &self.address]);
-        match self.stores.is_empty() {
-            true => command.arg("--data").arg(&self.data),
-            false => command.args(&self.stores).envs(environment()),
+        let serve = Serve::under(wrapper, &self.binary).args(["--insecure", "--listen", &self.address]);
+        let serve = match self.stores.is_empty() {
+            true => serve.data(&self.data),
+            false => serve.args(&self.stores).envs(environment()),
         };
-        command.args(
-            SETTINGS
-                .iter()
-                .filter(|_| !self.has_default_files)
-                .chain(self.settings)
-                .flat_map(|setting| ["--set", *setting]),
-        );
-        command.envs(self.bug.map(|bug| (planted::VARIABLE, bug)));
-        self.child = Some(Process::spawn(command.stderr(log)).map_err(Stop::io("run", &self.binary))?);
+        let settings = SETTINGS.iter().filter(|_| !self.has_default_files).chain(self.settings);
+        let serve = serve.set(settings).envs(self.bug.map(|bug| (planted::VARIABLE, bug))).log(&self.log);
+        self.child = Some(serve.try_launch().map_err(Stop::io("run", &self.binary))?.process);
         Ok(())
     }
 

@@ -6,9 +6,10 @@ use std::{
     path::Path,
     sync::atomic::{AtomicBool, Ordering},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
+use klamm_testing::watch;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Why a row ends early.
@@ -82,15 +83,5 @@ pub(crate) fn check() -> Result<(), Stop> {
 
 /// Asks again and again until there is an answer; None after `limit`.
 pub(crate) fn wait_for<T>(limit: Duration, mut ask: impl FnMut() -> Option<T>) -> Result<Option<T>, Stop> {
-    let deadline = Instant::now() + limit;
-    loop {
-        check()?;
-        if let Some(answer) = ask() {
-            return Ok(Some(answer));
-        }
-        if Instant::now() > deadline {
-            return Ok(None);
-        }
-        thread::sleep(Duration::from_millis(5));
-    }
+    watch(limit, || check().map(|()| ask()).transpose()).transpose()
 }

@@ -7,13 +7,12 @@ use std::{
     process::{Child, Command, ExitStatus, Stdio},
     sync::{Arc, OnceLock},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-/// Between two looks at a process.
-const STEP: Duration = Duration::from_millis(5);
+use crate::watch;
 
 /// The address in the line by which `klamm` says that it serves.
 pub fn address_in(line: &str) -> Option<String> {
@@ -59,7 +58,7 @@ impl Process {
 
     /// Waits until it serves: its address, or why it does not.
     pub fn ready(&mut self, limit: Duration) -> Result<String, String> {
-        match poll(limit, || self.started()) {
+        match watch(limit, || self.started()) {
             Some(Ok(address)) => Ok(address),
             Some(Err(status)) => Err(format!("it ended by itself: {status}")),
             None => Err(format!("it is not ready after {limit:?}")),
@@ -91,7 +90,7 @@ impl Process {
 
     /// Waits for its end.
     pub fn wait(&mut self, limit: Duration) -> Option<ExitStatus> {
-        poll(limit, || self.ended())
+        watch(limit, || self.ended())
     }
 }
 
@@ -99,17 +98,6 @@ impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-    }
-}
-
-/// Asks again and again until there is an answer, or the limit is over.
-pub(crate) fn poll<T>(limit: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + limit;
-    loop {
-        match ask() {
-            None if Instant::now() < deadline => thread::sleep(STEP),
-            answer => return answer,
-        }
     }
 }
 

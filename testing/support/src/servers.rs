@@ -35,7 +35,7 @@ use rustix::{
 
 pub use http::{environment, installed};
 
-use crate::{Process, TempDir, process::poll};
+use crate::{Process, TempDir, watch};
 
 /// The password of each server's user.
 pub const PASSWORD: &str = "Geheim-4711";
@@ -134,7 +134,7 @@ impl Server {
         let mut serve = self.program.serve(&self.folder.file("data"), self.port)?;
         let mut process =
             Process::spawn(serve.args(&self.arguments).stderr(said)).map_err(|e| e.to_string())?;
-        let ready = poll(START_MAX, || {
+        let ready = watch(START_MAX, || {
             // A process for each probe would take as much CPU time as the server's start.
             let listens = TcpStream::connect(("127.0.0.1", self.port)).is_ok();
             if listens && run(&mut self.program.ask(self.port, self.is_secure)).is_ok() {

@@ -15,8 +15,6 @@ mod transactions;
 use std::{
     fs,
     path::{Path, PathBuf},
-    thread::sleep,
-    time::{Duration, Instant},
 };
 
 use klamm::{
@@ -27,15 +25,11 @@ use klamm::{
         delete_records::{DeleteRecordsPartition, DeleteRecordsTopic},
     },
 };
-use klamm_testing::{
-    Process, TempDir, command,
-    servers::{environment, free_port},
-};
+use klamm_testing::{Broker, Launched, TempDir, free_address, servers::environment};
 use serde_json::Value;
 
 use crate::{
-    KLAMM,
-    common::stores::{Broker, LIMIT},
+    common::serve,
     wire::{read_frame, send_request},
 };
 
@@ -45,23 +39,13 @@ struct BackupFixture {
     archive: String,
 }
 
-fn launch(flags: &str) -> Process {
-    let mut serve = command(KLAMM);
-    serve.args(flags.split_whitespace()).args(["-c", "klamm.log=warn"]).env("KLAMM_HTTP", "");
-    if !flags.contains("--listen") {
-        serve.args(["--listen", "127.0.0.1:0"]);
-    }
-    Process::spawn(serve.envs(environment())).expect("it starts")
-}
-
-fn ready(mut process: Process) -> Broker {
-    let address = process.ready(LIMIT).expect("it is ready");
-    Broker { process, address, http: String::new() }
+fn launch(flags: &str) -> Launched {
+    serve().flags(flags).set(["klamm.log=warn"]).envs([("KLAMM_HTTP", "")]).envs(environment()).launch()
 }
 
 /// Starts an empty broker that stores everything in memory.
 fn in_memory() -> Broker {
-    ready(launch("serve --store memory:"))
+    launch("--store memory:").ready()
 }
 
 impl BackupFixture {
@@ -73,18 +57,18 @@ impl BackupFixture {
     /// Starts a broker on the data directory with this name.
     fn broker(&self, name: &str, flags: &str) -> Broker {
         let data = self.folder.file(name);
-        ready(launch(&format!("serve --data {} -c klamm.journal.file.bytes=1MiB {flags}", data.display())))
+        launch(&format!("--data {} -c klamm.journal.file.bytes=1MiB {flags}", data.display())).ready()
     }
 
     /// Starts three brokers that replicate with Raft.
     fn three_brokers(&self) -> Vec<Broker> {
-        let list = [(); 3].map(|()| format!("127.0.0.1:{}", free_port())).join(",");
+        let list = [(); 3].map(|()| free_address()).join(",");
         let start = |id: usize| {
             let data = self.folder.file(&format!("node-{id}"));
-            launch(&format!("serve --cluster {list} -c node.id={id} --data {}", data.display()))
+            launch(&format!("--cluster {list} -c node.id={id} --data {}", data.display()))
         };
         let launched: Vec<_> = (1..=3).map(start).collect();
-        launched.into_iter().map(ready).collect()
+        launched.into_iter().map(Launched::ready).collect()
     }
 
     fn back_up(&self, broker: &Broker) -> Value {
@@ -149,14 +133,6 @@ fn assert_same(source: &Broker, target: &Broker, topic: &str, count: usize) {
 
 fn client(broker: &Broker) -> Client {
     Client::new(Env::os(), Options { bootstrap: vec![broker.address.clone()], ..Options::default() })
-}
-
-fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
-    let deadline = Instant::now() + 2 * LIMIT;
-    while !is_true() {
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        sleep(Duration::from_millis(5));
-    }
 }
 
 /// Deletes the records of partition 0 that are before `offset`.

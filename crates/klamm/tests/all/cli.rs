@@ -6,13 +6,12 @@ use std::{
     net::TcpListener,
     path::Path,
     process::{Command, Stdio},
-    thread::sleep,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
+use klamm_testing::{Process, Serve, Signal, TempDir, command, servers::free_port, wait_until};
 
-use crate::KLAMM;
+use crate::{KLAMM, common::serve};
 
 mod compose;
 mod config_files;
@@ -50,16 +49,13 @@ impl Broker {
 
     /// Starts a broker with these additional flags.
     fn with(flags: &[&str]) -> Self {
+        Self::on_new_data(serve().set(["klamm.log=error", "group.initial.rebalance.delay.ms=0"]).args(flags))
+    }
+
+    /// Starts a broker on a new data directory.
+    fn on_new_data(serve: Serve) -> Self {
         let folder = TempDir::new();
-        let mut command = klamm();
-        command.args(["serve", "-c", "klamm.log=error"]);
-        if !flags.contains(&"--listen") {
-            command.args(["--listen", "127.0.0.1:0"]);
-        }
-        command.args(["-c", "group.initial.rebalance.delay.ms=0", "--data"]).arg(folder.path());
-        command.args(flags);
-        let mut process = Process::spawn(&mut command).expect("it starts");
-        let address = process.ready(LIMIT).expect("it serves");
+        let klamm_testing::Broker { process, address, .. } = serve.data(folder.path()).start();
         Self { _process: process, address, _folder: folder }
     }
 
@@ -485,13 +481,10 @@ fn a_broker_starts_like_a_kafka_image_under_testcontainers() {
     );
     start.env("KAFKA_NUM_PARTITIONS", "3").env("KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS", "0");
     let _process = Process::spawn(&mut start).expect("it starts");
-    let started_at = Instant::now();
-    while !fs::read_to_string(&stdout)
-        .is_ok_and(|stdout| stdout.contains("Transitioning from RECOVERY to RUNNING"))
-    {
-        assert!(started_at.elapsed() < LIMIT, "it is not ready");
-        sleep(Duration::from_millis(20));
-    }
+    wait_until("the broker is ready", || {
+        fs::read_to_string(&stdout)
+            .is_ok_and(|stdout| stdout.contains("Transitioning from RECOVERY to RUNNING"))
+    });
     let address = format!("localhost:{}", ports[0]);
     let run = |line: &str| {
         let (out, err, succeeded) =

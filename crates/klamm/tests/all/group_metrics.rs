@@ -3,7 +3,7 @@
 use klamm_testing::TempDir;
 
 use crate::{
-    common::stores::Broker,
+    common::stores::start_over,
     members::{Worker, join_consumer_group},
     streams_member::StreamsMember,
 };
@@ -29,7 +29,7 @@ klamm_share_acknowledged_records_total{type="reject"} 0"#;
 fn groups_of_all_types_have_series() {
     let folder = TempDir::new();
     let store = format!("file:{}", folder.file("data").display());
-    let broker = Broker::start(&[store.clone(), store.clone(), store]).unwrap();
+    let broker = start_over(&[store.clone(), store.clone(), store]).unwrap();
     let _worker = Worker::half_done(&broker);
     broker.run(
         "seq 4 | klamm produce jobs -q && klamm group reset reports --topic jobs --to earliest --execute",

@@ -4,11 +4,11 @@ use klamm::protocol::{
     Blob, JoinGroupRequest, SyncGroupRequest, join_group::JoinGroupRequestProtocol,
     sync_group::SyncGroupRequestAssignment,
 };
-use klamm_testing::TempDir;
+use klamm_testing::{Broker, TempDir};
 use serde_json::{Value, json};
 
 use crate::{
-    common::stores::Broker,
+    common::stores::start_over,
     members::{MEMBER, Worker, join_consumer_group},
     streams_member::StreamsMember,
     wire::send_request,
@@ -16,7 +16,7 @@ use crate::{
 
 fn start(folder: &TempDir) -> Broker {
     let store = format!("file:{}", folder.file("data").display());
-    Broker::start(&[store.clone(), store.clone(), store]).unwrap()
+    start_over(&[store.clone(), store.clone(), store]).unwrap()
 }
 
 /// Calls a path below `/api/v1/groups` and checks the status. Returns the body, or null if there is none.

@@ -13,7 +13,6 @@ use std::{
     process::{Child, Command, ExitStatus, Stdio},
     sync::Mutex,
     thread,
-    time::{Duration, Instant},
 };
 
 use klamm::{
@@ -21,8 +20,9 @@ use klamm::{
     client::{Client, Options, Origin, Producer, ProducerOptions, Record},
 };
 use klamm_testing::{
-    Process, Signal, TempDir, address_in, not_run,
-    servers::{Server, environment, free_port},
+    Process, Signal, TempDir, address_in, free_address, not_run,
+    servers::{Server, environment},
+    watch,
 };
 use rustix::process::{Pid, kill_process_group};
 
@@ -286,14 +286,8 @@ impl Example {
 }
 
 fn wait_until(what: &str, mut is_true: impl FnMut() -> Result<bool, String>) -> Result<(), String> {
-    let deadline = Instant::now() + LIMIT;
-    while !is_true()? {
-        if Instant::now() > deadline {
-            return Err(format!("timed out waiting for {what}"));
-        }
-        thread::sleep(Duration::from_millis(5));
-    }
-    Ok(())
+    let outcome = watch(LIMIT, || is_true().map(|is_true| is_true.then_some(())).transpose());
+    outcome.unwrap_or_else(|| Err(format!("timed out waiting for {what}")))
 }
 
 /// A running script. Dropping it kills all processes of its pipeline.
@@ -383,7 +377,7 @@ impl Sandbox {
         sandbox.set("TOKIO_WORKER_THREADS", "2");
         sandbox.set("KLAMM_GROUP_INITIAL_REBALANCE_DELAY_MS", "0");
         for name in ["HTTP", "PEER_1", "PEER_2", "PEER_3", "PEER_4"] {
-            sandbox.set(name, &format!("127.0.0.1:{}", free_port()));
+            sandbox.set(name, &free_address());
         }
         sandbox
     }

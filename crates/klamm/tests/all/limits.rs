@@ -4,7 +4,9 @@ mod owners;
 mod state;
 mod teams;
 
-use crate::{common::stores::Broker, upgrading::wait_for};
+use klamm_testing::Broker;
+
+use crate::upgrading::wait_for_text;
 
 const LOGINS: &str = "-c listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT -c sasl.first.user=admin:pw -c sasl.initial.users=alice:pw,bob:pw";
 
@@ -27,6 +29,6 @@ fn assert_refused(broker: &Broker, user: &str, line: &str, message: &str) {
 
 /// Creates the teams `shop` of alice and `staff` of bob.
 fn create_teams(broker: &Broker) {
-    wait_for("accepted", || try_as(broker, "admin", "klamm team create shop --member alice"));
+    wait_for_text("accepted", || try_as(broker, "admin", "klamm team create shop --member alice"));
     run_as(broker, "admin", "klamm team create staff --member bob");
 }

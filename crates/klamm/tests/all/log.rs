@@ -1,12 +1,10 @@
 //! Tests of the running binary's log: the events that it records, in both formats, and the escaping of names that clients choose.
 
 use std::{
-    fs::{self, File},
+    fs,
     io::{Read as _, Write as _},
     net::TcpStream,
     process::{Command, Stdio},
-    thread,
-    time::{Duration, Instant},
 };
 
 use klamm_protocol::{
@@ -14,45 +12,39 @@ use klamm_protocol::{
     fetch::{FetchPartition, FetchTopic},
     join_group::JoinGroupRequestProtocol,
 };
-use klamm_testing::{Process, Signal, TempDir, command};
+use klamm_testing::{TempDir, command, eventually, free_address};
 
-use crate::KLAMM;
+use crate::{KLAMM, common::serve};
 
 mod identity;
 
-const LIMIT: Duration = Duration::from_secs(30);
 /// Text that would color a terminal and forge a log line if it were not escaped.
 const LOG_INJECTION: &str = "\x1b[31m\r\nfake line";
 
 /// A broker whose log is read while it runs.
 struct Broker {
-    process: Option<Process>,
+    running: Option<klamm_testing::Broker>,
     address: String,
     folder: TempDir,
 }
 
 impl Broker {
     fn start(settings: &[&str]) -> Self {
-        let address = format!("127.0.0.1:{}", klamm_testing::servers::free_port());
-        let mut broker = Self { process: None, address, folder: TempDir::new() };
+        let address = free_address();
+        let mut broker = Self { running: None, address, folder: TempDir::new() };
         broker.launch(settings);
         broker
     }
 
     fn launch(&mut self, settings: &[&str]) {
-        let log = File::options().create(true).append(true).open(self.folder.file("log")).unwrap();
-        let mut serve = command(KLAMM);
-        serve.args(["serve", "--listen", &self.address, "--data"]).arg(self.folder.file("data")).stderr(log);
-        serve.args(settings.iter().flat_map(|setting| ["-c", setting]));
-        let mut process = Process::spawn(&mut serve).expect("it starts");
-        self.address = process.ready(LIMIT).expect("it serves");
-        self.process = Some(process);
+        let serve = serve().args(["--listen", &self.address]).data(self.folder.file("data")).set(settings);
+        let broker = serve.log(self.folder.file("log")).start();
+        self.address.clone_from(&broker.address);
+        self.running = Some(broker);
     }
 
     fn stop(&mut self) {
-        let mut process = self.process.take().expect("it runs");
-        process.signal(Signal::TERM).unwrap();
-        assert!(process.wait(LIMIT).expect("it ends").success());
+        self.running.take().expect("it runs").stop();
     }
 
     /// Runs a `klamm` command, and ignores its result.
@@ -80,15 +72,11 @@ impl Broker {
 
     /// Waits for a log line that contains all of `parts`, and returns it.
     fn wait_for_line(&self, parts: &[&str]) -> String {
-        let deadline = Instant::now() + LIMIT;
-        loop {
+        eventually(|| {
             let log = self.log();
-            if let Some(line) = log.lines().find(|line| parts.iter().all(|part| line.contains(part))) {
-                return line.to_owned();
-            }
-            assert!(Instant::now() < deadline, "no line has {parts:?}:\n{log}");
-            thread::sleep(Duration::from_millis(20));
-        }
+            let line = log.lines().find(|line| parts.iter().all(|part| line.contains(part)));
+            line.map(str::to_owned).ok_or_else(|| format!("no line has {parts:?}:\n{log}"))
+        })
     }
 
     fn count(&self, part: &str) -> usize {
@@ -158,7 +146,7 @@ fn logs_broker_topic_and_group_events() {
 
     broker.run("topic delete made", "");
     broker.wait_for_line(&["topic deleted topic=made partitions=1", by]);
-    broker.process = None; // Kills the broker, like `kill -9`.
+    broker.running = None; // Kills the broker, like `kill -9`.
     broker.launch(&settings);
     broker.wait_for_line(&["shard taken over shard=0 holds=metadata epoch=2"]);
     broker.wait_for_line(&["broker started", " topics=1 partitions=4 groups=1 "]);

@@ -10,11 +10,9 @@ use klamm::protocol::{
     share_acknowledge::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch},
     share_fetch::{FetchPartition, FetchTopic},
 };
+use klamm_testing::Broker;
 
-use crate::{
-    common::stores::Broker,
-    wire::{send_request, send_request_on},
-};
+use crate::wire::{send_request, send_request_on};
 
 pub(crate) const MEMBER: &str = "only";
 const ACCEPT: i8 = 1;

@@ -6,20 +6,13 @@ mod full_disks;
 mod memory;
 
 use std::{
-    fs::{self, OpenOptions},
+    fs,
     path::{Path, PathBuf},
-    process::Command,
 };
 
-use klamm_testing::{
-    Process, command,
-    servers::{environment, free_port},
-};
+use klamm_testing::{Broker, Launched, Serve, free_address, servers::environment};
 
-use crate::common::{
-    binary,
-    stores::{Broker, LIMIT},
-};
+use crate::common::binary;
 
 /// Returns a script that writes about a megabyte of incompressible records, and fails if it takes more than three seconds.
 fn produce(topic: &str) -> String {
@@ -42,7 +35,7 @@ impl Node {
 
     /// Returns three nodes that replicate with Raft, and their peer addresses. Their logs go to the directory `logs`.
     fn three(data: [PathBuf; 3], logs: &Path, flags: &str) -> (Vec<Self>, String) {
-        let peers = [(); 3].map(|()| format!("127.0.0.1:{}", free_port())).join(",");
+        let peers = [(); 3].map(|()| free_address()).join(",");
         let node = |(data, id)| {
             Self::new(
                 data,
@@ -53,29 +46,13 @@ impl Node {
         (data.into_iter().zip(1..).map(node).collect(), peers)
     }
 
-    fn launch(&self) -> (Process, String) {
-        let mut serve: Command = match self.wrapper {
-            [] => command(binary()),
-            [program, arguments @ ..] => {
-                let mut wrapper = command(program);
-                wrapper.args(arguments).arg(binary());
-                wrapper
-            }
-        };
-        let http = format!("127.0.0.1:{}", free_port());
-        serve.args(["serve", "--listen", "127.0.0.1:0", "--http", &http, "--data"]).arg(&self.data);
-        serve.args(self.flags.split_whitespace()).envs(environment());
-        serve.stderr(OpenOptions::new().create(true).append(true).open(&self.log).unwrap());
-        (Process::spawn(&mut serve).expect("it starts"), http)
-    }
-
-    fn ready(&self, (mut process, http): (Process, String)) -> Broker {
-        let address = process.ready(LIMIT).unwrap_or_else(|error| panic!("{error}\n{}", self.log()));
-        Broker { process, address, http }
+    fn launch(&self) -> Launched {
+        let serve = Serve::under(self.wrapper, binary()).http("--http").data(&self.data).flags(&self.flags);
+        serve.envs(environment()).log(&self.log).launch()
     }
 
     fn start(&self) -> Broker {
-        self.ready(self.launch())
+        self.launch().ready()
     }
 
     fn log(&self) -> String {
@@ -85,19 +62,9 @@ impl Node {
 
 fn start_all(nodes: &[Node]) -> Vec<Broker> {
     let launched: Vec<_> = nodes.iter().map(Node::launch).collect();
-    nodes.iter().zip(launched).map(|(node, launched)| node.ready(launched)).collect()
+    launched.into_iter().map(Launched::ready).collect()
 }
 
-impl Broker {
-    fn succeeds(&self, line: &str) -> bool {
-        self.run(&format!("({line}) > /dev/null 2>&1 && echo yes || true")) == "yes\n"
-    }
-
-    fn get(&self, path: &str) -> String {
-        self.run(&format!("curl -s --noproxy '*' $HTTP{path}"))
-    }
-
-    fn count(&self, topic: &str) -> usize {
-        self.run(&format!("timeout 60 klamm consume {topic} -e -f '%o\\n' 2> /dev/null")).lines().count()
-    }
+fn count_records(broker: &Broker, topic: &str) -> usize {
+    broker.run(&format!("timeout 60 klamm consume {topic} -e -f '%o\\n' 2> /dev/null")).lines().count()
 }

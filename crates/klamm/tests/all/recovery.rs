@@ -8,19 +8,14 @@ mod shards;
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File},
+    fs,
     path::{Path, PathBuf},
     process::Stdio,
-    thread::sleep,
-    time::{Duration, Instant},
 };
 
-use klamm_testing::{Process, TempDir, command, servers::free_port};
+use klamm_testing::{Broker, Launched, TempDir, command, free_address, wait_until};
 
-use crate::{
-    KLAMM,
-    common::stores::{Broker, LIMIT},
-};
+use crate::{KLAMM, common::serve};
 
 /// The first journal file of the partition shard, in a single broker's data directory.
 const FIRST_FILE: &str = "data/shard-0001/journal/00000000000000000000.log";
@@ -53,24 +48,16 @@ impl WorkDir {
         self.0.file(name)
     }
 
-    fn launch(&self, data: &str, flags: &[&str]) -> Process {
-        let mut serve = command(KLAMM);
-        serve.args([
-            "serve",
-            "--listen",
-            "127.0.0.1:0",
-            "--http",
-            "",
-            "--data",
-            data,
-            "-c",
-            "klamm.log=warn",
-        ]);
-        serve
-            .args(["-c", "group.initial.rebalance.delay.ms=0", "-c", "klamm.journal.file.bytes=1MiB"])
-            .args(flags);
-        serve.current_dir(self.0.path()).stderr(File::create(self.path(&format!("{data}.log"))).unwrap());
-        Process::spawn(&mut serve).expect("it starts")
+    fn launch(&self, data: &str, flags: &[&str]) -> Launched {
+        serve()
+            .args(["--http", ""])
+            .data(data)
+            .set(["klamm.log=warn"])
+            .set(["group.initial.rebalance.delay.ms=0", "klamm.journal.file.bytes=1MiB"])
+            .args(flags)
+            .current_dir(self.0.path())
+            .new_log(self.path(&format!("{data}.log")))
+            .launch()
     }
 
     /// Returns the log of the last broker that was started on a data directory.
@@ -78,18 +65,13 @@ impl WorkDir {
         fs::read_to_string(self.path(&format!("{data}.log"))).unwrap()
     }
 
-    fn ready(&self, data: &str, mut process: Process) -> Broker {
-        let address = process.ready(LIMIT).unwrap_or_else(|error| panic!("{error}\n{}", self.log(data)));
-        Broker { process, address, http: String::new() }
-    }
-
     fn start(&self) -> Broker {
-        self.ready("data", self.launch("data", &[]))
+        self.launch("data", &[]).ready()
     }
 
     /// Asserts that a broker fails to start, and returns its error.
-    fn refusal(&self, data: &str, mut process: Process) -> String {
-        assert!(process.ready(LIMIT).is_err(), "the broker starts");
+    fn refusal(&self, data: &str, launched: Launched) -> String {
+        assert!(launched.try_ready().is_err(), "the broker starts");
         let log = self.log(data);
         log.lines()
             .find(|line| line.starts_with("klamm: "))
@@ -169,18 +151,17 @@ struct DiskCluster<'a> {
 
 impl<'a> DiskCluster<'a> {
     fn new(work_dir: &'a WorkDir, count: usize) -> Self {
-        Self { work_dir, peers: (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect() }
+        Self { work_dir, peers: (0..count).map(|_| free_address()).collect() }
     }
 
     /// Starts a broker on any data directory, with the flags of the cluster's first start.
-    fn launch(&self, id: usize, data: &str) -> Process {
+    fn launch(&self, id: usize, data: &str) -> Launched {
         self.work_dir.launch(data, &["--cluster", &self.peers.join(","), "-c", &format!("node.id={id}")])
     }
 
     fn start(&self, ids: &[usize]) -> Vec<Broker> {
-        let data = |id: &usize| format!("data-{id}");
-        let launched: Vec<_> = ids.iter().map(|id| (data(id), self.launch(*id, &data(id)))).collect();
-        launched.into_iter().map(|(data, process)| self.work_dir.ready(&data, process)).collect()
+        let launched: Vec<_> = ids.iter().map(|id| self.launch(*id, &format!("data-{id}"))).collect();
+        launched.into_iter().map(Launched::ready).collect()
     }
 }
 
@@ -203,14 +184,6 @@ fn find(bytes: &[u8], text: &str) -> usize {
 /// Flips a bit in the first occurrence of a text in a file.
 fn flip_text(file: &Path, text: &str) {
     flip(file, |bytes| find(bytes, text));
-}
-
-fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
-    let deadline = Instant::now() + LIMIT;
-    while !is_true() {
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        sleep(Duration::from_millis(20));
-    }
 }
 
 /// Creates a topic whose acknowledged records are on all three replicas. That holds once the metadata lists the replicas, so it waits for

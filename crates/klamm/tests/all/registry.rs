@@ -12,17 +12,10 @@ use klamm::{
     Env,
     client::{Client, Login, Options},
 };
-use klamm_testing::{Process, TempDir, command, servers::free_port};
+use klamm_testing::{Broker, Launched, TempDir};
 use serde_json::{Value, json};
 
-use crate::common::{
-    binary,
-    stores::{Broker, LIMIT},
-};
-
-fn free_address() -> String {
-    format!("127.0.0.1:{}", free_port())
-}
+use crate::common::{serve, stores::LIMIT};
 
 /// Returns a request body with an Avro record that has a field for each name. All such schemas are compatible.
 fn schema(fields: &[&str]) -> Value {
@@ -33,20 +26,6 @@ fn schema(fields: &[&str]) -> Value {
 
 /// A temporary directory with the data directory and the log of each broker, by broker id.
 struct Site(TempDir);
-
-/// A broker that has been spawned, but may not be ready yet.
-struct Launched {
-    process: Process,
-    /// The HTTP address at which the broker serves the registry.
-    http: String,
-}
-
-impl Launched {
-    fn ready(mut self) -> Broker {
-        let address = self.process.ready(LIMIT).expect("it serves");
-        Broker { process: self.process, address, http: self.http }
-    }
-}
 
 impl Site {
     fn new() -> Self {
@@ -60,11 +39,13 @@ impl Site {
 
     /// Spawns a broker. `listener` is the flag that receives the registry's address, such as `--http`.
     fn launch(&self, id: usize, listener: &str, flags: &[&str]) -> Launched {
-        let (mut serve, http) = (command(binary()), free_address());
-        serve.args(["serve", listener, &http, "-c", &format!("node.id={id}"), "-c", "listen=127.0.0.1:0"]);
-        serve.args(flags).arg("--data").arg(self.0.file(&format!("data-{id}")));
-        serve.stderr(fs::File::create(self.0.file(&format!("log-{id}"))).unwrap());
-        Launched { process: Process::spawn(&mut serve).expect("it starts"), http }
+        serve()
+            .http(listener)
+            .set([format!("node.id={id}")])
+            .args(flags)
+            .data(self.0.file(&format!("data-{id}")))
+            .new_log(self.0.file(&format!("log-{id}")))
+            .launch()
     }
 }
 

@@ -12,12 +12,9 @@ use klamm_protocol::{
     SaslAuthenticateRequest, SaslHandshakeRequest, encode_request_frame,
     incremental_alter_configs::AlterConfigsResource,
 };
-use klamm_testing::{Issuer, TempDir, servers::free_port};
+use klamm_testing::{Broker, Issuer, Launched, TempDir, servers::free_port};
 
-use crate::{
-    common::stores::Broker,
-    upgrading::{Launched, Site, stop, wait_for},
-};
+use crate::upgrading::{Site, wait_for_text};
 
 const LOGINS: &str = "-c listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT -c sasl.first.user=admin:pw -c sasl.initial.users=alice:pw,bob:pw";
 const NOT_ALLOWED: ErrorCode = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED;
@@ -93,7 +90,7 @@ fn a_revoked_user_loses_all_logins_on_all_brokers() {
         format!("{LOGINS} -c {keys} -c klamm.delegation.tokens=no-bearer -c klamm.fencing.timeout.ms=30s");
     let brokers = [1, 2, 3].map(|id| site.launch(id, &flags)).map(Launched::ready);
     for broker in &brokers {
-        wait_for("alice", || broker.run("klamm --as admin:pw user list 2>&1 || true"));
+        wait_for_text("alice", || broker.run("klamm --as admin:pw user list 2>&1 || true"));
     }
     let new_token = || {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
@@ -116,7 +113,7 @@ fn a_revoked_user_loses_all_logins_on_all_brokers() {
     assert!(alice.into_iter().chain([bearer]).all(|connection| connection.read_until_closed().is_empty()));
     assert!(brokers.iter().all(|broker| headers.iter().all(|header| status(broker, header) == "401")));
     assert!(!(admin("user list") + &admin("role list")).contains("alice"));
-    wait_for("200", || status(&brokers[1], &format!("Authorization: Bearer {}", new_token())));
+    wait_for_text("200", || status(&brokers[1], &format!("Authorization: Bearer {}", new_token())));
 
     assert_eq!(bob[2].create_token(), ErrorCode::NONE);
     admin("user delete bob");
@@ -130,7 +127,7 @@ fn new_settings_end_sessions_and_turn_delegation_tokens_off() {
     let site = Site::new(LOGINS);
     let broker = site.start(1, "");
     let session = cookie(&broker, r#"{"user":"alice","password":"pw"}"#);
-    stop(broker);
+    broker.stop();
     for (flags, expected) in [
         ("-c klamm.delegation.tokens=disabled", ("200", ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)),
         ("-c cluster.secret=another-secret", ("401", ErrorCode::NONE)),
@@ -138,7 +135,7 @@ fn new_settings_end_sessions_and_turn_delegation_tokens_off() {
         let broker = site.start(1, flags);
         let created = Connection::log_in(&broker, "PLAIN", "\0alice\0pw").create_token();
         assert_eq!((status(&broker, &session).as_str(), created), expected);
-        stop(broker);
+        broker.stop();
     }
 }
 
@@ -147,7 +144,7 @@ fn the_log_has_no_secret_of_a_url_and_does_not_grow_with_client_ids() {
     let site = Site::new(LOGINS);
     let url = format!("http://hunter2@127.0.0.1:{}/keys", free_port());
     let broker = site.start(1, &format!("-c sasl.oauthbearer.jwks.endpoint.url={url}?api_key=hunter2 -c klamm.mirror.allowed.token.urls={url}"));
-    wait_for("can't read the token issuer's keys", || site.log(1));
+    wait_for_text("can't read the token issuer's keys", || site.log(1));
     let described =
         http(&broker, "GET /api/v1/configs/details?broker=1", "Authorization: Basic YWRtaW46cHc=", "");
     assert!(described.contains("jwks.endpoint.url") && !described.contains("hunter2"), "{described}");
@@ -163,7 +160,7 @@ fn the_log_has_no_secret_of_a_url_and_does_not_grow_with_client_ids() {
         ..Default::default()
     });
     assert!(connection.create_token().is_ok());
-    wait_for("delegation token changed", || site.log(1));
+    wait_for_text("delegation token changed", || site.log(1));
     let log = site.log(1);
     assert!(
         !log.contains("hunter2")

@@ -11,13 +11,10 @@ use klamm::{
     },
 };
 use klamm_records::{BatchBuilder, Codec, Compression};
-use klamm_testing::TempDir;
+use klamm_testing::{Broker, SETTLE_LIMIT, TempDir};
 use serde_json::{Value, json};
 
-use crate::{
-    common::stores::{Broker, SETTLE_LIMIT},
-    wire::send_request,
-};
+use crate::{common::stores::start_over, wire::send_request};
 
 pub(crate) const ORDER: &str = r#"{"type":"record","name":"Order","namespace":"shop","fields":[{"name":"count","type":"int"},{"name":"item","type":"string"}]}"#;
 /// Avro encodings for the `ORDER` schema: a valid order with count 1 and item `ab`, and below it one whose item is truncated.
@@ -51,7 +48,7 @@ pub(crate) fn framed(id: i32, body: &[u8]) -> Vec<u8> {
 
 fn start(folder: &TempDir) -> Broker {
     let store = format!("file:{}", folder.file("data").display());
-    Broker::start(&[store.clone(), store.clone(), store]).unwrap()
+    start_over(&[store.clone(), store.clone(), store]).unwrap()
 }
 
 #[derive(Clone, Default)]

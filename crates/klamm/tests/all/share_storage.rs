@@ -16,43 +16,33 @@ use klamm::{
     },
 };
 use klamm_testing::{
-    Process, TempDir, command, not_run,
-    servers::{environment, free_port},
+    Broker, Launched, SETTLE_LIMIT, TempDir, eventually, free_address, not_run, servers::environment,
 };
 use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::common::{
-    binary,
-    stores::{Broker, LIMIT, SETTLE_LIMIT, Servers, eventually},
+    serve,
+    stores::{LIMIT, Servers},
 };
 
 const GROUP: &str = "workers";
 const TOPIC: &str = "jobs";
 
-fn launch(arguments: &str) -> Process {
-    let mut serve = command(binary());
-    serve.args(["serve", "--listen", "127.0.0.1:0"]).args(arguments.split(' '));
-    for setting in [
+fn launch(arguments: &str) -> Launched {
+    let settings = [
         "klamm.put.interval.ms=5",
         "klamm.log=warn",
         "klamm.journal.file.bytes=1MiB",
         "log.cleaner.backoff.ms=200",
         "group.share.record.lock.duration.ms=3600000",
         "group.share.max.record.lock.duration.ms=3600000",
-    ] {
-        serve.args(["-c", setting]);
-    }
-    Process::spawn(serve.envs(environment())).expect("it starts")
-}
-
-fn ready(mut process: Process) -> Broker {
-    let address = process.ready(LIMIT).expect("it is ready");
-    Broker { process, address, http: String::new() }
+    ];
+    serve().flags(arguments).set(settings).envs(environment()).launch()
 }
 
 fn start_on_disk(folder: &TempDir) -> Broker {
-    ready(launch(&format!("--data {}", folder.file("data").display())))
+    launch(&format!("--data {}", folder.file("data").display())).ready()
 }
 
 fn connect(broker: &Broker) -> Client {
@@ -167,11 +157,11 @@ async fn deliveries_survive_a_kill_on_disk_and_object_storage() {
                 continue;
             }
         };
-        let broker = ready(launch(&arguments));
+        let broker = launch(&arguments).ready();
         let worker = worker_holding_one_record(&broker, "").await;
         drop(broker); // kills the broker
         drop(worker);
-        let broker = ready(launch(&arguments));
+        let broker = launch(&arguments).ready();
         Worker::new(&broker, TOPIC).resume(&broker, 2).await;
     }
 }
@@ -204,7 +194,7 @@ async fn deliveries_follow_a_topic_through_every_storage_class() {
             Err(reason) => not_run(&format!("share groups with moves to {kind}: {reason}")),
         }
     }
-    let broker = ready(launch(&format!("--meta {0} --log {1} --index {0}", logs[0], logs.join(","))));
+    let broker = launch(&format!("--meta {0} --log {1} --index {0}", logs[0], logs.join(","))).ready();
     let (mut worker, mut held) = (worker_holding_one_record(&broker, "-c klamm.storage.class=disk").await, 2);
     for class in classes[1..].iter().chain(&["memory", "disk"]) {
         broker.run(&format!("klamm topic move {TOPIC} --class {class}"));
@@ -290,11 +280,11 @@ fn leader(broker: &Broker) -> usize {
 
 #[tokio::test]
 async fn deliveries_survive_a_new_replication_factor_and_a_failover() {
-    let (folder, list) = (TempDir::new(), [(); 3].map(|()| format!("127.0.0.1:{}", free_port())).join(","));
+    let (folder, list) = (TempDir::new(), [(); 3].map(|()| free_address()).join(","));
     let launched = [1, 2, 3].map(|id| {
         launch(&format!("--cluster {list} -c node.id={id} --data {}/{id}", folder.path().display()))
     });
-    let mut brokers = Vec::from(launched.map(ready));
+    let mut brokers = Vec::from(launched.map(Launched::ready));
     let mut worker = worker_holding_one_record(&brokers[0], "--replicas 1").await;
     await_replicas(&brokers[0], 1);
     brokers[0].run("klamm topic alter jobs -c klamm.replication.factor=3");

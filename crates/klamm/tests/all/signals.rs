@@ -3,11 +3,10 @@
 use std::{
     fs::{self, File},
     net::{TcpListener, TcpStream},
-    thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
+use klamm_testing::{Process, Signal, TempDir, command, free_address, poll};
 
 use crate::KLAMM;
 
@@ -15,16 +14,14 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// Signals a broker as soon as its port is open. Returns its exit code, which is `None` if the signal killed it, and its log.
 fn signal_early(subcommand: &str, store: &str, signal: Signal) -> (Option<i32>, String) {
-    let (folder, address) = (TempDir::new(), format!("127.0.0.1:{}", free_port()));
+    let (folder, address) = (TempDir::new(), free_address());
     let mut klamm = command(KLAMM);
     klamm.args([subcommand, "--listen", &address, "--http", "127.0.0.1:0", "-c", &format!("store={store}")]);
     klamm.current_dir(folder.file("")).stderr(File::create(folder.file("log")).unwrap());
-    let (mut process, deadline) = (Process::spawn(&mut klamm).unwrap(), Instant::now() + LIMIT);
+    let mut process = Process::spawn(&mut klamm).unwrap();
     let log = || fs::read_to_string(folder.file("log")).unwrap();
-    while TcpStream::connect(&address).is_err() {
-        assert!(Instant::now() < deadline, "{}", log());
-        thread::sleep(Duration::from_millis(1));
-    }
+    let connected = poll(LIMIT, Duration::from_millis(1), || TcpStream::connect(&address).map(drop));
+    assert!(connected.is_ok(), "{}", log());
     process.signal(signal).unwrap();
     (process.wait(LIMIT).expect("it ends").code(), log())
 }

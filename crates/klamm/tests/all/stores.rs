@@ -17,7 +17,7 @@ use klamm_testing::{TempDir, command, not_run};
 
 use crate::{
     KLAMM,
-    common::stores::{Broker, FILL, LIMIT, Servers, check_store_combinations, numbers},
+    common::stores::{FILL, LIMIT, Servers, check_store_combinations, numbers, start_over},
 };
 
 #[test]
@@ -56,7 +56,7 @@ fn a_topic_moves_to_every_store() {
         classes.push(class);
     }
     let stores = [logs[0].clone(), logs.join(","), logs[0].clone()];
-    let mut broker = Broker::start(&stores).unwrap();
+    let mut broker = start_over(&stores).unwrap();
     broker.run("seq 1 20000 | klamm produce numbers -q");
     let (mut read, mut written) = (0, 20_000);
     // The loop skips the kill for moves to or from memory, because records in memory would not survive it.
@@ -65,7 +65,7 @@ fn a_topic_moves_to_every_store() {
         if class != "memory" && !broker.run("klamm topic describe numbers").contains("=memory") {
             broker.run(&format!("klamm topic move numbers --class {class} --no-wait"));
             drop(broker.process);
-            broker = Broker::start(&stores).unwrap();
+            broker = start_over(&stores).unwrap();
         }
         let moved = broker.run(&format!("klamm topic move numbers --class {class}"));
         assert_eq!(moved, format!("topic numbers is in {class} now\n"));
@@ -85,7 +85,7 @@ fn a_fork_outlives_its_source() {
     let folder = TempDir::new();
     let data = folder.file("data").display().to_string();
     let stores = [data.as_str(); 3].map(|data| format!("file:{data}"));
-    let broker = Broker::start(&stores).unwrap();
+    let broker = start_over(&stores).unwrap();
     broker.run("seq 1 500 | klamm produce numbers -q");
     // The fork offset is in the middle of a batch.
     broker.run("klamm topic fork numbers@250 early");
@@ -93,7 +93,7 @@ fn a_fork_outlives_its_source() {
     broker.run("seq 501 600 | klamm produce numbers -q");
     broker.run("seq 901 950 | klamm produce early -q");
     drop(broker.process);
-    let restarted = Broker::start(&stores).unwrap();
+    let restarted = start_over(&stores).unwrap();
     restarted.run("klamm topic delete numbers");
     let read =
         |topic: &str| restarted.run(&format!("klamm consume {topic} --from-beginning -e 2> /dev/null"));
@@ -165,7 +165,7 @@ fn replaced_broker_exits() {
     };
     let start = |folder: &TempDir| {
         let log = format!("file:{}", folder.file("data").display());
-        Broker::start(&[url.clone(), log, url.clone()]).unwrap()
+        start_over(&[url.clone(), log, url.clone()]).unwrap()
     };
     let mut old = start(&folders[0]);
     let second = [url.clone(), format!("file:{}", folders[1].file("data").display()), url.clone()];

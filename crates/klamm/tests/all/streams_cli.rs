@@ -1,9 +1,9 @@
 //! `klamm group` with a streams group.
 
-use klamm_testing::TempDir;
+use klamm_testing::{Broker, TempDir};
 use serde_json::{Value, json};
 
-use crate::{common::stores::Broker, members::MEMBER, streams_member::StreamsMember};
+use crate::{common::stores::start_over, members::MEMBER, streams_member::StreamsMember};
 
 fn json_of(broker: &Broker, arguments: &str) -> Value {
     serde_json::from_str(&broker.run(&format!("klamm group {arguments} -o json"))).unwrap()
@@ -13,7 +13,7 @@ fn json_of(broker: &Broker, arguments: &str) -> Value {
 fn a_streams_group_is_described_and_changed_once_it_is_empty() {
     let folder = TempDir::new();
     let store = format!("file:{}", folder.file("data").display());
-    let broker = Broker::start(&[store.clone(), store.clone(), store]).unwrap();
+    let broker = start_over(&[store.clone(), store.clone(), store]).unwrap();
     let member = StreamsMember::running(&broker);
 
     let listed = json!([{"group": "counts", "state": "Stable", "kind": "streams", "protocol": "streams"}]);

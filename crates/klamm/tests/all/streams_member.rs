@@ -11,12 +11,9 @@ use klamm::protocol::{
     offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     streams_group_heartbeat::{Endpoint, Subtopology, TopicInfo, Topology},
 };
+use klamm_testing::Broker;
 
-use crate::{
-    common::stores::{Broker, LIMIT},
-    members::MEMBER,
-    wire::send_request,
-};
+use crate::{common::stores::LIMIT, members::MEMBER, wire::send_request};
 
 const GROUP: &str = "counts";
 const LEAVE_EPOCH: i32 = -1;

@@ -4,25 +4,13 @@ mod levels;
 mod newer;
 pub(crate) mod probes;
 
-use std::{
-    fs,
-    path::PathBuf,
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::{fs, path::PathBuf};
 
 use klamm::{Config, Env, Klamm};
 use klamm_model::StorageClass;
-use klamm_testing::{
-    Process, Signal, TempDir, command,
-    servers::{environment, free_port},
-};
+use klamm_testing::{Broker, Launched, Process, TempDir, eventually, free_address, servers::environment};
 
-use crate::common::{
-    binary,
-    pages::check_page,
-    stores::{Broker, LIMIT},
-};
+use crate::common::{pages::check_page, serve, stores::LIMIT};
 
 /// Flags that make a new cluster start at format level 1, as a cluster created by commit d0f5763 does.
 const AT_LEVEL_1: &str = "-c klamm.format.level.initial=1";
@@ -36,19 +24,6 @@ pub(crate) struct Site {
     pub(crate) flags: String,
 }
 
-/// A broker that has been spawned, but may not be ready yet.
-pub(crate) struct Launched {
-    process: Process,
-    http: String,
-}
-
-impl Launched {
-    pub(crate) fn ready(mut self) -> Broker {
-        let address = self.process.ready(LIMIT).expect("it serves");
-        Broker { process: self.process, address, http: self.http }
-    }
-}
-
 impl Site {
     pub(crate) fn new(flags: &str) -> Self {
         Self { folder: TempDir::new(), flags: flags.to_owned() }
@@ -56,7 +31,7 @@ impl Site {
 
     /// Creates a site for the given number of brokers, which replicate to each other's disks.
     pub(crate) fn replicated(brokers: usize) -> Self {
-        let peers: Vec<_> = (0..brokers).map(|_| format!("127.0.0.1:{}", free_port())).collect();
+        let peers: Vec<_> = (0..brokers).map(|_| free_address()).collect();
         Self::new(&format!("--cluster {}", peers.join(",")))
     }
 
@@ -70,13 +45,16 @@ impl Site {
     }
 
     pub(crate) fn launch(&self, id: u32, flags: &str) -> Launched {
-        let (mut serve, http) = (command(binary()), format!("127.0.0.1:{}", free_port()));
-        serve.args(["serve", "--listen", "127.0.0.1:0", "--http", &http, "-c", &format!("node.id={id}")]);
-        serve.args(["-c", "klamm.log=warn,klamm_broker::audit=info", "-c", "klamm.journal.file.bytes=1MiB"]);
-        serve.args(self.flags.split_whitespace()).args(flags.split_whitespace());
-        serve.arg("--data").arg(self.data(id)).envs(environment());
-        serve.stderr(fs::File::create(self.folder.file(&format!("log-{id}"))).unwrap());
-        Launched { process: Process::spawn(&mut serve).expect("it starts"), http }
+        serve()
+            .http("--http")
+            .set([format!("node.id={id}")])
+            .set(["klamm.log=warn,klamm_broker::audit=info", "klamm.journal.file.bytes=1MiB"])
+            .flags(&self.flags)
+            .flags(flags)
+            .data(self.data(id))
+            .envs(environment())
+            .new_log(self.folder.file(&format!("log-{id}")))
+            .launch()
     }
 
     pub(crate) fn start(&self, id: u32, flags: &str) -> Broker {
@@ -108,22 +86,13 @@ impl Drop for Site {
     }
 }
 
-pub(crate) fn stop(mut broker: Broker) {
-    broker.process.signal(Signal::TERM).unwrap();
-    assert!(broker.process.wait(LIMIT).expect("it ends").success());
-}
-
-/// Polls until the text that `poll` returns contains `expected`.
-pub(crate) fn wait_for(expected: &str, mut poll: impl FnMut() -> String) {
-    let started = Instant::now();
-    loop {
-        let found = poll();
-        if found.contains(expected) {
-            return;
-        }
-        assert!(started.elapsed() < LIMIT, "no {expected:?} in: {found}");
-        sleep(Duration::from_millis(20));
-    }
+/// Polls until the text that `read` returns contains `expected`.
+#[track_caller]
+pub(crate) fn wait_for_text(expected: &str, mut read: impl FnMut() -> String) {
+    eventually(|| {
+        let found = read();
+        if found.contains(expected) { Ok(()) } else { Err(format!("no {expected:?} in: {found}")) }
+    });
 }
 
 /// Returns the paths and contents of all files below `folder`, except temporary files.

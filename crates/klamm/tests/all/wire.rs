@@ -6,8 +6,7 @@ use std::{
 };
 
 use klamm::protocol::{Decode as _, Decoder, Request, decode_response_header, encode_request_frame};
-
-use crate::common::stores::Broker;
+use klamm_testing::Broker;
 
 /// Sends a request on a new connection, and returns the response. Returns `None` if the broker closes the connection.
 pub(crate) fn send_request<R: Request>(

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
+use klamm_testing::{Process, Signal, TempDir, command, free_address};
 
 use super::{binary, search_path};
 
@@ -54,7 +54,7 @@ pub(crate) fn check_page(name: &str) {
     let examples = examples(&page);
     assert!(examples.len() > 8, "the page has {} commands", examples.len());
     let limit = Duration::from_secs(30);
-    let [http, postgres] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let [http, postgres] = [(); 2].map(|()| free_address());
     let work_dir = TempDir::new();
     let args = [
         "dev",

@@ -1,33 +1,15 @@
 //! Starts brokers over real storage servers, and defines the scenarios that every combination of stores must pass.
 
-use std::{
-    collections::BTreeMap,
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use klamm_testing::{
-    Process, Signal, TempDir, command, not_run,
-    servers::{Server, environment, free_port},
+    Broker, Signal, TempDir, command, eventually, not_run,
+    servers::{Server, environment},
 };
 
-use super::{binary, search_path};
+use super::{binary, serve};
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
-/// The time allowed for a cluster to settle, even if a stall makes it fence a broker meanwhile.
-pub(crate) const SETTLE_LIMIT: Duration = Duration::from_secs(180);
-
-/// Retries `poll` until it succeeds, and returns its value. Panics with the last error after `SETTLE_LIMIT`.
-pub(crate) fn eventually<T>(mut poll: impl FnMut() -> Result<T, String>) -> T {
-    let started = Instant::now();
-    loop {
-        match poll() {
-            Ok(found) => return found,
-            Err(reason) => assert!(started.elapsed() < SETTLE_LIMIT, "timed out: {reason}"),
-        }
-        sleep(Duration::from_millis(100));
-    }
-}
 
 /// The storage servers, by kind. Each is started on first use, and shared by all store combinations of a test.
 #[derive(Default)]
@@ -78,38 +60,21 @@ impl Servers {
     }
 }
 
-pub(crate) struct Broker {
-    pub(crate) process: Process,
-    pub(crate) address: String,
-    /// The broker's HTTP address, or empty if the test does not need it. Shell commands get it as `$HTTP`.
-    pub(crate) http: String,
+/// Starts a broker over the metadata, log and index stores at these URLs.
+pub(crate) fn start_over(stores: &[String; 3]) -> Result<Broker, String> {
+    start_over_with(stores, &[])
 }
 
-impl Broker {
-    pub(crate) fn start(stores: &[String; 3]) -> Result<Self, String> {
-        Self::start_with(stores, &[])
-    }
-
-    pub(crate) fn start_with(stores: &[String; 3], more: &[&str]) -> Result<Self, String> {
-        let (mut serve, http) = (command(binary()), format!("127.0.0.1:{}", free_port()));
-        serve.args(["serve", "--listen", "127.0.0.1:0", "--http", &http, "-c", "klamm.log=warn"]);
-        serve.args(["-c", "group.initial.rebalance.delay.ms=0", "-c", "klamm.journal.file.bytes=1MiB"]);
-        serve.args(["-c", "klamm.put.interval.ms=5"]).args(more);
-        serve.args(["--meta", &stores[0], "--log", &stores[1], "--index", &stores[2]]).envs(environment());
-        let mut process = Process::spawn(&mut serve).map_err(|error| error.to_string())?;
-        let address = process.ready(LIMIT)?;
-        Ok(Self { process, address, http })
-    }
-
-    pub(crate) fn run(&self, line: &str) -> String {
-        let mut shell = command("sh");
-        shell.args(["-c", line]).env("PATH", search_path()).env("KLAMM_BOOTSTRAP", &self.address);
-        let output = shell.env("HTTP", &self.http).output();
-        let output = output.expect("a shell");
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        assert!(output.status.success(), "{line}: {}", text(&output.stderr));
-        text(&output.stdout)
-    }
+pub(crate) fn start_over_with(stores: &[String; 3], more: &[&str]) -> Result<Broker, String> {
+    serve()
+        .http("--http")
+        .set(["klamm.log=warn", "group.initial.rebalance.delay.ms=0", "klamm.journal.file.bytes=1MiB"])
+        .set(["klamm.put.interval.ms=5"])
+        .args(more)
+        .args(["--meta", &stores[0], "--log", &stores[1], "--index", &stores[2]])
+        .envs(environment())
+        .launch()
+        .try_ready()
 }
 
 /// A command that produces enough data for segments to be sealed and snapshots to be taken.
@@ -134,13 +99,13 @@ pub(crate) fn storage_check(stores: &[String; 3]) -> String {
 /// Runs a broker over these stores: writes, consumes in a group, kills and restarts it, and checks that the group resumes and segments were
 /// sealed.
 pub(crate) fn check_restart(stores: &[String; 3]) -> Result<(), String> {
-    let broker = Broker::start(stores)?;
+    let broker = start_over(stores)?;
     broker.run(FILL);
     broker.run("seq 1 500 | klamm produce numbers -q");
     let first = broker.run("klamm consume numbers --group readers --from-beginning -c 200 2> /dev/null");
     assert_eq!(first, numbers(1, 200));
     drop(broker.process); // kills the broker
-    let restarted = Broker::start(stores)?;
+    let restarted = start_over(stores)?;
     restarted.run("seq 501 600 | klamm produce numbers -q");
     let rest = restarted.run("klamm consume numbers --group readers -c 400 2> /dev/null");
     assert_eq!(rest, numbers(201, 600));
@@ -196,7 +161,7 @@ pub(crate) fn await_leaders(broker: &Broker, is_expected: impl Fn(&[i64]) -> boo
 }
 
 pub(crate) fn check_takeover(stores: &[String; 3]) {
-    let mut brokers: Vec<_> = (0..3).map(|_| Broker::start(stores).unwrap()).collect();
+    let mut brokers: Vec<_> = (0..3).map(|_| start_over(stores).unwrap()).collect();
     brokers[1].run("klamm topic create numbers -p 6");
     let mut written = 0;
     let mut write = |broker: &Broker| {
@@ -219,7 +184,7 @@ pub(crate) fn check_takeover(stores: &[String; 3]) {
     for round in 0..3 {
         drop(brokers.remove(0).process); // kills the broker
         write(&brokers[0]);
-        brokers.push(Broker::start(stores).unwrap());
+        brokers.push(start_over(stores).unwrap());
         write(&brokers[2]);
         // Shards may still be moving to the new broker.
         await_leaders(&brokers[round % 3], |leaders| leaders.len() == 6);

@@ -2,25 +2,17 @@
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
-    thread::{self, sleep},
-    time::{Duration, Instant},
+    thread,
 };
 
-use klamm_testing::{Process, TempDir, command, servers::free_port};
+use klamm_testing::{Broker, TempDir, eventually};
 
-use crate::common::{
-    binary,
-    stores::{Broker, LIMIT},
-};
+use crate::common::serve;
 
 const PRODUCE_SALES: &str = r#"seq 20 | sed 's/.*/{"item":"pen","price":&}/' | klamm produce sales -q"#;
 
 fn start(folder: &TempDir, name: &str, setting: &str) -> Broker {
-    let (mut serve, http) = (command(binary()), format!("127.0.0.1:{}", free_port()));
-    serve.args(["serve", "--listen", "127.0.0.1:0", "--http", &http, "-c", "klamm.log=error", "-c", setting]);
-    let mut process = Process::spawn(serve.arg("--data").arg(folder.file(name))).expect("it starts");
-    let address = process.ready(LIMIT).expect("it is ready");
-    Broker { process, address, http }
+    serve().http("--http").set(["klamm.log=error", setting]).data(folder.file(name)).start()
 }
 
 /// Runs a statement, and returns its rows as CSV lines without the header.
@@ -32,16 +24,17 @@ fn sql(broker: &Broker, statement: &str) -> Vec<String> {
 /// Waits until the materialized views match a direct query of their source. Returns the number of records in the source.
 fn await_views(broker: &Broker) -> usize {
     let expected = sql(broker, "SELECT count(*), sum(price) FROM sales");
-    let deadline = Instant::now() + 2 * LIMIT;
-    loop {
+    eventually(|| {
         let found = ["SELECT sold, total FROM totals", "SELECT count(*), sum(price) FROM copies"]
             .map(|query| sql(broker, query));
-        if found.iter().all(|rows| *rows == expected) {
-            return expected[0].split(',').next().unwrap().parse().unwrap();
+        let is_current = found.iter().all(|rows| *rows == expected);
+        if is_current {
+            Ok(())
+        } else {
+            Err(format!("the views have {found:?}, and their source {expected:?}"))
         }
-        assert!(Instant::now() < deadline, "the views have {found:?}, and their source {expected:?}");
-        sleep(Duration::from_millis(200));
-    }
+    });
+    expected[0].split(',').next().unwrap().parse().unwrap()
 }
 
 #[test]

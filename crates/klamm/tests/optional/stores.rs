@@ -3,7 +3,7 @@
 use klamm_testing::{TempDir, not_run};
 
 use crate::common::stores::{
-    Broker, FILL, Servers, check_store_combinations, check_takeover, numbers, storage_check,
+    FILL, Servers, check_store_combinations, check_takeover, numbers, start_over, storage_check,
 };
 
 #[test]
@@ -27,14 +27,14 @@ fn broker_keeps_using_slatedb_after_a_storage_check() {
         Ok(stores) => stores,
         Err((_, reason)) => return not_run(&reason),
     };
-    let broker = Broker::start(&stores).unwrap();
+    let broker = start_over(&stores).unwrap();
     for _ in 0..3 {
         broker.run(FILL);
         storage_check(&stores);
     }
     broker.run("seq 1 10 | klamm produce numbers -q");
     drop(broker.process); // kills the broker
-    let restarted = Broker::start(&stores).unwrap();
+    let restarted = start_over(&stores).unwrap();
     assert_eq!(restarted.run("klamm consume numbers -e 2> /dev/null"), numbers(1, 10));
     assert_eq!(restarted.run("klamm consume filler -e 2> /dev/null | wc -l").trim(), "12000");
 }

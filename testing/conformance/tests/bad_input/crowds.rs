@@ -2,11 +2,11 @@
 
 use std::io::Write as _;
 use std::net::TcpStream;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use klamm_conformance::{Raw, Server, unique};
 use klamm_protocol::{ApiVersionsRequest, MetadataRequest, encode_request_frame};
+use klamm_testing::wait_until;
 
 use crate::{Attacked, MIB};
 
@@ -19,11 +19,9 @@ fn connections_above_the_limit_are_closed() {
             crowd.iter_mut().filter_map(|raw| raw.try_ask(0, &ApiVersionsRequest::default())).count();
         assert_eq!(served, 20, "{limit}");
         drop(crowd);
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while Raw::connect(server.addr()).try_ask(0, &ApiVersionsRequest::default()).is_none() {
-            assert!(Instant::now() < deadline, "{limit}: there is room again");
-            thread::sleep(Duration::from_millis(20));
-        }
+        wait_until(&format!("{limit}: a new connection is served"), || {
+            Raw::connect(server.addr()).try_ask(0, &ApiVersionsRequest::default()).is_some()
+        });
     }
 }
 

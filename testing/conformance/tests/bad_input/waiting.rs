@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use klamm_conformance::{Raw, batch, to_fetch};
 use klamm_protocol::{ApiVersionsRequest, FetchRequest};
+use klamm_testing::wait_for;
 
 use crate::{Attacked, MIB};
 
@@ -108,13 +109,8 @@ fn a_peer_that_goes_away_while_it_waits_is_forgotten() {
 /// 25 connections that are all served: as many as there is room for once. Of those before them a call that waits is dropped
 /// a second after its peer.
 fn crowd(attacked: &Attacked) -> Vec<Raw> {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
+    wait_for("closed connections are no longer counted", || {
         let mut crowd: Vec<Raw> = (0..25).map(|_| attacked.connect()).collect();
-        if crowd.iter_mut().all(|raw| raw.try_ask(0, &ApiVersionsRequest::default()).is_some()) {
-            return crowd;
-        }
-        assert!(Instant::now() < deadline, "peers that went away are still counted");
-        thread::sleep(Duration::from_millis(100));
-    }
+        crowd.iter_mut().all(|raw| raw.try_ask(0, &ApiVersionsRequest::default()).is_some()).then_some(crowd)
+    })
 }

@@ -5,13 +5,12 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Child;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use klamm_conformance::{Broker, Client, Raw, TempDir, Tool};
 use klamm_protocol::update_features::FeatureUpdateKey;
 use klamm_protocol::{ErrorCode, UpdateFeaturesRequest};
-use klamm_testing::servers::free_port;
+use klamm_testing::{poll, servers::free_port};
 use serde_json::json;
 
 const LIVES: usize = 3;
@@ -98,11 +97,10 @@ fn a_source_goes_on() {
     let mut made = vec![];
     for life in 1..=LIVES {
         let _worker = Worker(Tool::Connect.command().arg(&file).spawn().expect("it starts"));
-        let deadline = Instant::now() + START_LIMIT;
-        // Later, it finds the connector in its topic.
-        while life == 1 && put_connector(port).is_none() {
-            assert!(Instant::now() < deadline, "Kafka Connect takes no connector");
-            thread::sleep(Duration::from_millis(200));
+        // In later lives, the worker finds the connector in its topic.
+        if life == 1 {
+            let created = poll(START_LIMIT, Duration::from_millis(200), || put_connector(port).ok_or(()));
+            assert!(created.is_ok(), "Kafka Connect takes no connector");
         }
         made = client.consume_as("made", "earliest", life * RECORDS, true);
         assert_eq!(made.len(), life * RECORDS);

@@ -4,14 +4,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use klamm_conformance::{Server, TempDir, run, run_klamm};
-use klamm_testing::servers::free_port;
+use klamm_testing::free_address;
 
 const LIMIT: Duration = Duration::from_secs(120);
 
 #[test]
 #[ignore = "needs clients: ./test main"]
 fn the_python_example_runs() {
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let broker = Server::start(&["--grpc", &address]);
     let mut example = Command::new(klamm_testing::in_repository("testing/conformance/client"));
     example.args(["grpc", &address]);
@@ -30,7 +30,7 @@ fn the_python_example_runs() {
 #[test]
 #[ignore = "needs clients: ./test main"]
 fn the_other_examples_run() {
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let _broker = Server::start(&["--grpc", &address]);
     let told = |language: &str| {
         let mut example = Command::new(klamm_testing::in_repository("testing/conformance/client"));
@@ -45,7 +45,7 @@ fn the_other_examples_run() {
 #[test]
 #[ignore = "needs clients: ./test main"]
 fn mistakes_are_told() {
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let broker = Server::start_measured(&["--grpc", &address]);
     let here = klamm_testing::in_repository("testing/conformance");
     let mut script = Command::new(here.join("client"));
@@ -58,7 +58,7 @@ fn mistakes_are_told() {
 #[test]
 #[ignore = "needs clients: ./test main"]
 fn users_subscribe_through_tls() {
-    let (address, folder) = (format!("127.0.0.1:{}", free_port()), TempDir::new());
+    let (address, folder) = (free_address(), TempDir::new());
     let files = folder.path().display();
     run_klamm(&["cert", "dev", "--out", &files.to_string()], &[]).expect_success("cert");
     std::fs::write(folder.file("record"), "by kafka").unwrap();

@@ -11,12 +11,12 @@ mod secured;
 mod tenants;
 mod wire;
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use std::{fs, thread};
+use std::fs;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use klamm_conformance::{Finished, Server, TempDir, run_klamm};
-use klamm_testing::Issuer;
+use klamm_testing::{Issuer, wait_until};
 use serde_json::json;
 
 use self::wire::Grpc;
@@ -53,7 +53,7 @@ impl Fixture {
         ];
         let arguments: Vec<_> = common.iter().chain(settings).flat_map(|setting| ["-c", *setting]).collect();
         let fixture = Self { server: Server::start_on(listen, &arguments), issuer, _folder: folder };
-        eventually("the provider's keys are read", || {
+        wait_until("the provider's keys are read", || {
             let (status, body) = fixture.http(&fixture.token("admin"), "GET /api/v1/cluster");
             status == 200 || body.contains("tokens are not enabled")
         });
@@ -126,12 +126,4 @@ impl Fixture {
 
 fn basic(login: &str) -> String {
     format!("Basic {}", BASE64_STANDARD.encode(login))
-}
-
-fn eventually(what: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + LIMIT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "not within {LIMIT:?}: {what}");
-        thread::sleep(Duration::from_millis(100));
-    }
 }

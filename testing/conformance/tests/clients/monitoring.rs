@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use klamm_conformance::{Client, Record, Server, TempDir, Tool, not_run, run_klamm};
-use klamm_testing::{Process, servers::free_port};
+use klamm_testing::{Process, eventually, servers::free_port};
 use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -173,11 +173,7 @@ fn a_bad_certificate_is_counted_and_a_good_one_taken() {
     let replace = |name: &str, logged: &str| {
         fs::rename(new.file(name), old.file(name)).unwrap();
         Command::new("sh").args(["-c", &format!("kill -HUP {}", broker.pid())]).status().unwrap();
-        let deadline = Instant::now() + LIMIT;
-        while !broker.whole_log().contains(logged) {
-            assert!(Instant::now() < deadline, "{}", broker.log());
-            thread::sleep(Duration::from_millis(50));
-        }
+        eventually(|| if broker.whole_log().contains(logged) { Ok(()) } else { Err(broker.log()) });
     };
     replace("broker.pem", "the certificate stays as it was");
     let (_, told) = get(http, "/metrics").expect("it answers");

@@ -1,9 +1,7 @@
 //! `__consumer_offsets` as lag monitors read it. Of `klamm` only: its topic has one partition, and is there from the start.
 
-use std::thread;
-use std::time::{Duration, Instant};
-
 use klamm_conformance::{Client, Record, Server, Tool};
+use klamm_testing::wait_until;
 use serde_json::{Value, json};
 
 const OFFSETS: &str = "__consumer_offsets";
@@ -13,11 +11,9 @@ const KEY: &[u8] = b"\0\x01\0\x07billing\0\x06orders\0\0\0\0";
 /// Joins a group, and waits until the member has read a record.
 fn join(client: &mut Client, group: &str, topic: &str, protocol: &str) {
     client.tell(json!({"do": "join", "member": group, "group": group, "topic": topic, "protocol": protocol}));
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while client.tell(json!({"do": "state", "member": group}))["records"][0].is_null() {
-        assert!(Instant::now() < deadline, "{group} reads nothing of {topic}");
-        thread::sleep(Duration::from_millis(50));
-    }
+    wait_until(&format!("{group} reads a record of {topic}"), || {
+        !client.tell(json!({"do": "state", "member": group}))["records"][0].is_null()
+    });
 }
 
 fn commit(client: &mut Client, group: &str, offset: i64) {

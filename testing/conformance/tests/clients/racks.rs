@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use klamm_conformance::{Client, Raw, Read, Record, Server, Tool, batch, not_run, records, to_fetch};
@@ -13,7 +13,7 @@ use klamm_protocol::create_topics::{CreatableTopic, CreatableTopicConfig};
 use klamm_protocol::fetch::PartitionData;
 use klamm_protocol::{CreateAclsRequest, CreateTopicsRequest, DeleteTopicsRequest, ErrorCode, FetchRequest};
 use klamm_records::{BatchBuilder, Codec, Compression};
-use klamm_testing::servers::{self, free_port};
+use klamm_testing::{free_address, servers, wait_for};
 use serde_json::json;
 
 const TOPIC: &str = "zoned";
@@ -28,18 +28,7 @@ struct Cluster {
 }
 
 fn address() -> String {
-    format!("127.0.0.1:{}", free_port())
-}
-
-fn wait_for<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        if let Some(found) = ask() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
-        thread::sleep(Duration::from_millis(100));
-    }
+    free_address()
 }
 
 /// A fetch of partition 0 by a consumer in the rack of a broker.

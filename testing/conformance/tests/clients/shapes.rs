@@ -1,10 +1,6 @@
 //! Every client reads every shape of log that compaction, a moved log start, forks, moves and filters leave. Of `klamm` only.
 
-use std::{
-    ops::Range,
-    thread::{scope, sleep},
-    time::{Duration, Instant},
-};
+use std::{ops::Range, thread::scope};
 
 use klamm_conformance::{Client, Raw, Record, Server, Tool, records, run_klamm};
 use klamm_protocol::{
@@ -13,6 +9,7 @@ use klamm_protocol::{
     incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
 };
 use klamm_records::{BatchBuilder, Codec, Compression};
+use klamm_testing::wait_until;
 use serde_json::json;
 
 const SOURCE: &str = "compacted";
@@ -30,14 +27,6 @@ const FORKS: [(&str, Range<i64>, bool); 7] = [
     ("ends-in-gap-moved", 0..10, true),
     ("only-gap", 9..10, false),
 ];
-
-fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !is_done() {
-        assert!(Instant::now() < deadline, "timed out: {what}");
-        sleep(Duration::from_millis(20));
-    }
-}
 
 /// Appends one batch. A value equals its key; `-KEY` is a tombstone.
 fn append(raw: &mut Raw, topic: &str, keys: &[&str]) -> i64 {

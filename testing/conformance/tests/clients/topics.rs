@@ -1,9 +1,7 @@
 //! CreateTopics, DeleteTopics, Metadata.
 
-use std::thread;
-use std::time::{Duration, Instant};
-
 use klamm_conformance::{Broker, Client, Tool, unique};
+use klamm_testing::eventually;
 use serde_json::{Value, json};
 
 use crate::pair;
@@ -20,7 +18,7 @@ fn check(tool: Tool) {
     client.tell(
         json!({"do": "create", "topic": topic, "partitions": 3, "configs": {"retention.ms": "3600000"}}),
     );
-    let partitions = eventually(&mut client, &topic, |found| found.is_some()).expect("created");
+    let partitions = await_topic(&mut client, &topic, |found| found.is_some()).expect("created");
     let metadata = client.tell(json!({"do": "metadata"}));
 
     let brokers = metadata["brokers"].as_array().expect("brokers");
@@ -37,7 +35,7 @@ fn check(tool: Tool) {
     refuses(&mut client, json!({"do": "create", "topic": topic, "partitions": 1}), TOPIC_ALREADY_EXISTS);
     refuses(&mut client, json!({"do": "create", "topic": "no/slash"}), INVALID_TOPIC);
     client.tell(json!({"do": "delete", "topic": topic}));
-    eventually(&mut client, &topic, |found| found.is_none());
+    await_topic(&mut client, &topic, |found| found.is_none());
     refuses(&mut client, json!({"do": "delete", "topic": topic}), UNKNOWN_TOPIC);
 }
 
@@ -64,15 +62,10 @@ fn refuses(client: &mut Client, command: Value, code: i64) {
 }
 
 /// Asks for metadata until `topic` is as wanted: Kafka's metadata follow a change a little later.
-fn eventually(client: &mut Client, topic: &str, wanted: impl Fn(Option<&Value>) -> bool) -> Option<Value> {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
+fn await_topic(client: &mut Client, topic: &str, wanted: impl Fn(Option<&Value>) -> bool) -> Option<Value> {
+    eventually(|| {
         let metadata = client.tell(json!({"do": "metadata"}));
         let found = metadata["topics"].get(topic);
-        if wanted(found) {
-            return found.cloned();
-        }
-        assert!(Instant::now() < deadline, "{topic} in {metadata}");
-        thread::sleep(Duration::from_millis(100));
-    }
+        if wanted(found) { Ok(found.cloned()) } else { Err(format!("{topic} in {metadata}")) }
+    })
 }

@@ -1,13 +1,14 @@
 //! The table of authorization: each API is asked by users who may do one thing each, of Apache Kafka with its `StandardAuthorizer` and of
 //! Klamm. What is compared is what was denied, what was left out, and what the users are told that they may do.
 
+use std::fs;
 use std::process::Command;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use std::{fs, thread};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use klamm_conformance::{Server, TempDir, run_klamm};
 use klamm_records::{BatchBuilder, Codec, Compression};
 use klamm_security::{CLUSTER, Operation, ResourceType};
+use klamm_testing::eventually;
 use serde_json::{Value, json};
 
 use crate::run::{Answers, Run};
@@ -129,16 +130,12 @@ pub(crate) fn ask(address: &str, suffix: &str, answers: Answers) {
     );
     let any = json!({"resourceTypeFilter": 1, "resourceNameFilter": null, "patternTypeFilter": 1,
         "principalFilter": null, "hostFilter": null, "operation": 1, "permissionType": 1});
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
+    eventually(|| {
         let told = run.prepare("DescribeAcls", 3, any.clone());
         let known = told["resources"].as_array().expect("resources");
-        if known.iter().map(|one| one["acls"].as_array().map_or(0, Vec::len)).sum::<usize>() == rules.len() {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{told}");
-        thread::sleep(Duration::from_millis(50));
-    }
+        let count: usize = known.iter().map(|one| one["acls"].as_array().map_or(0, Vec::len)).sum();
+        if count == rules.len() { Ok(()) } else { Err(told) }
+    });
     // Kafka makes a topic for the offsets of groups, and one for transactions, when somebody needs them first.
     let id = run.name("secret");
     for kind in [0, 1] {

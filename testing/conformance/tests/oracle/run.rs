@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use std::{mem, thread};
 
 use klamm_conformance::Raw;
+use klamm_testing::{eventually, poll, wait_until};
 use serde_json::{Value, json};
 
 use crate::normal::Known;
@@ -115,14 +116,11 @@ impl Run {
 
     /// [`Run::ask`] once, for state that rows need; not compared.
     pub(crate) fn prepare(&mut self, api: &'static str, version: i16, fields: Value) -> Value {
-        let deadline = Instant::now() + READY_LIMIT;
-        loop {
+        let (Ok(answer) | Err(answer)) = poll(READY_LIMIT, Duration::from_millis(50), || {
             let answer = self.exchange(api, version, &fields);
-            if !is_not_ready(&answer) || Instant::now() > deadline {
-                return answer;
-            }
-            thread::sleep(Duration::from_millis(50));
-        }
+            if is_not_ready(&answer) { Err(answer) } else { Ok(answer) }
+        });
+        answer
     }
 
     /// Sends a request and returns its response, even if a coordinator is not ready. It is not compared.
@@ -209,15 +207,10 @@ impl Run {
         fields: Value,
         is_there: impl Fn(&Value) -> bool,
     ) {
-        let deadline = Instant::now() + READY_LIMIT;
-        loop {
+        eventually(|| {
             let answer = self.prepare(api, version, fields.clone());
-            if is_there(&answer) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{answer}");
-            thread::sleep(Duration::from_millis(20));
-        }
+            if is_there(&answer) { Ok(()) } else { Err(answer) }
+        });
     }
 
     /// A name that is this run's own.
@@ -243,8 +236,7 @@ impl Run {
 
     /// Waits until a new topic serves, and learns its id and epoch.
     pub(crate) fn settle(&mut self, name: &str) {
-        let deadline = Instant::now() + READY_LIMIT;
-        loop {
+        eventually(|| {
             let request = json!({"topics": [{"name": name}], "allowAutoTopicCreation": false});
             let topic = self.prepare("Metadata", 12, request)["topics"][0].clone();
             let partitions = topic["partitions"].as_array().cloned().unwrap_or_default();
@@ -260,11 +252,10 @@ impl Run {
                 let id = topic["topicId"].as_str().expect("an id").to_owned();
                 self.known.ids.insert(id, name.into());
                 self.known.epoch = partitions[0]["leaderEpoch"].as_i64();
-                return;
+                return Ok(());
             }
-            assert!(Instant::now() < deadline, "{topic} {ends}");
-            thread::sleep(Duration::from_millis(20));
-        }
+            Err(format!("{topic} {ends}"))
+        });
     }
 
     /// Deletes a topic, and waits until it is gone.
@@ -275,17 +266,14 @@ impl Run {
 
     /// Waits until a topic is gone.
     pub(crate) fn gone(&mut self, name: &str) {
-        let deadline = Instant::now() + READY_LIMIT;
         let told = json!({"topics": [{"name": name}], "allowAutoTopicCreation": false});
         let partitions = json!([{"partitionIndex": 0, "timestamp": -1}]);
         let end = json!({"replicaId": -1, "topics": [{"name": name, "partitions": partitions}]});
-        while self.prepare("Metadata", 12, told.clone())["topics"][0]["errorCode"] == "NONE"
-            || self.prepare("ListOffsets", 9, end.clone())["topics"][0]["partitions"][0]["errorCode"]
-                == "NONE"
-        {
-            assert!(Instant::now() < deadline, "{name} is not deleted");
-            thread::sleep(Duration::from_millis(20));
-        }
+        wait_until(&format!("{name} is deleted"), || {
+            self.prepare("Metadata", 12, told.clone())["topics"][0]["errorCode"] != "NONE"
+                && self.prepare("ListOffsets", 9, end.clone())["topics"][0]["partitions"][0]["errorCode"]
+                    != "NONE"
+        });
     }
 
     /// The id of a topic of this run.

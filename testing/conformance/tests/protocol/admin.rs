@@ -19,6 +19,7 @@ use klamm_protocol::{
     DescribeTopicPartitionsRequest, ElectLeadersRequest, ErrorCode, ListConfigResourcesRequest,
     ListPartitionReassignmentsRequest, OffsetForLeaderEpochRequest, UnregisterBrokerRequest,
 };
+use klamm_testing::wait_until;
 
 use crate::{configs, delete_records, log_dirs, pair};
 
@@ -254,18 +255,9 @@ fn a_topic_grows() {
         ..Default::default()
     };
     assert!(raw.ask(3, &twice).results.iter().all(|r| r.error_code == ErrorCode::INVALID_REQUEST));
-    until(|| raw.topic(&name).partitions.len() == 4);
-    until(|| raw.produce(&name, 3, batch(&["new"])).error_code.is_ok());
+    wait_until("the new partition exists", || raw.topic(&name).partitions.len() == 4);
+    wait_until("the new partition exists", || raw.produce(&name, 3, batch(&["new"])).error_code.is_ok());
     assert_eq!((raw.end(&name, 1), raw.end(&name, 2)), (1, 0));
-}
-
-/// Kafka's brokers follow a little later.
-pub(crate) fn until(mut done: impl FnMut() -> bool) {
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
-    while !done() {
-        assert!(std::time::Instant::now() < deadline, "it never comes");
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
 }
 
 #[test]

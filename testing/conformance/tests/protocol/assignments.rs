@@ -1,7 +1,6 @@
 //! Manual assignments and the replication factor in responses, on clusters.
 
 use std::thread;
-use std::time::{Duration, Instant};
 
 use klamm_conformance::{Raw, Server, batch, not_run, run_klamm};
 use klamm_protocol::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
@@ -11,17 +10,9 @@ use klamm_protocol::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest, ErrorCode,
     ListPartitionReassignmentsRequest,
 };
-use klamm_testing::servers::{self, free_port};
+use klamm_testing::{eventually, free_address, servers};
 
 use crate::configs::{DELETE, TOPIC, change, describe};
-
-pub(crate) fn eventually(mut look: impl FnMut() -> Result<(), String>) {
-    let deadline = Instant::now() + Duration::from_secs(90);
-    while let Err(found) = look() {
-        assert!(Instant::now() < deadline, "timed out: {found}");
-        thread::sleep(Duration::from_millis(100));
-    }
-}
 
 /// Brokers with the ids from 1 on, once each of them leads a partition.
 fn start(count: usize, arguments: &[&str]) -> Vec<Server> {
@@ -50,7 +41,7 @@ fn start(count: usize, arguments: &[&str]) -> Vec<Server> {
 }
 
 pub(crate) fn on_disks(count: usize) -> Vec<Server> {
-    let peers: Vec<_> = (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect();
+    let peers: Vec<_> = (0..count).map(|_| free_address()).collect();
     start(count, &["--cluster", peers.join(",").as_str()])
 }
 

@@ -2,8 +2,8 @@
 
 use klamm_conformance::{Raw, Server, unique};
 use klamm_protocol::{DeleteTopicsRequest, DescribeTransactionsRequest, ErrorCode, InitProducerIdRequest};
+use klamm_testing::wait_until;
 
-use crate::admin::until;
 use crate::configs::value;
 
 fn start(settings: &[&str]) -> (Server, Raw) {
@@ -36,7 +36,9 @@ fn an_unused_transactional_id_expires() {
     let (_server, mut raw) = start(&["transactional.id.expiration.ms=100"]);
     assert_eq!(init_transactions(&mut raw, 60_000), ErrorCode::NONE);
     let request = DescribeTransactionsRequest { transactional_ids: vec!["sink".into()] };
-    until(|| raw.ask(0, &request).transaction_states[0].error_code == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND);
+    wait_until("the transactional id expires", || {
+        raw.ask(0, &request).transaction_states[0].error_code == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND
+    });
 }
 
 #[test]

@@ -8,6 +8,7 @@ use klamm_protocol::{
     create_topics::CreatableTopic,
     incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
 };
+use klamm_testing::wait_until;
 
 use crate::{
     configs::{APPEND, SUBTRACT, TOPIC, value},
@@ -76,7 +77,7 @@ fn items_that_clients_append_to_a_list_at_once_all_stay() {
         if operation == SUBTRACT {
             expected.truncate(2);
         }
-        crate::admin::until(|| {
+        wait_until("the broker shows the change", || {
             let told = value(&mut raw, &name, THROTTLED);
             let mut told: Vec<_> = told.split(',').collect();
             told.sort_unstable();

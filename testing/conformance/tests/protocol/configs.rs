@@ -11,8 +11,8 @@ use klamm_protocol::{
     GetTelemetrySubscriptionsRequest, IncrementalAlterConfigsRequest, Uuid, alter_configs,
     incremental_alter_configs as incremental,
 };
+use klamm_testing::wait_until;
 
-use crate::admin::until;
 use crate::pair;
 
 pub(crate) const TOPIC: i8 = 2;
@@ -116,7 +116,7 @@ pub(crate) fn alter_every_version(raw: &mut Raw, version: i16, what: &str) {
         ErrorCode::NONE,
         "{what}"
     );
-    until(|| value(raw, &name, "retention.ms") == "77");
+    wait_until("the configuration takes effect", || value(raw, &name, "retention.ms") == "77");
     let bad = replace(raw, version, (TOPIC, &name), &[("no.such", Some("77"))]);
     assert_eq!((bad.0, bad.1.is_some()), (ErrorCode::INVALID_CONFIG, true), "{what}");
 }
@@ -129,7 +129,7 @@ pub(crate) fn change_every_version(raw: &mut Raw, version: i16, what: &str) {
     assert_eq!(change_as(raw, version, (TOPIC, &name), set, true).0, ErrorCode::NONE, "{what}");
     assert_eq!(row(raw, &name, "retention.ms").config_source, 5, "{what}: only validated");
     assert_eq!(change_as(raw, version, (TOPIC, &name), set, false).0, ErrorCode::NONE, "{what}");
-    until(|| value(raw, &name, "retention.ms") == "77");
+    wait_until("the configuration takes effect", || value(raw, &name, "retention.ms") == "77");
     let bad = change_as(raw, version, (TOPIC, &name), &[("no.such", SET, Some("77"))], false);
     assert_eq!((bad.0, bad.1.is_some()), (ErrorCode::INVALID_CONFIG, true), "{what}");
 }
@@ -229,7 +229,7 @@ fn librdkafka_gets_no_instance_id_until_it_is_asked_for_metrics() {
     assert!(!gets_id("librdkafka", "2.16.0") && !gets_id("confluent-kafka-python", "2.16.1-rdkafka-2.16.0"));
     let mut raw = Raw::connect(server.addr());
     assert_eq!(change_as(&mut raw, 1, (16, "all"), &[("metrics", SET, Some("*"))], false).0, ErrorCode::NONE);
-    until(|| gets_id("librdkafka", "2.16.0"));
+    wait_until("the configuration takes effect", || gets_id("librdkafka", "2.16.0"));
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn mirror_maker_copies_only_configurations_that_kafka_knows() {
     // Klamm's own are still reported as the topic's, and can be changed.
     assert_eq!(row(&mut raw, &name, "klamm.storage.class").config_source, 1);
     assert_eq!(change(&mut raw, &name, &[("klamm.sql.format", SET, Some("csv"))]).0, ErrorCode::NONE);
-    until(|| value(&mut raw, &name, "klamm.sql.format") == "csv");
+    wait_until("the configuration takes effect", || value(&mut raw, &name, "klamm.sql.format") == "csv");
 }
 
 #[test]
@@ -293,7 +293,9 @@ fn a_brokers_configuration_changes_while_it_runs() {
         (("1", ""), None, ("2", 4, 2)),
     ] {
         assert_eq!(set(&mut raw, (BROKER, of.0), "num.partitions", value), ErrorCode::NONE);
-        until(|| partitions(&mut raw) == (told.0.to_owned(), told.1, told.2));
+        wait_until("the configuration takes effect", || {
+            partitions(&mut raw) == (told.0.to_owned(), told.1, told.2)
+        });
         let made = unique("made");
         raw.create(&made, -1, &[]);
         assert_eq!(raw.topic(&made).partitions.len().to_string(), told.0);
@@ -305,7 +307,9 @@ fn a_brokers_configuration_changes_while_it_runs() {
     assert_eq!(set(&mut raw, (BROKER, ""), "max.connections.per.ip", Some("3")), ErrorCode::NONE);
     server.restart();
     let others: Vec<_> = (0..3).map(|_| Raw::connect(server.addr())).collect();
-    until(|| Raw::connect(server.addr()).is_closed_within(Duration::from_millis(200)));
+    wait_until("the configuration takes effect", || {
+        Raw::connect(server.addr()).is_closed_within(Duration::from_millis(200))
+    });
     drop(others);
 }
 
@@ -318,11 +322,13 @@ fn dynamic_keys_of_kafka_are_stored_with_a_warning_or_refused() {
     };
     for (key, value) in [("num.io.threads", "16"), ("sasl.kerberos.min.time.before.relogin", "45000")] {
         assert_eq!(set(&mut raw, key, value), ErrorCode::NONE, "{key}");
-        until(|| {
+        wait_until("the configuration takes effect", || {
             let row = describe(&mut raw, 4, BROKER, "1", Some(&[key])).configs.remove(0);
             (row.value.as_deref(), row.config_source, row.read_only) == (Some(value), 2, false)
         });
-        until(|| server.whole_log().contains(&format!("has no effect key={key}")));
+        wait_until("the configuration takes effect", || {
+            server.whole_log().contains(&format!("has no effect key={key}"))
+        });
     }
     for (key, value) in [
         ("num.io.threads", "0"),
@@ -354,7 +360,7 @@ fn the_log_of_a_broker_changes_while_it_runs() {
         ErrorCode::NONE
     );
     assert_eq!(level(&mut raw, "klamm_net").as_deref(), Some("DEBUG"));
-    until(|| {
+    wait_until("the configuration takes effect", || {
         drop(Raw::connect(server.addr()));
         has_debug(&server)
     });
@@ -375,10 +381,12 @@ fn changes() {
         &[("cleanup.policy", APPEND, Some("compact")), ("retention.ms", DELETE, None)],
     );
     assert_eq!(told, (ErrorCode::NONE, None));
-    until(|| value(&mut raw, &name, "cleanup.policy") == "delete,compact");
+    wait_until("the configuration takes effect", || {
+        value(&mut raw, &name, "cleanup.policy") == "delete,compact"
+    });
     assert_eq!(row(&mut raw, &name, "retention.ms").config_source, 5);
     assert_eq!(change(&mut raw, &name, &[("cleanup.policy", SUBTRACT, Some("delete"))]).0, ErrorCode::NONE);
-    until(|| value(&mut raw, &name, "cleanup.policy") == "compact");
+    wait_until("the configuration takes effect", || value(&mut raw, &name, "cleanup.policy") == "compact");
 
     let refused = |raw: &mut Raw, configs: &[(&str, i8, Option<&str>)]| change(raw, &name, configs);
     let invalid = |why: &str| (ErrorCode::INVALID_CONFIG, Some(why.to_owned()));
@@ -446,7 +454,7 @@ fn a_replaced_configuration_forgets_the_rest() {
     let name = unique("replaced");
     raw.create(&name, 1, &[("retention.ms", "1000"), ("cleanup.policy", "compact")]);
     assert_eq!(replace(&mut raw, 2, (TOPIC, &name), &[("segment.ms", Some("99"))]), (ErrorCode::NONE, None));
-    until(|| value(&mut raw, &name, "segment.ms") == "99");
+    wait_until("the configuration takes effect", || value(&mut raw, &name, "segment.ms") == "99");
     assert_eq!(value(&mut raw, &name, "retention.ms"), "604800000");
     assert_eq!(value(&mut raw, &name, "cleanup.policy"), "delete");
     assert_eq!(replace(&mut raw, 2, (TOPIC, &name), &[("segment.ms", None)]).0, ErrorCode::INVALID_REQUEST);
@@ -465,11 +473,15 @@ fn changes_hold_at_once() {
     let large = batch(&["x".repeat(2000)]);
     raw.append(&name, 0, large.clone());
     assert_eq!(change(&mut raw, &name, &[("max.message.bytes", SET, Some("1000"))]).0, ErrorCode::NONE);
-    until(|| raw.produce(&name, 0, large.clone()).error_code == ErrorCode::MESSAGE_TOO_LARGE);
+    wait_until("the configuration takes effect", || {
+        raw.produce(&name, 0, large.clone()).error_code == ErrorCode::MESSAGE_TOO_LARGE
+    });
     let configs: &[_] =
         &[("max.message.bytes", DELETE, None), ("message.timestamp.type", SET, Some("LogAppendTime"))];
     assert_eq!(change(&mut raw, &name, configs).0, ErrorCode::NONE);
-    until(|| raw.produce(&name, 0, large.clone()).log_append_time_ms > 0);
+    wait_until("the configuration takes effect", || {
+        raw.produce(&name, 0, large.clone()).log_append_time_ms > 0
+    });
 }
 
 #[test]
@@ -504,7 +516,7 @@ fn broker_keys_are_checked_against_the_running_configuration() {
         }
     }
     assert_eq!(replace(&mut raw, 2, (BROKER, "1"), &[(min, Some("30"))]).0, refused);
-    until(|| {
+    wait_until("the configuration takes effect", || {
         [min, max].map(|key| describe(&mut raw, 4, BROKER, "1", Some(&[key])).configs.remove(0).value)
             == [Some("15".into()), Some("20".into())]
     });

@@ -7,6 +7,7 @@ use klamm_conformance::{Raw, records, unique};
 use klamm_protocol::ErrorCode;
 use klamm_protocol::fetch::PartitionData;
 use klamm_records::{BatchBuilder, BatchHeader, Codec, Compression, TimestampType, batches_lenient};
+use klamm_testing::wait_until;
 
 use crate::configs::{SET, change};
 use crate::pair;
@@ -147,7 +148,7 @@ fn times_must_be_within_bounds() {
         change(&mut raw, &bounded, &[("message.timestamp.type", SET, Some("LogAppendTime"))]).0,
         ErrorCode::NONE
     );
-    crate::admin::until(|| {
+    wait_until("the topic obeys its configuration", || {
         produce(&mut raw, &bounded, &built(Codec::None, &[(now - HOUR_MS, None)])).0 == ErrorCode::NONE
     });
 }

@@ -3,8 +3,9 @@
 use klamm_conformance::Raw;
 use klamm_protocol::offset_fetch::OffsetFetchRequestTopic;
 use klamm_protocol::{ErrorCode, ListConfigResourcesRequest, OffsetFetchRequest};
+use klamm_testing::eventually;
 
-use crate::assignments::{eventually, on_disks};
+use crate::assignments::on_disks;
 
 const BROKER: i8 = 4;
 

@@ -8,7 +8,7 @@ use klamm_protocol::{
     ApiVersionsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, ErrorCode,
     MetadataRequest, create_partitions::CreatePartitionsTopic, create_topics::CreatableTopic,
 };
-use klamm_testing::servers::free_port;
+use klamm_testing::free_address;
 use serde_json::{Value, json};
 
 /// Bytes a second. Ten seconds' worth may come at once.
@@ -161,7 +161,7 @@ fn the_command_line_tries_refused_changes_again() {
 
 #[test]
 fn http_refuses_changes_and_keeps_no_reader_waiting() {
-    let http = format!("127.0.0.1:{}", free_port());
+    let http = free_address();
     let server = Server::start(&["-c", &format!("http={http}")]);
     klamm(&server, "quota set --client * --mutations 0.01");
     let status = |words: &[&str]| {
@@ -178,7 +178,7 @@ fn http_refuses_changes_and_keeps_no_reader_waiting() {
 
 #[test]
 fn encoding_by_rest_counts_for_the_request_quota() {
-    let http = format!("127.0.0.1:{}", free_port());
+    let http = free_address();
     let server = Server::start(&["-c", &format!("http={http}")]);
     let post = |path: &str, body: Value| {
         let mut curl = Command::new("curl");

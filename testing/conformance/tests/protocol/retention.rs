@@ -8,8 +8,8 @@ use bytes::Bytes;
 use klamm_conformance::{Broker, Raw, Server, not_run, unique};
 use klamm_protocol::ErrorCode;
 use klamm_records::{BatchBuilder, Codec, Compression};
+use klamm_testing::wait_until;
 
-use crate::admin::until;
 use crate::configs::{BROKER, SET, TOPIC, change, describe};
 
 /// How often a broker of the test's own looks.
@@ -52,7 +52,7 @@ fn start(raw: &mut Raw, topic: &str) -> i64 {
 
 /// The log begins there, and stays so.
 fn settles(raw: &mut Raw, topic: &str, at: i64) {
-    until(|| start(raw, topic) == at);
+    wait_until("retention moves the log start", || start(raw, topic) == at);
     sleep(Duration::from_millis(700));
     assert_eq!(start(raw, topic), at);
     let end = raw.end(topic, 0);
@@ -153,7 +153,7 @@ fn changed_while_it_runs() {
     assert_eq!(start(&mut raw, compacted), 0, "what is compacted only has no age");
     let told = change(&mut raw, compacted, &[("cleanup.policy", SET, Some("compact,delete"))]);
     assert_eq!(told.0, ErrorCode::NONE);
-    until(|| start(&mut raw, compacted) == 1);
+    wait_until("retention moves the log start", || start(&mut raw, compacted) == 1);
 }
 
 /// Of `klamm` alone: the broker's own limits, memory, and what a restart keeps.

@@ -21,6 +21,7 @@ use klamm_protocol::{
     ProduceRequest, TxnOffsetCommitRequest, Uuid, WriteTxnMarkersRequest,
 };
 use klamm_records::{BatchBuilder, Codec, Compression};
+use klamm_testing::eventually;
 
 /// The first version in which the broker adds partitions and groups to a transaction by itself.
 const ADDS_BY_ITSELF: i16 = 5;
@@ -118,17 +119,14 @@ fn begin_for(raw: &mut Raw, topic: &str, transaction_timeout_ms: i32) -> Transac
         coordinator_keys: vec![id.clone().into()],
         ..Default::default()
     };
-    let deadline = Instant::now() + LIMIT;
-    loop {
-        raw.ask(4, &find); // Has a fresh Kafka make the topic that its coordinators need.
-        let answer = raw.ask(4, &request);
-        if answer.error_code.is_ok() {
-            let (producer_id, epoch) = (answer.producer_id, answer.producer_epoch);
-            return Transaction { id, producer_id, epoch, topic: topic.to_owned() };
+    let (producer_id, epoch) = eventually(|| {
+        raw.ask(4, &find); // Makes a new Kafka create the topic that its coordinators need.
+        match raw.ask(4, &request) {
+            answer if answer.error_code.is_ok() => Ok((answer.producer_id, answer.producer_epoch)),
+            answer => Err(format!("{answer:?}")),
         }
-        assert!(Instant::now() < deadline, "{answer:?}");
-        thread::sleep(Duration::from_millis(50));
-    }
+    });
+    Transaction { id, producer_id, epoch, topic: topic.to_owned() }
 }
 
 impl Transaction {
@@ -205,16 +203,11 @@ impl Transaction {
 
 /// Waits until no transaction holds back the readers of the topic.
 fn wait_for_end(raw: &mut Raw, topic: &str) {
-    let deadline = Instant::now() + LIMIT;
-    loop {
+    eventually(|| {
         let end = raw.end(topic, 0);
         let read = raw.fetch(topic, 0, end);
-        if read.last_stable_offset == read.high_watermark {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{read:?}");
-        thread::sleep(Duration::from_millis(10));
-    }
+        if read.last_stable_offset == read.high_watermark { Ok(()) } else { Err(format!("{read:?}")) }
+    });
 }
 
 fn partitions(raw: &mut Raw, topic: &str, version: i16, what: &str) {

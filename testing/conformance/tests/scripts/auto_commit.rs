@@ -3,6 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use klamm_testing::eventually;
 use serde_json::{Value, json};
 
 use crate::script::{PARTITIONS, Script, Told, shared, sorted};
@@ -46,11 +47,11 @@ fn script(run: &mut Script) -> Told {
 }
 
 fn wait_for_commits(run: &mut Script, end: i64) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while run.committed().iter().filter(|(_, offset, _)| *offset == end).count() as i64 != PARTITIONS {
-        assert!(Instant::now() < deadline, "it commits by itself: {:?}", run.committed());
-        sleep(Duration::from_millis(100));
-    }
+    eventually(|| {
+        let committed = run.committed();
+        let count = committed.iter().filter(|(_, offset, _)| *offset == end).count() as i64;
+        if count == PARTITIONS { Ok(()) } else { Err(format!("no automatic commit of {end}: {committed:?}")) }
+    });
 }
 
 /// Writes a record to each partition until `a` has read from all: the drivers do not tell when a member has found the ends.

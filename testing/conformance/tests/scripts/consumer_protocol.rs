@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 use klamm_conformance::{Client, Record, Server, Tool, run_klamm, unique};
 use klamm_protocol::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use klamm_protocol::{ConsumerGroupDescribeRequest, IncrementalAlterConfigsRequest, ListGroupsRequest};
+use klamm_testing::wait_until;
 use serde_json::{Value, json};
 
 use crate::script::{
-    Script, State, Told, append_to, counts, shared, sorted, state, unless_unsupported, until, wait,
+    Script, State, Told, append_to, counts, shared, sorted, state, unless_unsupported, wait,
 };
 
 mod members {
@@ -90,7 +91,7 @@ fn come_and_go(run: &mut Script) -> Told {
         commit_in_transaction(run, "b", end + 1);
     }
     run.to("b", "leave", json!({}))?;
-    until("the group is empty", || is_listed(run, "consumer", "Empty"));
+    wait_until("the group is empty", || is_listed(run, "consumer", "Empty"));
     Ok(())
 }
 
@@ -112,7 +113,7 @@ fn commit_in_transaction(run: &mut Script, member: &str, offset: i64) {
         "consumer": member, "offsets": [[0, offset, ""]],
     });
     run.client.transact(&run.topic, &Record::text(1, "transacted"), how).expect("a transaction");
-    until("the transaction's offset takes effect", || run.committed()[0].1 == offset);
+    wait_until("the transaction's offset takes effect", || run.committed()[0].1 == offset);
 }
 
 /// The topics are told apart by their numbers of partitions.
@@ -150,7 +151,7 @@ fn static_member_returns(run: &mut Script) -> Told {
     run.to("b", "leave", json!({}))?;
     let group_ids = vec![run.group.clone().into()];
     let (mut raw, describe) = (run.raw(), ConsumerGroupDescribeRequest { group_ids, ..Default::default() });
-    until("the instance id is released", || {
+    wait_until("the instance id is released", || {
         raw.ask(1, &describe).groups[0].members.iter().any(|member| member.member_epoch == ABSENT_EPOCH)
     });
     run.append(3);
@@ -234,7 +235,7 @@ fn two_members(run: &mut Script) -> Told<Vec<State>> {
     run.commit("a", &alone[0].assigned, end, "by a alone")?;
     run.join("b", how)?;
     let both = settle(run, &["a", "b"], "two each", |s| shared(s, 2));
-    until("the group is stable", || is_listed(run, "consumer", "Stable"));
+    wait_until("the group is stable", || is_listed(run, "consumer", "Stable"));
     Ok(both)
 }
 

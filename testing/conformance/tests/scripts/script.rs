@@ -1,11 +1,11 @@
 //! A run of a script against one broker: its topic, its group, its members, and what it tells.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::thread::sleep;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use klamm_conformance::{Client, Raw, Record, Tool, unique};
 use klamm_records::{BatchBuilder, Codec, Compression};
+use klamm_testing::{eventually, wait_until};
 use serde_json::{Value, json};
 
 /// How an answer begins that says what a library does not have.
@@ -14,7 +14,6 @@ pub(crate) const UNSUPPORTED: &str = "unsupported: ";
 pub(crate) const PARTITIONS: i64 = 4;
 
 const UNKNOWN_TOPIC_OR_PARTITION: i64 = 3;
-const LIMIT: Duration = Duration::from_secs(80);
 
 /// Ok, or what the library does not have.
 pub(crate) type Told<T = ()> = Result<T, String>;
@@ -160,13 +159,10 @@ fn create(client: &mut Client, topic: &str) {
         Err(refusal) if refusal.code == Some(UNKNOWN_TOPIC_OR_PARTITION) => {}
         answer => drop(answer.expect("a topic")),
     }
-    let deadline = Instant::now() + LIMIT;
-    while client.tell(json!({"do": "metadata"}))["topics"][topic].as_array().map(Vec::len)
-        != Some(PARTITIONS as usize)
-    {
-        assert!(Instant::now() < deadline, "{topic} is not in the metadata");
-        sleep(Duration::from_millis(100));
-    }
+    wait_until(&format!("{topic} is in the metadata"), || {
+        let metadata = client.tell(json!({"do": "metadata"}));
+        metadata["topics"][topic].as_array().map(Vec::len) == Some(PARTITIONS as usize)
+    });
 }
 
 /// Appends `count` records with the current time, so that retention keeps them.
@@ -178,7 +174,7 @@ pub(crate) fn append_to(raw: &mut Raw, topic: &str, partition: i64, count: i64) 
     }
     let (partition, batch) = (partition as i32, batch.build().expect("a batch"));
     // Kafka's partitions get their leader a little after the metadata name it.
-    until("the partition has a leader", || raw.offset(topic, partition, -1, -1).error_code.is_ok());
+    wait_until("the partition has a leader", || raw.offset(topic, partition, -1, -1).error_code.is_ok());
     raw.append(topic, partition, batch);
 }
 
@@ -204,36 +200,16 @@ pub(crate) fn state(client: &mut Client, member: &str) -> State {
     State { assigned: numbers(&answer["assigned"]), events, records }
 }
 
-/// Asks again until the states are as wanted.
-///
-/// # Panics
-/// When they are not within 80 s.
+/// Polls the members until `reached` accepts their states, and returns these.
 pub(crate) fn wait(
     what: &str,
     mut ask: impl FnMut() -> Vec<State>,
     reached: impl Fn(&[State]) -> bool,
 ) -> Vec<State> {
-    let deadline = Instant::now() + LIMIT;
-    loop {
+    eventually(|| {
         let states = ask();
-        if reached(&states) {
-            return states;
-        }
-        assert!(Instant::now() < deadline, "not within {LIMIT:?}: {what}: {states:?}");
-        sleep(Duration::from_millis(100));
-    }
-}
-
-/// Asks again until it is so.
-///
-/// # Panics
-/// When it is not within 80 s.
-pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + LIMIT;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "not within {LIMIT:?}: {what}");
-        sleep(Duration::from_millis(100));
-    }
+        if reached(&states) { Ok(states) } else { Err(format!("{what}: {states:?}")) }
+    })
 }
 
 /// All partitions, each in the hands of one of these members, `each` to a member.

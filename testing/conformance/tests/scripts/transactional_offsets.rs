@@ -1,6 +1,7 @@
 //! Offsets that a producer commits in its transactions.
 
 use klamm_conformance::{Record, Tool, unique};
+use klamm_testing::eventually;
 use serde_json::json;
 
 use crate::script::{Script, Told, UNSUPPORTED};
@@ -22,11 +23,10 @@ fn script(run: &mut Script) -> Told {
         }
         // The group may hear of the end a little later.
         let wanted = if end == "abort" { 5 } else { offset };
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
-        while run.committed().first().map(|(_, at, _)| *at) != Some(wanted) {
-            assert!(std::time::Instant::now() < deadline, "{end} {offset}: {:?}", run.committed());
-            std::thread::sleep(std::time::Duration::from_millis(50));
-        }
+        eventually(|| match run.committed() {
+            committed if committed.first().map(|(_, at, _)| *at) == Some(wanted) => Ok(()),
+            committed => Err(format!("{end} {offset}: {committed:?}")),
+        });
         let committed = run.committed();
         run.tell(format!("{end} {offset}: {committed:?}"));
     }

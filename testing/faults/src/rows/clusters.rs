@@ -4,12 +4,12 @@
 
 use std::{cell::Cell, collections::BTreeMap, fs, mem::swap, path::Path, thread, time::Duration};
 
-use klamm_testing::{Proxy, Signal, servers::Server};
+use klamm_testing::{Proxy, Signal, free_address, servers::Server};
 
 use super::{full_disks::fill, rounds};
 use crate::{
     bench::Bench,
-    broker::{Broker, free_address},
+    broker::Broker,
     companions::Companions,
     folder::{Folder, Mount},
     network::{From, Network},

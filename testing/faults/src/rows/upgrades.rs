@@ -10,12 +10,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use klamm_testing::{Signal, command, servers::Server};
+use klamm_testing::{Signal, command, free_address, servers::Server};
 
 use super::{clusters::disks, rounds};
 use crate::{
     bench::Bench,
-    broker::{Broker, Started, free_address},
+    broker::{Broker, Started},
     folder::Folder,
     load::Pace,
     stop::{Stop, wait_for},

@@ -10,7 +10,7 @@ use std::{
 use rustix::process::getuid;
 
 use super::{PASSWORD, Program, START_MAX, Server, folder, run};
-use crate::{TempDir, command, find_program, process::poll};
+use crate::{TempDir, command, find_program, watch};
 
 /// Where Debian keeps a folder for each version.
 const VERSIONS: &str = "/usr/lib/postgresql";
@@ -62,7 +62,7 @@ impl Server {
     }
 
     fn await_row(&self, sql: &str) -> Result<(), String> {
-        let found = poll(START_MAX, || self.sql(sql).ok().filter(|rows| !rows.is_empty()));
+        let found = watch(START_MAX, || self.sql(sql).ok().filter(|rows| !rows.is_empty()));
         found.map(drop).ok_or_else(|| format!("no row in time: {sql}"))
     }
 }

@@ -10,15 +10,14 @@ use klamm::{
     },
 };
 use klamm_testing::{
-    not_run,
+    Broker, not_run,
     servers::{Server, environment},
+    wait_until,
 };
 
 use super::{
-    BackupFixture, assert_noted, assert_same, client, delete_records, json, launch, ready, records,
-    send_request, wait_until,
+    BackupFixture, assert_noted, assert_same, client, delete_records, json, launch, records, send_request,
 };
-use crate::common::stores::Broker;
 
 const FILL: &str = "set -e
     klamm topic create orders -p 3 -c retention.ms=-1 -c klamm.storage.class=disk
@@ -155,7 +154,7 @@ fn restores_from_an_s3_archive_into_an_s3_cluster() {
     assert_eq!(json(&source, &klamm("backup list")).as_array().unwrap().len(), 2);
     assert_eq!(json(&source, &klamm("backup verify"))["id"], second["id"]);
 
-    let start = || ready(launch(&format!("serve --store {}", url("cluster"))));
+    let start = || launch(&format!("--store {}", url("cluster"))).ready();
     let target = start();
     json(&target, &klamm("restore"));
     assert_same(&source, &target, "numbers", 3010);

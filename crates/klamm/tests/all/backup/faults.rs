@@ -3,10 +3,10 @@
 use std::{fs, path::Path};
 
 use klamm::protocol::OffsetFetchRequest;
-use klamm_testing::{Process, command};
+use klamm_testing::{Broker, Process, command, free_address, watch};
 
-use super::{BackupFixture, assert_noted, assert_same, fails, in_memory, json, send_request, wait_until};
-use crate::{KLAMM, common::stores::Broker};
+use super::{BackupFixture, assert_noted, assert_same, fails, in_memory, json, send_request};
+use crate::{KLAMM, common::stores::LIMIT};
 
 /// Starts a broker with a partition of 300 records, and backs it up so that the newest backup has three parts.
 fn backed_up(fixture: &BackupFixture) -> Broker {
@@ -84,7 +84,7 @@ fn an_unfinished_restore_blocks_clients_and_can_resume() {
     flip(&parts[2]);
     fails(&target, &format!("klamm restore {} --no-verify", fixture.archive), &[name(&parts[2])]);
     drop(target); // Kills the broker.
-    let http = format!("127.0.0.1:{}", super::free_port());
+    let http = free_address();
     target = fixture.broker("target", &format!("--http {http}"));
     assert!(topic_count(&target) == 1 && !is_open_to_clients(&target));
     let readiness = format!("curl -s --noproxy '*' {http}/readyz");
@@ -118,13 +118,14 @@ fn killed_commands_can_be_rerun() {
 
     let backup = start(&source, &["backup", "create"]);
     let is_first = |file: &Path| name(file).starts_with(&"0".repeat(20)) && name(file).ends_with(".part");
-    wait_until("the first part", || fixture.files("parts").iter().any(|file| is_first(file)));
+    watch(2 * LIMIT, || fixture.files("parts").iter().any(|file| is_first(file)).then_some(()))
+        .expect("the first part");
     drop(backup); // Kills the backup command.
     let report = fixture.back_up(&source);
     assert!(report["copied_bytes"].as_u64().unwrap() < report["bytes"].as_u64().unwrap(), "{report}");
 
     let restore = start(&target, &["restore"]);
-    wait_until("the topic", || topic_count(&target) == 1);
+    watch(2 * LIMIT, || (topic_count(&target) == 1).then_some(())).expect("the topic");
     drop(restore); // Kills the restore command, unless it has already exited.
     let output = target.run(&format!("klamm restore {} 2>&1 || true", fixture.archive));
     let outcomes = ["restored backup", "completely", "has finished this restore"];

@@ -10,12 +10,10 @@ use klamm::protocol::{
     incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
     offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
 };
+use klamm_testing::{Broker, wait_until};
 
-use super::{
-    BackupFixture, assert_noted, contents::committed, fails, in_memory, read_frame, send_request, wait_until,
-};
+use super::{BackupFixture, assert_noted, contents::committed, fails, in_memory, read_frame, send_request};
 use crate::{
-    common::stores::Broker,
     members::{MEMBER, Worker, join_consumer_group},
     streams_member::StreamsMember,
 };

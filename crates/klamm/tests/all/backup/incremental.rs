@@ -2,10 +2,10 @@
 
 use std::{fs, thread};
 
-use klamm_testing::command;
+use klamm_testing::{command, wait_until};
 use serde_json::Value;
 
-use super::{BackupFixture, assert_same, delete_records, fails, in_memory, json, records, wait_until};
+use super::{BackupFixture, assert_same, delete_records, fails, in_memory, json, records};
 
 fn number_field(report: &Value, name: &str) -> u64 {
     report[name].as_u64().expect("it is a number")

@@ -2,9 +2,13 @@
 
 use std::{fs, sync::mpsc};
 
-use klamm_testing::http_mock::{HttpMock, Reply};
+use klamm_testing::{
+    free_address,
+    http_mock::{HttpMock, Reply},
+    wait_until,
+};
 
-use super::{BackupFixture, assert_same, delete_records, fails, in_memory, json, wait_until};
+use super::{BackupFixture, assert_same, delete_records, fails, in_memory, json};
 use crate::common::stores::FILL;
 
 #[test]
@@ -115,7 +119,7 @@ fn a_lost_segment_fails_the_backup_and_degrades_health() {
     fs::remove_file(&segments()[1]).unwrap();
     // A broker starts only if it has no record of the deletions, as after an upgrade.
     fs::remove_file(fixture.folder.file("source/shard-0001/journal/deleted-slots.tmp")).unwrap();
-    let http = format!("127.0.0.1:{}", super::free_port());
+    let http = free_address();
     let source = fixture.broker("source", &format!("--http {http}"));
     let create = format!("klamm backup create {}", fixture.archive);
     fails(&source, &create, &["filler[0] has lost the offsets", "salvage"]);

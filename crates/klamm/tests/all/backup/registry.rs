@@ -3,13 +3,11 @@
 use std::{fs, io::Write as _, net::TcpStream};
 
 use klamm::client::{Compression, Error, ErrorCode, Record, TopicPartition};
+use klamm_testing::Broker;
 use serde_json::Value;
 
 use super::{BackupFixture, assert_noted, client, fails, in_memory, read_frame};
-use crate::{
-    common::stores::Broker,
-    schema_validation::{ORDER, VALID_ORDER, call, framed, register},
-};
+use crate::schema_validation::{ORDER, VALID_ORDER, call, framed, register};
 
 /// Returns the responses that must be the same in the original and the restored registry.
 async fn state(broker: &Broker) -> Vec<(u16, Value)> {

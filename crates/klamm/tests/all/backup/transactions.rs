@@ -9,8 +9,9 @@ use std::{
 };
 
 use klamm::client::{Client, GroupMetadata, Origin, Producer, ProducerOptions, Record, TopicPartition};
+use klamm_testing::wait_until;
 
-use super::{BackupFixture, client, in_memory, wait_until};
+use super::{BackupFixture, client, in_memory};
 
 const PARTITIONS: i32 = 6;
 const WRITERS: usize = 3;

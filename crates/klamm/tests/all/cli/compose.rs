@@ -2,10 +2,9 @@
 
 use std::{fs, process::Command};
 
-use klamm_testing::{Process, Signal, TempDir, servers::free_port};
+use klamm_testing::{Process, Signal, TempDir, eventually, free_address, servers::free_port};
 
 use super::{LIMIT, klamm, run};
-use crate::common::stores::eventually;
 
 /// Returns the command for a node with these whitespace-separated variables. The value `@` stands for its data directory.
 fn node(folder: &TempDir, name: &str, variables: &str) -> Command {
@@ -36,10 +35,6 @@ fn spawn(mut node: Command) -> Process {
     Process::spawn(&mut node).unwrap()
 }
 
-fn address() -> String {
-    format!("127.0.0.1:{}", free_port())
-}
-
 fn run_tool(address: &str, line: &str, input: &str) -> Result<String, String> {
     let (out, err, succeeded) = run(klamm().args(line.split(' ')).args(["-b", address]), input.as_bytes());
     if succeeded { Ok(out) } else { Err(err) }
@@ -65,10 +60,10 @@ fn assert_one_cluster(brokers: &mut [Process], ids: &[i64]) {
 
 #[test]
 fn three_combined_nodes_are_one_cluster() {
-    let (folder, ids, peers) = (TempDir::new(), [0, 1001, 2_000_000_000], [(); 3].map(|()| address()));
+    let (folder, ids, peers) = (TempDir::new(), [0, 1001, 2_000_000_000], [(); 3].map(|()| free_address()));
     let voters = [0, 1, 2].map(|index| format!("{}@{}", ids[index], peers[index])).join(",");
     let mut brokers = [0, 1, 2].map(|index| {
-        let (id, peer, inner, outer) = (ids[index], &peers[index], address(), address());
+        let (id, peer, inner, outer) = (ids[index], &peers[index], free_address(), free_address());
         let variables = format!(
             "KAFKA_NODE_ID={id} KAFKA_PROCESS_ROLES=broker,controller KAFKA_CONTROLLER_QUORUM_VOTERS={voters}
              KAFKA_LISTENERS=PLAINTEXT://{inner},CONTROLLER://{peer},OUTSIDE://{outer} KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER
@@ -84,7 +79,7 @@ fn three_combined_nodes_are_one_cluster() {
 
 #[test]
 fn brokers_find_each_other_through_dedicated_controllers() {
-    let (folder, peers) = (TempDir::new(), [address(), address()]);
+    let (folder, peers) = (TempDir::new(), [free_address(), free_address()]);
     let shared = format!(
         "KAFKA_CFG_CONTROLLER_QUORUM_VOTERS=0@{},1@{} KAFKA_CFG_CONTROLLER_LISTENER_NAMES=CONTROLLER KAFKA_CFG_LOG_DIRS=@
          KAFKA_KRAFT_CLUSTER_ID=abcdefghijklmnopqrstuv KAFKA_ENABLE_KRAFT=yes ALLOW_PLAINTEXT_LISTENER=yes",
@@ -96,7 +91,7 @@ fn brokers_find_each_other_through_dedicated_controllers() {
         node(&folder, &id.to_string(), &format!("{shared} {own}"))
     };
     let controller = |id: usize| spawn(start(id, "controller", format!("CONTROLLER://{}", peers[id])));
-    let broker = |id: usize| start(id, "broker", format!("PLAINTEXT://{}", address()));
+    let broker = |id: usize| start(id, "broker", format!("PLAINTEXT://{}", free_address()));
     let mut brokers = [101, 102, 103].map(|id| spawn(broker(id)));
     let mut controllers = [0, 1].map(controller);
     assert_one_cluster(&mut brokers, &[101, 102, 103]);
@@ -123,14 +118,14 @@ fn brokers_find_each_other_through_dedicated_controllers() {
 
 #[test]
 fn a_single_brokers_data_cannot_join_a_cluster() {
-    let (folder, own, peer) = (TempDir::new(), address(), address());
+    let (folder, own, peer) = (TempDir::new(), free_address(), free_address());
     let single = format!(
         "KAFKA_NODE_ID=1 KAFKA_BROKER_ID=1 KAFKA_PROCESS_ROLES=broker,controller KAFKA_CONTROLLER_QUORUM_VOTERS=1@{peer}
          KAFKA_LISTENERS=PLAINTEXT://{own},CONTROLLER://{peer} KAFKA_LOG_DIRS=@ KAFKA_MESSAGE_MAX_BYTES=200000000"
     );
     assert_one_cluster(&mut [spawn(node(&folder, "data", &single))], &[1]);
 
-    let several = format!("{single} KAFKA_CONTROLLER_QUORUM_VOTERS=1@{peer},2@{}", address());
+    let several = format!("{single} KAFKA_CONTROLLER_QUORUM_VOTERS=1@{peer},2@{}", free_address());
     let (_, err, succeeded) = run(&mut node(&folder, "data", &several), b"");
     assert!(
         !succeeded

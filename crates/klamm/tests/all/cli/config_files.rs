@@ -6,7 +6,7 @@ use std::{
     net::TcpStream,
 };
 
-use klamm_testing::{Process, TempDir, servers::free_port};
+use klamm_testing::{Process, TempDir, free_address};
 
 use super::{Broker, LIMIT, klamm, run};
 
@@ -83,7 +83,7 @@ fn a_contexts_parse_error_does_not_quote_the_file() {
 
 #[test]
 fn dev_takes_an_http_address() {
-    let http = format!("127.0.0.1:{}", free_port());
+    let http = free_address();
     let mut broker =
         Process::spawn(klamm().args(["dev", "--listen", "127.0.0.1:0", "--http", &http])).unwrap();
     broker.ready(LIMIT).unwrap();

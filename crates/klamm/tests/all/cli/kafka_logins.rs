@@ -13,7 +13,7 @@ use klamm::{
     client::{Client, ConfigOwner, ErrorCode, Login, Options, TokenSource},
 };
 use klamm_security::Mechanism;
-use klamm_testing::{Issuer, Process, TempDir, servers::free_port};
+use klamm_testing::{Issuer, Process, TempDir, free_address};
 
 use super::{LIMIT, klamm, run};
 
@@ -28,7 +28,7 @@ struct Container {
 
 impl Container {
     fn new() -> Self {
-        Self { folder: TempDir::new(), addresses: [(); 5].map(|()| format!("127.0.0.1:{}", free_port())) }
+        Self { folder: TempDir::new(), addresses: [(); 5].map(|()| free_address()) }
     }
 
     fn command(&self, words: &[&str], variables: &[(&str, &str)]) -> Command {

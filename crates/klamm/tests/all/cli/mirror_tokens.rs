@@ -9,14 +9,15 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
-    thread::{self, sleep},
-    time::{Duration, Instant, SystemTime},
+    thread,
+    time::SystemTime,
 };
 
 use klamm_security::msk::{AwsKeys, sign_token};
-use klamm_testing::{Process, TempDir};
+use klamm_testing::{TempDir, free_address, wait_until};
 
-use super::{Broker, LIMIT, klamm};
+use super::Broker;
+use crate::common::serve;
 
 const LONG_TERM_KEYS: AwsKeys<'static> =
     AwsKeys { key_id: "AKIDEXAMPLE", secret_key: "made/up+secret", session_token: None };
@@ -144,7 +145,7 @@ fn proxy_of(broker: &Broker, (mock, listener): (Arc<Mock>, TcpListener)) -> Arc<
 /// Starts a source with one record, and the proxy that it advertises.
 fn start_source() -> (Broker, Arc<Mock>) {
     let (mock, listener) = Mock::bind();
-    let listen = format!("127.0.0.1:{}", klamm_testing::servers::free_port());
+    let listen = free_address();
     let mut source = start_broker(&listen, &[&format!("advertised.address={}", mock.address)]);
     source.address = listen;
     let proxy = proxy_of(&source, (mock, listener));
@@ -154,36 +155,23 @@ fn start_source() -> (Broker, Arc<Mock>) {
 
 /// Starts a broker whose AWS credentials are [`TEMPORARY_KEYS`].
 fn start_broker(listen: &str, settings: &[&str]) -> Broker {
-    let (folder, mut serve) = (TempDir::new(), klamm());
-    serve.args(["serve", "--http", "", "--listen", listen, "--data"]).arg(folder.path());
-    serve.args(settings.iter().flat_map(|setting| ["-c", *setting])).envs([
+    Broker::on_new_data(serve().args(["--http", "", "--listen", listen]).set(settings).envs([
         ("AWS_EC2_METADATA_DISABLED", "true"),
         ("AWS_ACCESS_KEY_ID", TEMPORARY_KEYS.key_id),
         ("AWS_SECRET_ACCESS_KEY", TEMPORARY_KEYS.secret_key),
         ("AWS_SESSION_TOKEN", TEMPORARY_KEYS.session_token.unwrap()),
-    ]);
-    let mut process = Process::spawn(&mut serve).unwrap();
-    Broker { address: process.ready(LIMIT).unwrap(), _process: process, _folder: folder }
+    ]))
 }
 
 fn start_target(setting: &str) -> Broker {
     start_broker("127.0.0.1:0", &[setting])
 }
 
-#[track_caller]
-fn wait_until(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + LIMIT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "the condition never held");
-        sleep(Duration::from_millis(20));
-    }
-}
-
 /// Waits until the source has seen two different tokens, and checks that the mirror still copies.
 fn check_renewal(source: &Broker, proxy: &Mock, target: &Broker) {
-    wait_until(|| BTreeSet::from_iter(proxy.logins()).len() >= 2);
+    wait_until("a second login", || BTreeSet::from_iter(proxy.logins()).len() >= 2);
     source.run_ok("produce|orders|-q", "second\n");
-    wait_until(|| target.run("consume|orders|-e", b"").0 == "first\nsecond\n");
+    wait_until("the mirrored records", || target.run("consume|orders|-e", b"").0 == "first\nsecond\n");
 }
 
 #[test]
@@ -223,7 +211,7 @@ fn mirror_renews_tokens_at_an_allowed_endpoint() {
     // The status shows a refusal by either server, without the secrets that they quote.
     for (server, reason) in [(&endpoint, "invalid_client"), (&proxy, "SASL_AUTHENTICATION_FAILED")] {
         server.is_refusing.store(true, Ordering::Relaxed);
-        wait_until(|| {
+        wait_until("the status reports the refusal", || {
             let (status, _, _) = target.run("mirror|status|-o|json", b"");
             assert!(!status.contains("hunter2"), "{status}");
             status.contains(reason)

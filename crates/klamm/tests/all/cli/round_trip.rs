@@ -14,7 +14,7 @@ use klamm::{
     embedded::{BrokerConfig, MessageBroker, SessionId},
 };
 use klamm_grpc::v1;
-use klamm_testing::{TempDir, command, servers::free_port};
+use klamm_testing::{TempDir, command, free_address};
 use proptest::{collection::vec, option, prelude::*, strategy::ValueTree as _, test_runner::TestRunner};
 use serde_json::Value;
 
@@ -44,7 +44,7 @@ struct Fixture {
 
 impl Fixture {
     async fn start() -> Self {
-        let [http, grpc] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+        let [http, grpc] = [(); 2].map(|()| free_address());
         let (mut config, folder) = (BrokerConfig::default(), TempDir::new());
         config.network.http = http.clone();
         config.storage.data = Some(folder.file("data"));

@@ -7,7 +7,7 @@ mod large_source;
 
 use std::fs;
 
-use klamm_testing::{TempDir, servers::free_port};
+use klamm_testing::{TempDir, free_address};
 use serde_json::{Value, json};
 
 use super::Broker;
@@ -21,7 +21,7 @@ const MONEY_REFERENCE: &str = "--reference|shop/money.proto=shop/money.proto:1";
 
 /// Starts a broker with these flags, and returns it with its HTTP address.
 fn with_http(flags: &[&str]) -> (Broker, String) {
-    let http = format!("127.0.0.1:{}", free_port());
+    let http = free_address();
     (Broker::with(&[&["--http", &http], flags].concat()), http)
 }
 

@@ -2,6 +2,8 @@
 
 use std::net::TcpStream;
 
+use klamm_testing::free_address;
+
 use super::*;
 
 const HAS_SQL: bool = cfg!(feature = "sql");
@@ -9,7 +11,7 @@ const REMEDY: &str = "--features sql";
 
 #[test]
 fn sql_runs_or_names_the_missing_feature() {
-    let http = format!("127.0.0.1:{}", free_port());
+    let http = free_address();
     let broker = Broker::with(&["--http", &http, "-c", "sql.priority=normal"]);
     let with_address = format!("-b|{}|sql|-o|csv|-c|SELECT 1", broker.address);
     for line in ["sql", "sql|--help", "sql|-h", with_address.as_str()] {

@@ -2,9 +2,10 @@
 
 use std::fs;
 
-use klamm_testing::{Issuer, Process, TempDir};
+use klamm_testing::{Issuer, TempDir};
 
-use super::{LIMIT, klamm, run};
+use super::{klamm, run};
+use crate::common::serve;
 
 #[test]
 fn commands_log_in_with_the_token_in_a_file() {
@@ -13,21 +14,12 @@ fn commands_log_in_with_the_token_in_a_file() {
     fs::write(folder.file("token"), issuer.token(r#"{"sub":"alice","exp":9000000000}"#) + "\n").unwrap();
     fs::write(folder.file("expired"), issuer.token(r#"{"sub":"alice","exp":1000}"#)).unwrap();
     let keys = format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", folder.file("keys.json").display());
-    let mut serve = klamm();
-    serve.args([
-        "serve",
-        "--http",
-        "",
-        "--listen",
-        "SASL_PLAINTEXT://127.0.0.1:0",
-        "-c",
-        "super.users=User:alice",
-        "-c",
-        &keys,
-    ]);
-    serve.arg("--data").arg(folder.file("data"));
-    let mut broker = Process::spawn(&mut serve).unwrap();
-    let address = broker.ready(LIMIT).unwrap();
+    let broker = serve()
+        .args(["--http", "", "--listen", "SASL_PLAINTEXT://127.0.0.1:0"])
+        .set(["super.users=User:alice", &keys])
+        .data(folder.file("data"))
+        .start();
+    let address = broker.address.clone();
     let tool = |line: &str| {
         let mut tool = klamm();
         tool.current_dir(folder.path()).env("XDG_CONFIG_HOME", folder.path()).args(line.split(' '));

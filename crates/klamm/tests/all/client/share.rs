@@ -10,7 +10,7 @@ use klamm::{
     },
     embedded::{BrokerConfig, MessageBroker, NetworkConfig, StorageConfig},
 };
-use klamm_testing::{TempDir, servers::free_port};
+use klamm_testing::{TempDir, free_address};
 use tokio::time::{Instant, sleep};
 
 use super::{LIMIT, TOPIC, start, transactional, wait_for_markers};
@@ -154,7 +154,7 @@ async fn start_offsets_are_set_and_deleted_without_members() {
 
 #[tokio::test]
 async fn a_member_resumes_after_its_broker_restarts() {
-    let (folder, listen) = (TempDir::new(), format!("127.0.0.1:{}", free_port()));
+    let (folder, listen) = (TempDir::new(), free_address());
     let broker = MessageBroker::new(BrokerConfig {
         network: NetworkConfig { listen: listen.clone(), http: String::new() },
         storage: StorageConfig { data: Some(folder.path().to_owned()), store: None },

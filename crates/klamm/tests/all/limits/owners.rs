@@ -1,7 +1,7 @@
 //! Forks and mirrors have only the rights of the user who started them. `testing/conformance/iceberg` tests the exports.
 
 use super::{LOGINS, assert_refused, create_teams, run_as, try_as};
-use crate::upgrading::{Site, wait_for};
+use crate::upgrading::{Site, wait_for_text};
 
 #[test]
 fn a_readers_fork_gets_its_own_copy_and_does_not_stop_compaction() {
@@ -33,7 +33,7 @@ fn a_readers_fork_gets_its_own_copy_and_does_not_stop_compaction() {
         "klamm topic alter staff.people -c cleanup.policy=compact -c max.compaction.lag.ms=100",
     );
     run_as(&broker, "bob", "echo p1: | klamm produce staff.people -K : -Z");
-    wait_for("false", || {
+    wait_for_text("false", || {
         run_as(&broker, "bob", "klamm consume staff.people -e").contains("private").to_string()
     });
     assert_eq!(
@@ -51,18 +51,18 @@ fn a_mirror_pauses_while_its_owner_lacks_the_right_to_start_it() {
     source.run("echo pen | klamm produce orders -q");
     run_as(&broker, "admin", &format!("klamm acl allow {grant}"));
     run_as(&broker, "alice", &start);
-    wait_for("pen", copied);
+    wait_for_text("pen", copied);
 
     run_as(&broker, "admin", &format!("klamm acl deny {grant}"));
-    wait_for("its owner User:alice lacks the right Alter", || {
+    wait_for_text("its owner User:alice lacks the right Alter", || {
         try_as(&broker, "admin", "klamm mirror status")
     });
     let metrics = format!("curl -su admin:pw {}/metrics | grep ^klamm_mirror_stalled", broker.http);
-    wait_for("topic=\"orders\"} 1", || try_as(&broker, "admin", &metrics));
+    wait_for_text("topic=\"orders\"} 1", || try_as(&broker, "admin", &metrics));
     source.run("echo ink | klamm produce orders -q");
     assert!(!copied().contains("ink"));
     run_as(&broker, "admin", &start);
-    wait_for("ink", copied);
+    wait_for_text("ink", copied);
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn a_fork_that_does_not_fit_into_memory_does_not_stop_compaction() {
         "klamm topic alter staff.people -c cleanup.policy=compact -c max.compaction.lag.ms=100",
     );
     run_as(&broker, "bob", "echo p1: | klamm produce staff.people -K : -Z");
-    wait_for("false", || {
+    wait_for_text("false", || {
         run_as(&broker, "bob", "klamm consume staff.people -e").contains("private\n").to_string()
     });
     assert!(run_as(&broker, "alice", "klamm consume shop.copy3 -e").starts_with("private\n"));
@@ -105,8 +105,8 @@ fn a_mirrored_export_keeps_its_owner() {
         "admin",
         &format!("KLAMM_MIRROR_PASSWORD=pw klamm mirror start --from {} --from-user admin", source.address),
     );
-    wait_for("pen", || try_as(&standby, "alice", "klamm consume shop.orders -e"));
+    wait_for_text("pen", || try_as(&standby, "alice", "klamm consume shop.orders -e"));
     run_as(&standby, "admin", "klamm user revoke alice");
     let tables = format!("curl -su admin:pw {}/api/v1/iceberg/tables", standby.http);
-    wait_for("its owner User:alice was revoked", || try_as(&standby, "admin", &tables));
+    wait_for_text("its owner User:alice was revoked", || try_as(&standby, "admin", &tables));
 }

@@ -13,11 +13,11 @@ use klamm::protocol::{
     produce::{PartitionProduceData, TopicProduceData},
 };
 use klamm_records::{BatchBuilder, Compression};
+use klamm_testing::Broker;
 
 use super::{assert_refused, try_as};
 use crate::{
-    common::stores::Broker,
-    upgrading::{Site, probes::get, stop, wait_for},
+    upgrading::{Site, probes::get, wait_for_text},
     wire::{send_request, send_request_on},
 };
 
@@ -77,7 +77,7 @@ fn partitions_beyond_the_limit_are_refused_and_stored_ones_load() {
     assert_refused(&broker, "", "klamm topic fork t0 copy", KEY);
     assert_refused(&broker, "", "klamm topic create t0 -p 1000", "already exists");
     broker.run("klamm topic delete t2 && klamm topic create t3 -p 1000");
-    stop(broker);
+    broker.stop();
 
     // Producers have their own reserve.
     let broker = site.start(1, &format!("-c {KEY}=1MiB"));
@@ -113,7 +113,7 @@ fn groups_members_and_transactional_ids_are_refused_while_existing_groups_commit
     assert_eq!(init_transactional_id(&broker, 0), ErrorCode::POLICY_VIOLATION);
     assert!(site.log(1).contains(KEY));
     broker.run("klamm group delete g1 && klamm group delete g2");
-    wait_for("NONE", || commit(&broker, "new", 4000).name().to_owned());
+    wait_for_text("NONE", || commit(&broker, "new", 4000).name().to_owned());
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn stored_groups_beyond_the_limit_can_be_joined() {
     let broker = site.start(1, "");
     broker.run("echo pen | klamm produce orders -q");
     (0..100).for_each(|index| assert!(commit(&broker, &format!("g{index}"), 4000).is_ok()));
-    stop(broker);
+    broker.stop();
     let broker = site.start(1, &format!("-c {KEY}=1MiB"));
     assert_eq!(broker.run("klamm consume orders -g g0 -c 1"), "pen\n");
 }
@@ -132,7 +132,7 @@ fn expired_transactional_ids_return_their_memory() {
     let site = Site::new(&format!("-c {KEY}=1MiB -c transactional.id.expiration.ms=3000"));
     let broker = site.start(1, "");
     assert!((0..1000).any(|number| init_transactional_id(&broker, number) == ErrorCode::POLICY_VIOLATION));
-    wait_for("NONE", || init_transactional_id(&broker, 1000).name().to_owned());
+    wait_for_text("NONE", || init_transactional_id(&broker, 1000).name().to_owned());
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn new_producers_are_refused_while_known_ones_continue() {
     assert!(refused.error_message.unwrap().contains(KEY));
     assert_eq!(produce(1, 1).error_code, ErrorCode::NONE);
     broker.run("klamm topic delete orders");
-    wait_for("0 bytes", || format!("{} bytes", used_bytes(&broker, "producers").min(1)));
+    wait_for_text("0 bytes", || format!("{} bytes", used_bytes(&broker, "producers").min(1)));
 }
 
 #[test]
@@ -183,14 +183,14 @@ fn the_class_memory_refuses_records_until_some_are_deleted() {
         |topic: &str| format!("head -c 3000000 /dev/urandom | base64 -w 10000 | klamm produce {topic} -q");
     broker.run(&format!("klamm topic create orders && {}", fill("orders")));
     broker.run("for n in 1 2 3 4 5 6; do klamm topic create copy$n -c klamm.fork=orders -c klamm.storage.class=memory; done");
-    wait_for("a partition can't move", || site.log(1));
+    wait_for_text("a partition can't move", || site.log(1));
     assert!(used_bytes(&broker, "memory_class") < 20 << 20);
     assert!(!get(&broker.http, "/api/v1/overview").contains("disk is full"));
     broker.run(&format!("klamm topic create scratch -c klamm.storage.class=memory && {}", fill("orders")));
     let produce = "echo pen | timeout 1 klamm produce scratch -q";
-    wait_for("records of the storage class memory", || try_as(&broker, "", produce) + &site.log(1));
+    wait_for_text("records of the storage class memory", || try_as(&broker, "", produce) + &site.log(1));
     broker.run("for n in 1 2 3 4 5 6; do klamm topic delete copy$n; done");
-    wait_for("accepted", || try_as(&broker, "", produce));
+    wait_for_text("accepted", || try_as(&broker, "", produce));
 }
 
 #[test]
@@ -214,11 +214,11 @@ fn slow_readers_fill_only_a_part_of_the_memory_for_responses() {
             reader.write_all(&request(number).repeat(20)).unwrap();
             reader
         }));
-        wait_for("true", || (used_bytes(&broker, "responses") > 7 << 20).to_string());
+        wait_for_text("true", || (used_bytes(&broker, "responses") > 7 << 20).to_string());
         assert_eq!(broker.run("klamm consume quiet -e"), "pen\n");
         assert!(used_bytes(&broker, "responses") < 24 << 20);
         drop(readers);
-        wait_for("0 bytes", || format!("{} bytes", used_bytes(&broker, "responses").min(1)));
+        wait_for_text("0 bytes", || format!("{} bytes", used_bytes(&broker, "responses").min(1)));
     }
     assert_eq!(broker.run("klamm consume orders -e | wc -l").trim(), "120");
 }

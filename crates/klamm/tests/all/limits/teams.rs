@@ -1,9 +1,10 @@
 //! The caps of a team hold on all brokers, and spare other teams.
 
+use klamm_testing::Launched;
 use serde_json::{Value, json};
 
 use super::{LOGINS, assert_refused, create_teams, run_as, try_as};
-use crate::upgrading::{Launched, Site, stop, wait_for};
+use crate::upgrading::{Site, wait_for_text};
 
 #[test]
 fn partitions_classes_retention_and_schemas_are_capped() {
@@ -20,7 +21,7 @@ fn partitions_classes_retention_and_schemas_are_capped() {
         "admin",
         "klamm team cap shop --partitions 5 --classes disk && klamm team cap shop --retention 7d --schemas 1",
     );
-    stop(broker);
+    broker.stop();
 
     let broker = site.start(1, "");
     let register =
@@ -80,10 +81,10 @@ fn bytes_and_groups_are_capped_across_brokers() {
     run_as(broker, "alice", fill);
     run_as(broker, "admin", "klamm team cap shop --bytes 1MB --groups 2 --partitions none");
     assert_refused(broker, "alice", "klamm topic fork shop.a shop.b", "stored bytes");
-    wait_for("cap of 1000000", || try_as(broker, "alice", fill));
+    wait_for_text("cap of 1000000", || try_as(broker, "alice", fill));
     run_as(broker, "alice", &commit("shop.two"));
-    wait_for("2 of 2", || run_as(broker, "admin", "klamm team list"));
-    wait_for("olicy", || {
+    wait_for_text("2 of 2", || run_as(broker, "admin", "klamm team list"));
+    wait_for_text("olicy", || {
         try_as(broker, "alice", &format!("{} && klamm group delete shop.three", commit("shop.three")))
     });
     run_as(
@@ -91,7 +92,7 @@ fn bytes_and_groups_are_capped_across_brokers() {
         "alice",
         &format!("{} && klamm topic delete shop.a && klamm topic create shop.a", commit("shop.one")),
     );
-    wait_for("accepted", || try_as(broker, "alice", fill));
+    wait_for_text("accepted", || try_as(broker, "alice", fill));
 }
 
 #[test]
@@ -106,9 +107,11 @@ fn a_mirror_warns_of_the_caps_that_it_meets() {
     assert!(plan.contains("topic shop.a can't be created: team shop has 0 partitions"), "{plan}");
 
     run_as(&broker, "admin", &format!("klamm team cap shop --partitions 3 && {start}"));
-    wait_for("pen", || try_as(&broker, "alice", "klamm consume shop.a -e"));
+    wait_for_text("pen", || try_as(&broker, "alice", "klamm consume shop.a -e"));
     source.run("klamm topic alter shop.a -c retention.ms=8d");
-    wait_for("topic shop.a keeps its source's retention", || try_as(&broker, "admin", "klamm mirror status"));
+    wait_for_text("topic shop.a keeps its source's retention", || {
+        try_as(&broker, "admin", "klamm mirror status")
+    });
     assert!(run_as(&broker, "alice", "klamm topic describe shop.a").contains("691200000"));
 }
 
@@ -125,9 +128,9 @@ fn producers_are_capped_across_brokers_and_known_ones_continue() {
     let script = "(echo one; until klamm team list | grep -q '3 of 3'; do sleep 0.2; done; echo two)";
     run_as(broker, "alice", &format!("{script} | klamm produce shop.a -p 2 -q"));
     for partition in 0..3 {
-        wait_for("cap of 3", || try_as(broker, "alice", &produce(partition)));
+        wait_for_text("cap of 3", || try_as(broker, "alice", &produce(partition)));
     }
     run_as(broker, "bob", "klamm topic create staff.a && echo ink | klamm produce staff.a -q");
     run_as(broker, "alice", "klamm topic delete shop.a && klamm topic create shop.a");
-    wait_for("accepted", || try_as(broker, "alice", &produce(0)));
+    wait_for_text("accepted", || try_as(broker, "alice", &produce(0)));
 }

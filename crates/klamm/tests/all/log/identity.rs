@@ -4,12 +4,11 @@ use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
     net::{TcpListener, TcpStream},
     thread,
-    time::{Duration, Instant},
 };
 
-use klamm_testing::{Issuer, TempDir, command};
+use klamm_testing::{Issuer, TempDir, command, eventually};
 
-use super::{Broker, KLAMM, LIMIT};
+use super::{Broker, KLAMM};
 
 #[test]
 #[ignore = "needs openssl: ./test main"]
@@ -22,7 +21,7 @@ fn refused_handshakes_are_logged_within_a_limit() {
         assert!(output.status.success());
     }
     let mut broker =
-        Broker { process: None, address: "SSL://127.0.0.1:0".to_owned(), folder: TempDir::new() };
+        Broker { running: None, address: "SSL://127.0.0.1:0".to_owned(), folder: TempDir::new() };
     broker.launch(&[
         &format!("ssl.certificate.location={}", file("alice/broker.pem")),
         &format!("ssl.key.location={}", file("alice/broker.key")),
@@ -83,7 +82,7 @@ fn a_new_cluster_refuses_unexpected_audiences_across_restarts() {
     let keys = serve_keys(issuer.keys());
     let unaddressed = issuer.token(r#"{"sub":"alice","exp":9000000000}"#);
     let for_mail = issuer.token(r#"{"sub":"alice","exp":9000000000,"aud":"mail"}"#);
-    let mut broker = Broker { process: None, address: String::new(), folder: TempDir::new() };
+    let mut broker = Broker { running: None, address: String::new(), folder: TempDir::new() };
     for (start, audience) in ["", "", "*"].into_iter().enumerate() {
         broker.address = "SASL_PLAINTEXT://127.0.0.1:0".to_owned();
         broker.launch(&[
@@ -92,11 +91,10 @@ fn a_new_cluster_refuses_unexpected_audiences_across_restarts() {
             "super.users=User:alice",
             &format!("sasl.oauthbearer.expected.audience={audience}"),
         ]);
-        let deadline = Instant::now() + LIMIT;
-        while broker.count("broker started") <= start || !logs_in(&broker, &unaddressed) {
-            assert!(Instant::now() < deadline, "{}", broker.log());
-            thread::sleep(Duration::from_millis(200));
-        }
+        eventually(|| {
+            let is_ready = broker.count("broker started") > start && logs_in(&broker, &unaddressed);
+            if is_ready { Ok(()) } else { Err(broker.log()) }
+        });
         assert_eq!(logs_in(&broker, &for_mail), audience == "*");
         broker.stop();
     }

@@ -13,10 +13,10 @@ use klamm::{
     config::{Flag, Inputs},
 };
 use klamm_env::{Clock, OsClock};
-use klamm_testing::{TempDir, command, servers::free_port};
+use klamm_testing::{TempDir, command, eventually, free_address};
 use tokio::{runtime::Runtime, task::JoinHandle};
 
-use crate::common::{search_path, stores::eventually};
+use crate::common::search_path;
 
 const YEAR_MS: i64 = 365 * 86_400_000;
 const RECORDS: usize = 60;
@@ -48,7 +48,7 @@ impl Cluster {
     /// Starts a broker for each of these clock errors, and writes records and committed offsets.
     fn start(errors_ms: &[i64]) -> Self {
         let (folder, runtime) = (TempDir::new(), Runtime::new().unwrap());
-        let peers = Vec::from_iter(errors_ms.iter().map(|_| format!("127.0.0.1:{}", free_port()))).join(",");
+        let peers = Vec::from_iter(errors_ms.iter().map(|_| free_address())).join(",");
         let clock =
             |error_ms: &i64| Arc::new(SkewedClock { system: OsClock::new(), error_ms: (*error_ms).into() });
         let clocks: Vec<_> = errors_ms.iter().map(clock).collect();

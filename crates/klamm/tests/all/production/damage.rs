@@ -2,10 +2,9 @@
 
 use std::{fs, os::unix::fs::FileExt as _, path::Path};
 
-use klamm_testing::TempDir;
+use klamm_testing::{Broker, TempDir, eventually};
 
-use super::{Node, start_all};
-use crate::common::stores::{Broker, eventually};
+use super::{Node, count_records, start_all};
 
 const RECORDS: usize = 1200;
 const SMALL_FILES: &str = "-c klamm.journal.file.bytes=1MiB";
@@ -76,11 +75,11 @@ fn replace_disks_after_damage(record: &str, distance: i64) {
         fs::remove_dir_all(&nodes[index].data).unwrap();
         let launched = nodes[index].launch();
         brokers[0].run(&format!("timeout 120 klamm cluster replace-disk {} --seeds {peers}", index + 1));
-        brokers.insert(index, nodes[index].ready(launched));
+        brokers.insert(index, launched.ready());
     }
     // Restart the brokers, because their in-memory tails still have the records.
     brokers.clear();
-    assert_eq!(start_all(&nodes)[0].count("ledger"), RECORDS);
+    assert_eq!(count_records(&start_all(&nodes)[0], "ledger"), RECORDS);
 }
 
 #[test]

@@ -3,10 +3,9 @@
 
 use std::{fs, io::Write as _, path::PathBuf, process::Command};
 
-use klamm_testing::{TempDir, find_program, not_run};
+use klamm_testing::{Broker, TempDir, eventually, find_program, not_run};
 
-use super::{Node, produce, start_all};
-use crate::common::stores::{Broker, eventually};
+use super::{Node, count_records, produce, start_all};
 
 const SMALL_FILES: &str = "-c klamm.journal.file.bytes=2MiB";
 /// A wrapper that makes `fallocate` fail. With `-D` the broker is strace's parent, so dropping its [`Broker`] stops the broker itself.
@@ -80,7 +79,7 @@ fn create_topics(broker: &Broker) {
 
 /// Checks that reads and commits still work, and that `remedy` frees much more space than the broker's reserve.
 fn check_recovery(brokers: &[Broker], remedy: &str) {
-    let (broker, kept) = (&brokers[0], brokers[0].count("keep"));
+    let (broker, kept) = (&brokers[0], count_records(&brokers[0], "keep"));
     assert!(kept >= 100);
     broker.run("timeout 60 klamm group reset readers --topic keep --to latest --execute");
     assert_eq!(broker.get("/readyz"), "ok\n");
@@ -90,7 +89,7 @@ fn check_recovery(brokers: &[Broker], remedy: &str) {
             broker.succeeds(&produce("keep")).then_some(()).ok_or("records are refused".to_owned())
         });
     }
-    assert!(broker.count("keep") > kept);
+    assert!(count_records(broker, "keep") > kept);
 }
 
 #[test]
@@ -169,7 +168,7 @@ fn one_full_disk_of_three_stops_no_producer_and_catches_up_after_a_deletion() {
         }
         assert!(nodes[2].log().contains("the disk is full"));
         brokers[0].run("seq 100 | klamm produce keep -q");
-        assert_eq!(brokers[2].count("keep"), 200);
+        assert_eq!(count_records(&brokers[2], "keep"), 200);
 
         if !is_foreign {
             // The paused replicas can't catch up, which must not keep a restarted broker unready.
@@ -188,7 +187,7 @@ fn one_full_disk_of_three_stops_no_producer_and_catches_up_after_a_deletion() {
         });
         drop(brokers.remove(0));
         brokers[0].run("seq 100 | timeout 60 klamm produce keep -q");
-        assert_eq!(brokers[1].count("keep"), 300);
+        assert_eq!(count_records(&brokers[1], "keep"), 300);
     }
 }
 

@@ -7,10 +7,9 @@ use klamm::protocol::{
     produce::{PartitionProduceData, TopicProduceData},
 };
 use klamm_records::{BatchBuilder, Compression};
-use klamm_testing::{TempDir, not_run, servers::Server};
+use klamm_testing::{Broker, TempDir, eventually, free_address, not_run, servers::Server};
 
-use super::{Node, produce};
-use crate::common::stores::{Broker, eventually};
+use super::{Node, count_records, produce};
 
 fn value(broker: &Broker, series: &str) -> u64 {
     let text = broker.get("/metrics");
@@ -21,7 +20,7 @@ fn value(broker: &Broker, series: &str) -> u64 {
 #[test]
 fn the_shards_and_replicas_of_32_cores_share_the_budget() {
     let folder = TempDir::new();
-    let peer = format!("peer.listen=127.0.0.1:{}", super::free_port());
+    let peer = format!("peer.listen={}", free_address());
     let flags = format!("--bootstrap-expect 1 -c {peer} -c klamm.memory.bytes=320MiB");
     let node = Node::new(folder.file("data"), folder.file("log"), &flags);
     let broker = Node { wrapper: &["env", "TOKIO_WORKER_THREADS=32"], ..node }.start();
@@ -37,7 +36,7 @@ fn the_shards_and_replicas_of_32_cores_share_the_budget() {
             (limit / 2..=limit).contains(&used).then_some(()).ok_or(format!("{component}: {used} of {limit}"))
         });
     }
-    assert_eq!(broker.count("wide"), 8000);
+    assert_eq!(count_records(&broker, "wide"), 8000);
 }
 
 /// Returns the broker's peak resident memory so far.

@@ -4,9 +4,10 @@ use std::fs;
 
 use klamm::Env;
 use klamm_store_raft::Operator;
+use klamm_testing::{Broker, wait_until};
 
-use super::{DiskCluster, WorkDir, committed, create_on_all, section, wait_until};
-use crate::common::stores::{Broker, FILL, consume_numbers_from};
+use super::{DiskCluster, WorkDir, committed, create_on_all, section};
+use crate::common::stores::{FILL, consume_numbers_from};
 
 /// Waits until all disks are members, and have all their replicas.
 fn wait_until_settled(disks: &DiskCluster<'_>) {

@@ -6,9 +6,9 @@ use klamm::{
     Env,
     client::{Client, Error, Options, Origin, Producer, ProducerOptions, Record},
 };
+use klamm_testing::{Broker, wait_until};
 
-use super::{FIRST_FILE, WorkDir, committed, find, flip, flip_text, read, section, wait_until};
-use crate::common::stores::Broker;
+use super::{FIRST_FILE, WorkDir, committed, find, flip, flip_text, read, section};
 
 const JOURNAL: &str = "data/shard-0001/journal";
 const SNAPSHOTS: &str = "data/shard-0001/snapshots";
@@ -160,7 +160,7 @@ fn a_damaged_or_missing_segment_becomes_a_gap() {
 #[test]
 fn a_missing_compacted_segment_is_noticed() {
     let work_dir = WorkDir::new();
-    let broker = work_dir.ready("data", work_dir.launch("data", &["-c", "log.cleaner.backoff.ms=100"]));
+    let broker = work_dir.launch("data", &["-c", "log.cleaner.backoff.ms=100"]).ready();
     broker
         .run("klamm topic create t -c cleanup.policy=compact -c max.compaction.lag.ms=100 -c segment.ms=100");
     broker.run("for run in $(seq 9); do seq -f \"%0998g:$run\" 300 | klamm produce t -q -K :; done");

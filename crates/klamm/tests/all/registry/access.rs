@@ -2,7 +2,7 @@
 
 use std::{fs, time::UNIX_EPOCH};
 
-use klamm_testing::Issuer;
+use klamm_testing::{Issuer, eventually};
 use serde_json::{Value, json};
 
 use super::{
@@ -10,7 +10,6 @@ use super::{
     http::{Connection, Response, get},
     schema,
 };
-use crate::common::stores::eventually;
 
 /// Basic credentials for `admin:secret`, `alice:wonderland`, `alice:glass` and `alice:wrong`.
 const ADMIN: &str = "Basic YWRtaW46c2VjcmV0";

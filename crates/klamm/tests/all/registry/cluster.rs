@@ -2,15 +2,14 @@
 
 use std::{collections::BTreeMap, thread};
 
-use klamm_testing::Signal;
+use klamm_testing::{Broker, Launched, Signal, eventually, free_address};
 use serde_json::{Value, json};
 
 use super::{
-    Launched, Site, free_address,
+    Site,
     http::{Response, call, get},
     schema,
 };
-use crate::common::stores::{Broker, eventually};
 
 /// Retries a request while the cluster is unavailable. Returns the first response below status 500, so a stale response fails the test.
 fn call_with_retry(broker: &Broker, request_line: &str, body: &Value) -> Response {

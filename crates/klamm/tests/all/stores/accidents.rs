@@ -10,14 +10,14 @@ use std::{
 };
 
 use klamm_testing::{
-    Process, Signal, TempDir, command,
+    Broker, Process, Signal, TempDir, command, eventually,
     http_mock::{HttpMock, Reply},
     not_run,
     servers::{Server, environment},
 };
 
-use super::{Broker, KLAMM, LIMIT};
-use crate::common::stores::{consume_numbers_from, eventually};
+use super::{KLAMM, LIMIT};
+use crate::common::stores::{consume_numbers_from, start_over};
 
 pub(super) const RECORDS: u32 = 3500;
 
@@ -47,17 +47,12 @@ pub(super) fn refusal(stores: &[String; 3]) -> String {
 
 /// Starts a cluster with the topic `numbers`, which has segments and a tail in shard 1, and with the group `readers`.
 pub(super) fn fill(stores: &[String; 3]) -> Broker {
-    let broker = Broker::start(stores).unwrap();
+    let broker = start_over(stores).unwrap();
     for first in (1..RECORDS).step_by(250) {
         broker.run(&format!("seq -f %01000g {first} {} | klamm produce numbers -q", first + 249));
     }
     broker.run("klamm consume numbers --group readers --from-beginning -c 10 2> /dev/null");
     broker
-}
-
-pub(super) fn stop(mut broker: Broker) {
-    broker.process.signal(Signal::TERM).unwrap();
-    assert!(broker.process.wait(LIMIT).expect("it ends").success());
 }
 
 pub(super) fn check_all_records(broker: &Broker) {
@@ -81,7 +76,7 @@ pub(super) fn fill_bucket(server: &Server) -> [String; 3] {
             && !entries(&root.join("shard/1/head")).is_empty()
     };
     eventually(|| is_sealed().then_some(()).ok_or_else(|| "no checkpoint".to_owned()));
-    stop(broker);
+    broker.stop();
     stores
 }
 
@@ -115,11 +110,9 @@ fn false_404s_during_a_takeover_lose_nothing() {
         });
         let stores =
             [(); 3].map(|()| server.url_at(gateway.port()).replacen("klamm?", &format!("klamm/{name}?"), 1));
-        Broker::start(&stores)
-            .unwrap()
-            .run("for n in $(seq 1 20); do echo $n | klamm produce numbers -q; done");
+        start_over(&stores).unwrap().run("for n in $(seq 1 20); do echo $n | klamm produce numbers -q; done");
         lies_left.store(25, Relaxed);
-        let broker = Broker::start(&stores).unwrap();
+        let broker = start_over(&stores).unwrap();
         assert_eq!(consume_numbers_from(&broker, "numbers"), Vec::from_iter(1..=20));
         assert_eq!(lies_left.load(Relaxed), 0);
     }
@@ -150,7 +143,7 @@ fn incomplete_copy_is_refused_until_it_is_complete() {
         let source = server.bucket_folder().join("one").join(part);
         assert!(command("cp").arg("-rT").args([source, root.join(part)]).status().unwrap().success());
         run("storage check", &stores).expect(part);
-        check_all_records(&Broker::start(&stores).unwrap());
+        check_all_records(&start_over(&stores).unwrap());
     }
 }
 
@@ -158,15 +151,15 @@ fn incomplete_copy_is_refused_until_it_is_complete() {
 #[ignore = "needs an object store: ./test main"]
 fn copy_starts_only_after_the_original_has_stopped() {
     let Some(server) = start_s3() else { return };
-    let original = Broker::start(&fill_bucket(&server)).unwrap();
+    let original = start_over(&fill_bucket(&server)).unwrap();
     original.process.freeze().unwrap();
     let (copied, _) = copy(&server, "two");
     original.process.signal(Signal::CONT).unwrap();
     for stores in [copied.clone(), [prefix(&server, "one"), copied[1].clone(), prefix(&server, "one")]] {
         assert!(refusal(&stores).contains("takes the place of the cluster's s3://klamm/one"));
     }
-    stop(original);
-    check_all_records(&Broker::start(&copied).unwrap());
+    original.stop();
+    check_all_records(&start_over(&copied).unwrap());
 }
 
 #[test]
@@ -183,18 +176,18 @@ fn old_or_cloned_metadata_is_refused() {
     );
     assert!(refusal(&stores("old")).contains("copy"));
     broker.run("klamm topic create later");
-    stop(broker);
+    broker.stop();
     assert!(refusal(&stores("old")).contains("an old or incomplete copy"));
     assert!(run("storage check", &stores("old")).unwrap_err().contains("an old or incomplete copy"));
     assert!(run("storage salvage --yes", &stores("old")).unwrap().contains("an old or incomplete copy"));
-    check_all_records(&Broker::start(&stores("old")).unwrap());
+    check_all_records(&start_over(&stores("old")).unwrap());
 }
 
 #[test]
 #[ignore = "needs an object store: ./test main"]
 fn broker_stops_when_its_store_loses_the_label() {
     let Some(server) = start_s3() else { return };
-    let mut broker = Broker::start(&[(); 3].map(|()| prefix(&server, "one"))).unwrap();
+    let mut broker = start_over(&[(); 3].map(|()| prefix(&server, "one"))).unwrap();
     broker.run("echo 1 | klamm produce numbers -q");
     fs::remove_dir_all(server.bucket_folder().join("one/blob/cluster-label")).unwrap();
     broker.run("echo 2 | klamm produce numbers -q || true");

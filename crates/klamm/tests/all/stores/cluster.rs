@@ -12,11 +12,14 @@ use klamm::{
     Env,
     client::{Client, Options, TopicPartition},
 };
-use klamm_testing::{Process, Signal, TempDir, command, not_run, servers::free_port};
+use klamm_testing::{
+    Broker, SETTLE_LIMIT, Signal, TempDir, command, eventually, not_run, servers::free_port,
+};
 
-use super::{Broker, KLAMM, LIMIT, Servers};
-use crate::common::stores::{
-    SETTLE_LIMIT, await_leaders, check_leaders, check_takeover, consume_numbers, eventually,
+use super::{KLAMM, LIMIT, Servers};
+use crate::common::{
+    serve,
+    stores::{await_leaders, check_leaders, check_takeover, consume_numbers, start_over},
 };
 
 #[test]
@@ -40,7 +43,7 @@ fn any_broker_serves_the_whole_cluster_over_http() {
         Err(reason) => return not_run(&format!("a cluster over redis: {reason}")),
     };
     let stores = [(); 3].map(|()| url.clone());
-    let brokers: Vec<_> = (0..3).map(|_| Broker::start(&stores).unwrap()).collect();
+    let brokers: Vec<_> = (0..3).map(|_| start_over(&stores).unwrap()).collect();
     let curl =
         |broker: &Broker, call: &str| broker.run(&format!("curl -sS {}", call.replace("/api", "$HTTP/api")));
     let created = curl(&brokers[2], r#"--json '{"name":"spread","partitions":6}' /api/v1/topics"#);
@@ -77,20 +80,16 @@ fn any_broker_serves_the_whole_cluster_over_http() {
     }
 }
 
-impl Broker {
-    /// Waits until this broker lists `count` live brokers, and returns their ids.
-    pub(super) fn await_broker_ids(&self, count: usize) -> Vec<i64> {
-        let started = Instant::now();
-        loop {
-            let text = self.run("klamm cluster brokers -o json || true");
-            let listed: Vec<serde_json::Value> = serde_json::from_str(&text).unwrap_or_default();
-            if listed.len() == count {
-                return listed.iter().map(|one| one["broker"].as_i64().expect("an id")).collect();
-            }
-            assert!(started.elapsed() < LIMIT, "not {count} brokers: {text}");
-            std::thread::sleep(Duration::from_millis(100));
+/// Waits until the broker lists `count` live brokers, and returns their ids.
+pub(super) fn await_broker_ids(broker: &Broker, count: usize) -> Vec<i64> {
+    eventually(|| {
+        let text = broker.run("klamm cluster brokers -o json || true");
+        let listed: Vec<serde_json::Value> = serde_json::from_str(&text).unwrap_or_default();
+        if listed.len() != count {
+            return Err(format!("not {count} brokers: {text}"));
         }
-    }
+        Ok(listed.iter().map(|one| one["broker"].as_i64().expect("an id")).collect())
+    })
 }
 
 #[test]
@@ -102,32 +101,24 @@ fn broker_keeps_its_id_after_a_kill_or_shutdown() {
         Err(reason) => return not_run(&format!("a cluster over redis: {reason}")),
     };
     let start = |port: u16| {
-        let mut serve = command(KLAMM);
-        serve.args([
-            "serve",
-            "--listen",
-            &format!("127.0.0.1:{port}"),
-            "--store",
-            &url,
-            "-c",
-            "klamm.log=warn",
-        ]);
-        let mut process = Process::spawn(&mut serve).unwrap();
-        Broker { address: process.ready(LIMIT).unwrap(), process, http: String::new() }
+        serve()
+            .args(["--listen", &format!("127.0.0.1:{port}"), "--store", &url])
+            .set(["klamm.log=warn"])
+            .start()
     };
     let ports = [(); 3].map(|()| free_port());
     let [first, second, mut third] = ports.map(start);
     drop(second);
     let second = start(ports[1]);
-    assert_eq!(first.await_broker_ids(3), [1, 2, 3], "killed, and back before it was fenced");
+    assert_eq!(await_broker_ids(&first, 3), [1, 2, 3], "killed, and back before it was fenced");
     third.process.signal(Signal::TERM).unwrap();
     third.process.wait(LIMIT).expect("it ends");
     first.run("klamm topic create three --replicas 3 && ! klamm topic create four --replicas 4");
     let third = start(ports[2]);
-    assert_eq!(first.await_broker_ids(3), [1, 2, 3], "stopped in good order");
+    assert_eq!(await_broker_ids(&first, 3), [1, 2, 3], "stopped in good order");
     drop((first, second, third));
     let restarted = [2, 1, 0].map(|number| start(ports[number]));
-    assert_eq!(restarted[0].await_broker_ids(3), [1, 2, 3], "all killed");
+    assert_eq!(await_broker_ids(&restarted[0], 3), [1, 2, 3], "all killed");
 }
 
 /// Brokers must exit within 10 s of SIGTERM, after which Docker would kill them.
@@ -140,7 +131,7 @@ fn brokers_that_stop_together_do_not_wait_for_each_other() {
         Err(reason) => return not_run(&format!("a cluster over redis: {reason}")),
     };
     let stores = [(); 3].map(|()| url.clone());
-    let mut brokers: Vec<_> = (0..3).map(|_| Broker::start(&stores).unwrap()).collect();
+    let mut brokers: Vec<_> = (0..3).map(|_| start_over(&stores).unwrap()).collect();
     brokers.iter().for_each(|broker| broker.process.signal(Signal::TERM).unwrap());
     for broker in &mut brokers {
         assert!(broker.process.wait(Duration::from_secs(9)).expect("it ends in time").success());
@@ -158,7 +149,7 @@ fn topics_move_between_brokers() {
         Err(reason) => return not_run(&format!("moves in a cluster: {reason}")),
     };
     let stores = [redis.clone(), format!("{s3},{redis}"), redis];
-    let mut brokers: Vec<_> = (0..3).map(|_| Broker::start(&stores).unwrap()).collect();
+    let mut brokers: Vec<_> = (0..3).map(|_| start_over(&stores).unwrap()).collect();
     brokers[2].run("klamm topic create numbers -p 6");
     let mut written = 0;
     for class in ["redis", "object", "redis"] {
@@ -170,7 +161,7 @@ fn topics_move_between_brokers() {
         written += 500;
         brokers[1].run(&format!("klamm topic move numbers --class {class} --no-wait"));
         drop(brokers.remove(0).process); // kills the broker
-        brokers.push(Broker::start(&stores).unwrap());
+        brokers.push(start_over(&stores).unwrap());
         let moved = brokers[0].run(&format!("klamm topic move numbers --class {class}"));
         assert_eq!(moved, format!("topic numbers is in {class} now\n"));
         assert_eq!(consume_numbers(&brokers[1]), (1..=written).collect::<Vec<_>>(), "{class}");
@@ -200,7 +191,7 @@ fn new_brokers_take_over_partitions_without_copying_data() {
         Err(reason) => return not_run(&format!("scale-out over s3: {reason}")),
     };
     let stores = [(); 3].map(|()| url.clone());
-    let first = Broker::start(&stores).unwrap();
+    let first = start_over(&stores).unwrap();
     first.run("klamm topic create numbers -p 12");
     let records = format!("head -c {PARTITION_BYTES} /dev/zero | tr '\\0' x | fold -w 10000");
     for partition in 0..12 {
@@ -213,7 +204,7 @@ fn new_brokers_take_over_partitions_without_copying_data() {
         bytes => Err(format!("only {bytes} bytes were put")),
     });
 
-    let joined = [(); 2].map(|()| Broker::start(&stores).unwrap());
+    let joined = [(); 2].map(|()| start_over(&stores).unwrap());
     await_leaders(&first, is_even);
     let read = joined[0].run("klamm consume numbers --from-beginning -e 2> /dev/null | wc -l");
     assert_eq!(read.trim(), "2400");
@@ -257,12 +248,9 @@ fn balancer_separates_two_busy_shards_of_one_broker() {
         Err(reason) => return not_run(&format!("a cluster over redis: {reason}")),
     };
     let brokers = [(); 2].map(|()| {
-        let mut serve = command(KLAMM);
-        serve.args(["serve", "--listen", "127.0.0.1:0", "--store", &url, "-c", "klamm.log=warn"]);
         // The balancer's window must contain a heartbeat. Otherwise that window and all earlier ones are discarded.
-        serve.args(["-c", "klamm.balance.interval.ms=2000", "-c", "klamm.balance.min.bytes=1024"]);
-        let mut process = Process::spawn(&mut serve).unwrap();
-        Broker { address: process.ready(LIMIT).unwrap(), process, http: String::new() }
+        let balancer = ["klamm.balance.interval.ms=2000", "klamm.balance.min.bytes=1024"];
+        serve().args(["--store", &url]).set(["klamm.log=warn"]).set(balancer).start()
     });
     let first = &brokers[0];
     eventually(|| {

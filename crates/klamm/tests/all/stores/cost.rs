@@ -6,13 +6,13 @@ use std::{
 };
 
 use klamm_testing::{
-    Process, Signal, command, not_run,
-    servers::{Server, environment, free_port},
+    Signal, command, eventually, not_run,
+    servers::{Server, environment},
 };
 use rustix::process::{Pid, kill_process};
 
 use super::KLAMM;
-use crate::common::stores::{Broker, LIMIT, eventually};
+use crate::common::serve;
 
 /// Runs `klamm storage cost`, and calls `while_writing` with the process once it starts writing. Returns its stdout, its stderr and whether
 /// it succeeded, or `None` if no S3 server is available.
@@ -81,12 +81,12 @@ fn a_running_cluster_reports_its_cost() {
         Ok(server) => server,
         Err(reason) => return not_run(&reason),
     };
-    let (mut serve, http) = (command(KLAMM), format!("127.0.0.1:{}", free_port()));
-    serve.args(["serve", "--listen", "127.0.0.1:0", "--http", &http, "--store", &server.url()]);
-    serve.args(["-c", "klamm.put.interval.ms=0", "-c", "http.history.interval.ms=200"]).envs(environment());
-    let mut process = Process::spawn(&mut serve).unwrap();
-    let address = process.ready(LIMIT).unwrap();
-    let broker = Broker { process, address, http };
+    let broker = serve()
+        .http("--http")
+        .args(["--store", &server.url()])
+        .set(["klamm.put.interval.ms=0", "http.history.interval.ms=200"])
+        .envs(environment())
+        .start();
     broker.run("klamm topic create orders && klamm config set klamm.price.million.writes=7.5");
     let error = broker.run("! klamm config set klamm.price.million.writes=1,5 2>&1");
     assert!(error.contains("such as 1.5"), "{error}");

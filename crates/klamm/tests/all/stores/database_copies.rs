@@ -2,18 +2,15 @@
 
 use klamm_testing::{not_run, servers::Server};
 
-use super::{
-    Broker,
-    accidents::{refusal, stop},
-};
-use crate::common::stores::consume_numbers_from;
+use super::accidents::refusal;
+use crate::common::stores::{consume_numbers_from, start_over};
 
 #[test]
 #[ignore = "needs storage servers: ./test main"]
 fn database_that_goes_back_acknowledges_nothing() {
     for server in [Server::redis(&[]), Server::postgres(&[])] {
         let Ok(mut server) = server.inspect_err(|reason| not_run(reason)) else { continue };
-        let broker = Broker::start(&[(); 3].map(|()| server.url())).unwrap();
+        let broker = start_over(&[(); 3].map(|()| server.url())).unwrap();
         broker.run("echo 1 | klamm produce numbers -q");
         server.back_up().unwrap();
         broker.run("echo 2 | klamm produce numbers -q");
@@ -42,13 +39,13 @@ fn copy_schema(server: &Server, from: &str) {
 fn copy_of_the_records_is_refused_beside_the_original() {
     let Ok(server) = Server::postgres(&[]).inspect_err(|reason| not_run(reason)) else { return };
     let stores = in_schemas(&server, ["meta", "records", "meta"]);
-    let first = Broker::start(&stores).unwrap();
+    let first = start_over(&stores).unwrap();
     first.run("echo 1 | klamm produce numbers -q");
     copy_schema(&server, "records");
     first.run("echo 2 | klamm produce numbers -q");
     let refused = refusal(&in_schemas(&server, ["meta", "copied", "meta"]));
     assert!(refused.contains("store.log") && refused.contains("is a copy"), "{refused}");
-    let at_other_address = Broker::start(&stores.map(|url| url.replace("127.0.0.1", "localhost"))).unwrap();
+    let at_other_address = start_over(&stores.map(|url| url.replace("127.0.0.1", "localhost"))).unwrap();
     assert_eq!(consume_numbers_from(&at_other_address, "numbers"), [1, 2]);
 }
 
@@ -56,10 +53,10 @@ fn copy_of_the_records_is_refused_beside_the_original() {
 #[ignore = "needs PostgreSQL: ./test main"]
 fn controller_does_not_restart_on_a_copy_of_the_metadata() {
     let Ok(server) = Server::postgres(&[]).inspect_err(|reason| not_run(reason)) else { return };
-    let [controller, other] = [(); 2].map(|()| Broker::start(&in_schemas(&server, ["klamm"; 3])).unwrap());
+    let [controller, other] = [(); 2].map(|()| start_over(&in_schemas(&server, ["klamm"; 3])).unwrap());
     controller.run("echo 1 | klamm produce numbers -q");
     copy_schema(&server, "klamm");
-    stop(controller);
+    controller.stop();
     assert!(refusal(&in_schemas(&server, ["copied"; 3])).contains("is a copy"));
     assert_eq!(consume_numbers_from(&other, "numbers"), [1]);
 }
@@ -69,7 +66,7 @@ fn controller_does_not_restart_on_a_copy_of_the_metadata() {
 fn tables_without_their_keys_are_refused() {
     let Ok(server) = Server::postgres(&[]).inspect_err(|reason| not_run(reason)) else { return };
     let stores = in_schemas(&server, ["klamm"; 3]);
-    stop(Broker::start(&stores).unwrap());
+    start_over(&stores).unwrap().stop();
     server.sql("ALTER TABLE klamm.journal DROP CONSTRAINT journal_pkey").unwrap();
     assert!(refusal(&stores).contains("no primary key"));
 }

@@ -1,8 +1,9 @@
 //! Tests of brokers that replicate among their own disks, without any external store.
 
-use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
+use klamm_testing::{Broker, Launched, Signal, TempDir, command, servers::free_port};
 
-use super::{Broker, KLAMM, LIMIT};
+use super::{KLAMM, LIMIT};
+use crate::{common::serve, stores::cluster::await_broker_ids};
 
 /// A cluster of three brokers, each of which is either running or stopped.
 struct Cluster {
@@ -25,20 +26,13 @@ impl Cluster {
         cluster
     }
 
-    fn launch(&self, index: usize) -> Process {
-        let mut serve = command(KLAMM);
-        serve.args([
-            "serve",
-            "--listen",
-            "127.0.0.1:0",
-            "-c",
-            "klamm.log=warn",
-            "--cluster",
-            &self.peer_list,
-        ]);
-        serve.args(["-c", "group.initial.rebalance.delay.ms=0", "-c", "klamm.journal.file.bytes=1MiB"]);
-        serve.args(["-c", &format!("node.id={}", index + 1), "--data"]).arg(self.data(index));
-        Process::spawn(&mut serve).expect("it starts")
+    fn launch(&self, index: usize) -> Launched {
+        serve()
+            .args(["--cluster", &self.peer_list])
+            .set(["klamm.log=warn", &format!("node.id={}", index + 1)])
+            .set(["group.initial.rebalance.delay.ms=0", "klamm.journal.file.bytes=1MiB"])
+            .data(self.data(index))
+            .launch()
     }
 
     fn data(&self, index: usize) -> std::path::PathBuf {
@@ -47,9 +41,8 @@ impl Cluster {
 
     fn start(&mut self, indexes: &[usize]) {
         let launched: Vec<_> = indexes.iter().map(|index| (*index, self.launch(*index))).collect();
-        for (index, mut process) in launched {
-            let address = process.ready(LIMIT).expect("it is ready");
-            self.brokers[index] = Some(Broker { process, address, http: String::new() });
+        for (index, broker) in launched {
+            self.brokers[index] = Some(broker.ready());
         }
     }
 
@@ -115,9 +108,9 @@ fn any_broker_may_be_lost_and_come_back() {
 #[test]
 fn peers_may_be_on_another_network_than_clients() {
     let mut cluster = Cluster::with_peer_host("127.0.0.2");
-    cluster.brokers.iter().flatten().for_each(|broker| assert_eq!(broker.await_broker_ids(3), [1, 2, 3]));
+    cluster.brokers.iter().flatten().for_each(|broker| assert_eq!(await_broker_ids(broker, 3), [1, 2, 3]));
     cluster.kill(2);
-    assert_eq!(cluster.brokers[0].as_ref().unwrap().await_broker_ids(2), [1, 2]);
+    assert_eq!(await_broker_ids(cluster.brokers[0].as_ref().unwrap(), 2), [1, 2]);
     cluster.run(0, "klamm topic create numbers -p 3 --replicas 3");
     cluster.write(1, 1..10);
     assert_eq!(cluster.read(0), (1..10).collect::<Vec<_>>());
@@ -139,9 +132,7 @@ fn single_and_cluster_data_directories_are_not_interchangeable() {
     let (data, single) = (cluster.data(0).display().to_string(), TempDir::new());
     let stderr = startup_error(&["--data", &data]);
     assert!(stderr.contains("start it with --cluster"), "{stderr}");
-    let mut alone = command(KLAMM);
-    alone.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log=warn", "--data"]).arg(single.path());
-    Process::spawn(&mut alone).expect("it starts").ready(LIMIT).expect("it is ready");
+    serve().set(["klamm.log=warn"]).data(single.path()).start();
     let single = single.path().display().to_string();
     let stderr = startup_error(&["--data", &single, "--cluster", &cluster.peer_list, "-c", "node.id=1"]);
     assert!(stderr.contains("has the topics of a single broker"), "{stderr}");

@@ -5,8 +5,6 @@ use std::{
     io::{Read as _, Write as _},
     net::TcpStream,
     path::Path,
-    thread::sleep,
-    time::{Duration, Instant},
 };
 
 use klamm::protocol::{
@@ -15,11 +13,11 @@ use klamm::protocol::{
     encode_request_frame,
 };
 use klamm_testing::{
-    Process, TempDir, command, not_run,
+    Broker, Launched, TempDir, command, eventually, free_address, not_run,
     servers::{Server, environment, free_port},
 };
 
-use super::{Broker, KLAMM, LIMIT};
+use crate::common::serve;
 
 /// Produces live records next to the deleted ones, so that an ordinary segment merge would not be worthwhile. They fill more files than the
 /// Raft log retains.
@@ -28,33 +26,26 @@ const FILL: &str = "head -c 6000000 /dev/zero | tr '\\0' x | fold -w 10000 | kla
 /// Starts one broker for each string of arguments. Compaction, retention and erasure run every `interval_ms`.
 fn start(brokers: &[String], interval_ms: u32) -> Vec<Broker> {
     let launch = |arguments: &String| {
-        let mut serve = command(KLAMM);
-        serve.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log=warn"]).args(arguments.split(' '));
-        serve.args(["-c", "klamm.journal.file.bytes=1MiB", "-c", "remote.log.manager.task.interval.ms=200"]);
-        for key in ["log.cleaner.backoff.ms", "log.retention.check.interval.ms", "klamm.erase.interval.ms"] {
-            serve.args(["-c", &format!("{key}={interval_ms}")]);
-        }
-        Process::spawn(serve.envs(environment())).expect("it starts")
-    };
-    let ready = |mut process: Process| {
-        let address = process.ready(LIMIT).expect("it is ready");
-        Broker { process, address, http: String::new() }
+        let intervals =
+            ["log.cleaner.backoff.ms", "log.retention.check.interval.ms", "klamm.erase.interval.ms"];
+        serve()
+            .set(["klamm.log=warn"])
+            .flags(arguments)
+            .set(["klamm.journal.file.bytes=1MiB", "remote.log.manager.task.interval.ms=200"])
+            .set(intervals.map(|key| format!("{key}={interval_ms}")))
+            .envs(environment())
+            .launch()
     };
     let launched: Vec<_> = brokers.iter().map(launch).collect();
-    launched.into_iter().map(ready).collect()
+    launched.into_iter().map(Launched::ready).collect()
 }
 
 /// Polls until `pending` returns an empty string.
-fn wait_for(description: &str, pending: impl Fn() -> String) {
-    let deadline = Instant::now() + 2 * LIMIT;
-    loop {
+fn wait_until_empty(description: &str, pending: impl Fn() -> String) {
+    eventually(|| {
         let pending = pending();
-        if pending.is_empty() {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{description}: {pending}");
-        sleep(Duration::from_millis(200));
-    }
+        if pending.is_empty() { Ok(()) } else { Err(format!("{description}: {pending}")) }
+    });
 }
 
 /// Returns every `SECRET-…` string in the files below `folder`, each with its file name.
@@ -99,16 +90,16 @@ fn check_erasure(arguments: &[String], store: &Path) {
     }
 
     let brokers = start(arguments, 300);
-    wait_for("compaction", || secrets_of(&brokers[0], "users"));
+    wait_until_empty("compaction", || secrets_of(&brokers[0], "users"));
     drop(brokers); // after the restart, the new owner has to find the tombstone
 
     let brokers = start(arguments, 300);
     brokers[0].run("echo SECRET-unsealed | klamm produce dropped -q && klamm topic delete dropped");
-    wait_for("DeleteRecords", || {
+    wait_until_empty("DeleteRecords", || {
         brokers.iter().for_each(|broker| delete_first_record(broker, "truncated"));
         secrets_of(&brokers[0], "truncated")
     });
-    wait_for("erasure", || secrets_in(store));
+    wait_until_empty("erasure", || secrets_in(store));
     for topic in ["users", "truncated"] {
         assert_eq!(
             brokers[0].run(&format!("klamm consume {topic} --from-beginning -e 2> /dev/null")),
@@ -138,7 +129,7 @@ fn erases_from_an_object_store() {
 
 #[test]
 fn erases_from_all_replicas() {
-    let (folder, list) = (TempDir::new(), [(); 3].map(|()| format!("127.0.0.1:{}", free_port())).join(","));
+    let (folder, list) = (TempDir::new(), [(); 3].map(|()| free_address()).join(","));
     let broker =
         |id: u32| format!("--cluster {list} -c node.id={id} --data {}/{id}", folder.path().display());
     check_erasure(&[1, 2, 3].map(broker), folder.path());

@@ -11,15 +11,13 @@ use std::{
     net::TcpStream,
     path::{Path, PathBuf},
     process::Command,
-    thread::sleep,
-    time::{Duration, Instant},
 };
 
 use bytes::Buf as _;
-use klamm_testing::{Process, TempDir, command};
+use klamm_testing::{Broker, Launched, TempDir, command, eventually, free_address, wait_until};
 
-use super::{Broker, KLAMM, LIMIT};
-use crate::common::stores::eventually;
+use super::{KLAMM, LIMIT};
+use crate::{common::serve, stores::cluster::await_broker_ids};
 
 /// A cluster whose brokers all use the first broker's address as their only seed.
 struct Cluster {
@@ -30,7 +28,7 @@ struct Cluster {
 
 impl Cluster {
     fn new(brokers: usize) -> Self {
-        let peer_address = |_| format!("127.0.0.1:{}", klamm_testing::servers::free_port());
+        let peer_address = |_| free_address();
         Self { folder: TempDir::new(), peer_addresses: (0..brokers).map(peer_address).collect() }
     }
 
@@ -38,17 +36,15 @@ impl Cluster {
         self.folder.file(&format!("data-{index}"))
     }
 
-    fn launch(&self, index: usize, extra_args: &[&str]) -> Process {
-        let mut serve = command(KLAMM);
-        serve.args(["serve", "--listen", "127.0.0.1:0", "--seeds", &self.peer_addresses[0]]);
-        let log = fs::File::options().create(true).append(true).open(self.folder.file("log")).expect("a log");
-        serve.args(["-c", "klamm.log=warn,klamm_broker::audit=info"]).stderr(log);
-        serve.args(["-c", &format!("peer.listen={}", self.peer_addresses[index])]);
-        serve
-            .args(["-c", &format!("node.id={}", index + 1), "--data"])
-            .arg(self.data(index))
-            .args(extra_args);
-        Process::spawn(&mut serve).expect("it starts")
+    fn launch(&self, index: usize, extra_args: &[&str]) -> Launched {
+        serve()
+            .args(["--seeds", &self.peer_addresses[0]])
+            .set(["klamm.log=warn,klamm_broker::audit=info"])
+            .set([format!("peer.listen={}", self.peer_addresses[index]), format!("node.id={}", index + 1)])
+            .data(self.data(index))
+            .args(extra_args)
+            .log(self.folder.file("log"))
+            .launch()
     }
 
     /// Returns the warnings and audit lines that all brokers have logged.
@@ -57,14 +53,14 @@ impl Cluster {
     }
 
     fn serve(&self, index: usize, extra_args: &[&str]) -> Broker {
-        ready(self.launch(index, extra_args))
+        self.launch(index, extra_args).ready()
     }
 
     /// Starts the first `count` brokers as a new cluster.
     fn bootstrap(&self, count: usize) -> Vec<Broker> {
         let flags = ["--bootstrap-expect", &count.to_string()];
         let waiting: Vec<_> = (0..count).map(|index| self.launch(index, &flags)).collect();
-        waiting.into_iter().map(ready).collect()
+        waiting.into_iter().map(Launched::ready).collect()
     }
 
     /// Runs a `klamm cluster` subcommand against this cluster, asserts that it succeeds, and returns its stdout.
@@ -86,19 +82,6 @@ impl Drop for Cluster {
     }
 }
 
-fn ready(mut process: Process) -> Broker {
-    let address = process.ready(LIMIT).expect("it is ready");
-    Broker { process, address, http: String::new() }
-}
-
-fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < LIMIT, "timed out: {description}");
-        sleep(Duration::from_millis(20));
-    }
-}
-
 fn count_records(broker: &Broker) -> usize {
     let read = broker.run("klamm consume numbers --from-beginning -e 2> /dev/null");
     let mut numbers: Vec<&str> = read.lines().collect();
@@ -117,7 +100,7 @@ fn disks_are_lost_and_brokers_come_and_go() {
     }
     let printed = cluster.cluster_command(&["init", "--expect", "3"]);
     assert!(printed.contains("begins with 3 brokers"), "{printed}");
-    let mut brokers: Vec<_> = waiting.into_iter().map(|process| Some(ready(process))).collect();
+    let mut brokers: Vec<_> = waiting.into_iter().map(Launched::ready).map(Some).collect();
     let first = brokers[0].as_ref().expect("it runs");
     first.run("klamm topic create numbers -p 6 && seq 1 500 | klamm produce numbers -q --batch-bytes 100");
 
@@ -127,7 +110,7 @@ fn disks_are_lost_and_brokers_come_and_go() {
     let restarted = cluster.launch(1, &[]);
     let printed = cluster.cluster_command(&["replace-disk", "2"]);
     assert!(printed.contains("broker 2 has all copies"), "{printed}");
-    brokers[1] = Some(ready(restarted));
+    brokers[1] = Some(restarted.ready());
     // The replicas on the new disk count towards the quorum, so another broker can be lost.
     brokers[2] = None;
     assert_eq!(count_records(brokers[1].as_ref().expect("it runs")), 500);
@@ -161,7 +144,7 @@ fn request_before_bootstrap_reaches_the_audit_topic() {
         wait_until("it listens", || TcpStream::connect(peer_address).is_ok());
     }
     cluster.cluster_command(&["init", "--expect", "3"]);
-    let brokers: Vec<_> = waiting.into_iter().map(ready).collect();
+    let brokers: Vec<_> = waiting.into_iter().map(Launched::ready).collect();
     let parts = [r#""message":"cluster change requested""#, r#""change":"init""#, r#""ip":"127.0.0.1""#];
     wait_until("the audit topic has the event", || {
         let events = brokers[0].run("klamm consume audit -e 2> /dev/null || true");
@@ -174,7 +157,7 @@ fn an_old_copy_of_a_disk_is_refused() {
     let cluster = Cluster::new(3);
     let flags = ["--bootstrap-expect", "3"];
     let waiting: Vec<_> = (0..3).map(|number| cluster.launch(number, &flags)).collect();
-    let mut brokers: Vec<_> = waiting.into_iter().map(|process| Some(ready(process))).collect();
+    let mut brokers: Vec<_> = waiting.into_iter().map(Launched::ready).map(Some).collect();
     brokers[2] = None;
     let (data, copy) = (cluster.data(2), cluster.folder.file("copy"));
     let copied = Command::new("cp").arg("-r").args([&data, &copy]).status().expect("it starts");
@@ -203,30 +186,29 @@ fn copied_data_directory_is_rejected_but_a_broker_may_move() {
     let cluster = Cluster::new(5);
     let flags = ["--bootstrap-expect", "3"];
     let waiting: Vec<_> = (0..3).map(|number| cluster.launch(number, &flags)).collect();
-    let mut brokers: Vec<_> = waiting.into_iter().map(|process| Some(ready(process))).collect();
+    let mut brokers: Vec<_> = waiting.into_iter().map(Launched::ready).map(Some).collect();
     let first = brokers[0].as_ref().expect("it runs");
     first.run("klamm topic create numbers -p 6 && seq 1 500 | klamm produce numbers -q --batch-bytes 100");
 
     let copied = Command::new("cp").arg("-r").args([cluster.data(2), cluster.data(3)]).status();
     assert!(copied.expect("it starts").success());
     let at = |peer_address: &str, data: PathBuf| {
-        let mut serve = command(KLAMM);
-        serve
-            .args(["serve", "--listen", "127.0.0.1:0", "--seeds", &cluster.peer_addresses[0], "--data"])
-            .arg(data);
-        serve.args(["-c", &format!("peer.listen={peer_address}"), "-c", "node.id=3", "-c", "klamm.log=warn"]);
-        serve
+        serve().args(["--seeds", &cluster.peer_addresses[0]]).data(data).set([
+            &format!("peer.listen={peer_address}"),
+            "node.id=3",
+            "klamm.log=warn",
+        ])
     };
-    let output = at(&cluster.peer_addresses[3], cluster.data(3)).output().expect("it starts");
+    let output =
+        at(&cluster.peer_addresses[3], cluster.data(3)).into_command().unwrap().output().expect("it starts");
     let printed = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && printed.contains("is a copy of that of broker 3"), "{printed}");
 
     brokers[2] = None;
-    let moved =
-        ready(Process::spawn(&mut at(&cluster.peer_addresses[4], cluster.data(2))).expect("it starts"));
+    let moved = at(&cluster.peer_addresses[4], cluster.data(2)).start();
     assert_eq!(count_records(&moved), 500);
     // The moved broker's replicas count towards the quorum, so another broker can be lost.
-    moved.await_broker_ids(3);
+    await_broker_ids(&moved, 3);
     brokers[1] = None;
     assert_eq!(count_records(&moved), 500);
 }
@@ -237,15 +219,16 @@ fn join_command_adds_a_waiting_broker() {
     let cluster = Cluster::new(2);
     let first = cluster.serve(0, &["--bootstrap-expect", "1"]);
     first.run("seq 1 500 | klamm produce numbers -q --batch-bytes 100");
-    let mut serve = command(KLAMM);
     let nowhere = "127.0.0.1:1";
-    serve.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log=warn", "--seeds", nowhere, "--data"]);
-    serve.arg(cluster.data(1)).args(["-c", &format!("peer.listen={}", cluster.peer_addresses[1])]);
-    let waiting = Process::spawn(&mut serve).expect("it starts");
+    let waiting = serve()
+        .args(["--seeds", nowhere])
+        .data(cluster.data(1))
+        .set(["klamm.log=warn", &format!("peer.listen={}", cluster.peer_addresses[1])])
+        .launch();
     wait_until("it listens", || TcpStream::connect(&cluster.peer_addresses[1]).is_ok());
     let printed = cluster.cluster_command(&["join", &cluster.peer_addresses[1]]);
     assert!(printed.contains("broker 2 at") && printed.contains("is in the cluster"), "{printed}");
-    assert_eq!(count_records(&ready(waiting)), 500);
+    assert_eq!(count_records(&waiting.ready()), 500);
 }
 
 /// Returns the slot at which the Raft log starts: the highest marker in its `head` file (`store-file/src/format/head.rs`).
@@ -280,7 +263,7 @@ fn corrupt_records_are_read_from_other_replicas() {
     let cluster = Cluster::new(3);
     let extra_args = ["--bootstrap-expect", "3", "-c", "klamm.journal.file.bytes=1MiB"];
     let waiting: Vec<_> = (0..3).map(|number| cluster.launch(number, &extra_args)).collect();
-    let mut brokers: Vec<_> = waiting.into_iter().map(|process| Some(ready(process))).collect();
+    let mut brokers: Vec<_> = waiting.into_iter().map(Launched::ready).map(Some).collect();
     let first = brokers[0].as_ref().expect("it runs");
     let fill = "head -c 24000000 /dev/zero | tr '\\0' x | fold -w 999 | nl -w 12 -s ' ' -n rz";
     first.run(&format!("klamm topic create numbers -p 1 && {fill} | klamm produce numbers -q"));
@@ -315,7 +298,7 @@ fn corrupt_records_are_read_from_other_replicas() {
 fn min_insync_replicas_may_exceed_the_majority() {
     let cluster = Cluster::new(3);
     let waiting: Vec<_> = (0..3).map(|number| cluster.launch(number, &["--bootstrap-expect", "3"])).collect();
-    let mut brokers: Vec<_> = waiting.into_iter().map(|process| Some(ready(process))).collect();
+    let mut brokers: Vec<_> = waiting.into_iter().map(Launched::ready).map(Some).collect();
     let first = brokers[0].as_ref().expect("it runs");
     first.run(
         "klamm topic create all -c min.insync.replicas=3 && klamm topic create most -c min.insync.replicas=2",
@@ -324,7 +307,7 @@ fn min_insync_replicas_may_exceed_the_majority() {
     brokers[2] = None;
     // Wait until the brokers notice the loss. Before that, a leader would write a batch that it can't acknowledge.
     for broker in brokers.iter().flatten() {
-        broker.await_broker_ids(2);
+        await_broker_ids(broker, 2);
     }
     let first = brokers[0].as_ref().expect("it runs");
     first.run("echo two | klamm produce most -q");
@@ -349,9 +332,9 @@ fn fully_replicated(broker: &Broker) -> Option<(i64, Vec<i64>)> {
 fn leader_is_a_replica_when_possible_and_not_listed_as_one_otherwise() {
     let cluster = Cluster::new(4);
     let waiting: Vec<_> = (0..4).map(|number| cluster.launch(number, &["--bootstrap-expect", "4"])).collect();
-    let brokers: Vec<_> = waiting.into_iter().map(ready).collect();
+    let brokers: Vec<_> = waiting.into_iter().map(Launched::ready).collect();
     let first = &brokers[0];
-    first.await_broker_ids(4);
+    await_broker_ids(first, 4);
     // Rerun the command before each check. A stall may fence a broker, which can't be drained then, and is not drained when it returns.
     let await_leader = |command: &str, is_replica: bool| {
         eventually(|| {
@@ -385,7 +368,7 @@ fn peer_connections_use_tls() {
     let mut flags = vec!["--bootstrap-expect", "3", "-c", "peer.ssl=true"];
     keys.iter().for_each(|key| flags.extend(["-c", key]));
     let waiting: Vec<_> = (0..3).map(|number| cluster.launch(number, &flags)).collect();
-    let brokers: Vec<_> = waiting.into_iter().map(ready).collect();
+    let brokers: Vec<_> = waiting.into_iter().map(Launched::ready).collect();
     brokers[0].run("klamm topic create numbers -p 6 && seq 1 500 | klamm produce numbers -q");
     assert_eq!(count_records(&brokers[1]), 500);
     for peer_address in &cluster.peer_addresses {

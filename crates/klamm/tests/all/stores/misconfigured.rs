@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use klamm_testing::{TempDir, not_run};
 
 use super::{
-    Broker, Servers,
-    accidents::{check_all_records, entries, fill, prefix, refusal, start_s3, stop},
+    Servers,
+    accidents::{check_all_records, entries, fill, prefix, refusal, start_s3},
 };
+use crate::common::stores::{start_over, start_over_with};
 
 type Stores = [String; 3];
 
@@ -42,9 +43,9 @@ fn check_layout(kinds: [&'static str; 3]) {
         let names_setting =
             ["store.meta", "store.log", "store.index", "/data"].iter().any(|key| message.contains(key));
         assert!(names_setting, "{wrong:?}: {message}");
-        check_all_records(&Broker::start(own).unwrap_or_else(|reason| panic!("after {wrong:?}: {reason}")));
+        check_all_records(&start_over(own).unwrap_or_else(|reason| panic!("after {wrong:?}: {reason}")));
     }
-    check_all_records(&Broker::start(foreign).unwrap());
+    check_all_records(&start_over(foreign).unwrap());
 }
 
 #[test]
@@ -72,8 +73,8 @@ fn refused_brokers_write_nothing() {
     let Some(server) = start_s3() else { return };
     let [own, foreign, unused] = ["own", "foreign", "unused"]
         .map(|cluster| ["meta", "log", "index"].map(|role| prefix(&server, &format!("{cluster}-{role}"))));
-    stop(fill(&own));
-    stop(fill(&foreign));
+    fill(&own).stop();
+    fill(&foreign).stop();
     let before = files(&server.bucket_folder());
     for wrong in misconfigurations(&own, &foreign, &unused) {
         let message = refusal(&wrong);
@@ -87,10 +88,10 @@ fn refused_brokers_write_nothing() {
 fn unlabelled_store_with_data_is_not_taken_for_a_new_one() {
     let Some(server) = start_s3() else { return };
     let own = ["meta", "log", "log"].map(|name| prefix(&server, name));
-    stop(fill(&own));
+    fill(&own).stop();
     std::fs::remove_dir_all(server.bucket_folder().join("log/blob/cluster-label")).unwrap();
     assert!(refusal(&[String::new(), own[1].clone(), String::new()]).contains("has the data of a cluster"));
     assert!(refusal(&own).contains("store.replace=log-object"));
-    stop(Broker::start_with(&own, &["-c", "store.replace=log-object"]).unwrap());
-    check_all_records(&Broker::start(&own).unwrap());
+    start_over_with(&own, &["-c", "store.replace=log-object"]).unwrap().stop();
+    check_all_records(&start_over(&own).unwrap());
 }

@@ -4,11 +4,8 @@ use std::fs;
 
 use klamm_testing::{TempDir, command, servers::free_port};
 
-use super::{
-    Broker,
-    accidents::{refusal, run, start_s3, stop},
-};
-use crate::common::stores::consume_numbers_from;
+use super::accidents::{refusal, run, start_s3};
+use crate::common::stores::{consume_numbers_from, start_over, start_over_with};
 
 fn copy(folder: &TempDir, name: &str) {
     assert!(command("cp").current_dir(folder.path()).args(["-r", name, "old"]).status().unwrap().success());
@@ -24,19 +21,19 @@ fn check_old_directory(remote_meta: Option<String>, old: &str, kept: u32) {
     let folder = TempDir::new();
     let meta = remote_meta.unwrap_or_else(|| format!("file:{}", folder.file("meta").display()));
     let stores = [meta.clone(), format!("file:{}", folder.file("log").display()), meta];
-    let broker = Broker::start(&stores).unwrap();
+    let broker = start_over(&stores).unwrap();
     broker.run("echo 1 | klamm produce numbers -q");
     broker.process.freeze().unwrap();
     copy(&folder, old);
     broker.process.signal(klamm_testing::Signal::CONT).unwrap();
     broker.run("echo 2 | klamm produce numbers -q; klamm topic alter numbers -c retention.ms=-1");
-    stop(broker);
+    broker.stop();
     restore(&folder, old);
     run("storage check", &stores).unwrap_err();
     assert!(refusal(&stores).contains("klamm storage"));
     let report = run("storage salvage --yes", &stores).unwrap();
     assert!(old == "meta" || report.contains("numbers-0: any records from offset 1"), "{report}");
-    assert_eq!(consume_numbers_from(&Broker::start(&stores).unwrap(), "numbers"), Vec::from_iter(1..=kept));
+    assert_eq!(consume_numbers_from(&start_over(&stores).unwrap(), "numbers"), Vec::from_iter(1..=kept));
 }
 
 #[test]
@@ -66,10 +63,10 @@ fn old_disk_is_refused_beside_its_tier() {
         free_port()
     );
     fs::create_dir(folder.file("tier")).unwrap();
-    let start = || Broker::start_with(&stores, &Vec::from_iter(flags.split(' '))).unwrap();
-    stop(start());
+    let start = || start_over_with(&stores, &Vec::from_iter(flags.split(' '))).unwrap();
+    start().stop();
     copy(&folder, "disk");
-    stop(start());
+    start().stop();
     restore(&folder, "disk");
     let refused = run(&format!("serve --listen 127.0.0.1:0 --http= {flags}"), &stores).unwrap_err();
     assert!(refused.contains("disks are old copies"), "{refused}");
@@ -81,7 +78,7 @@ fn old_disk_is_refused_beside_its_tier() {
 fn unreadable_marks_stop_the_start() {
     let folder = TempDir::new();
     let stores = ["meta", "log", "meta"].map(|name| format!("file:{}", folder.file(name).display()));
-    stop(Broker::start(&stores).unwrap());
+    start_over(&stores).unwrap().stop();
     // Not even root can read a link to itself.
     let path = folder.file("log/journal-ends");
     fs::remove_file(&path).unwrap();

@@ -4,11 +4,8 @@ use std::{fs, path::Path};
 
 use klamm_testing::{not_run, servers::Server};
 
-use super::{
-    Broker,
-    accidents::{RECORDS, copy, entries, fill, fill_bucket, refusal, run, start_s3, stop},
-};
-use crate::common::stores::consume_numbers_from;
+use super::accidents::{RECORDS, copy, entries, fill, fill_bucket, refusal, run, start_s3};
+use crate::common::stores::{consume_numbers_from, start_over};
 
 /// Returns the offsets that a report does not give up.
 fn kept_offsets(report: &str) -> Vec<u32> {
@@ -30,12 +27,11 @@ fn check_salvage(stores: &[String; 3]) -> usize {
     let report = run("storage salvage --yes", stores).unwrap();
     run("storage check", stores).expect(&report);
     assert_eq!(run("storage salvage", stores).unwrap(), "nothing to salvage\n", "{report}");
-    let broker = Broker::start(stores).unwrap();
+    let broker = start_over(stores).unwrap();
     assert!(run("storage salvage", stores).unwrap_err().contains("is running"));
     broker.run("echo 9999 | klamm produce numbers -q");
     drop(broker);
-    let (kept, read) =
-        (kept_offsets(&report), consume_numbers_from(&Broker::start(stores).unwrap(), "numbers"));
+    let (kept, read) = (kept_offsets(&report), consume_numbers_from(&start_over(stores).unwrap(), "numbers"));
     assert!(
         kept.iter().map(|offset| offset + 1).chain([9999]).eq(read.iter().copied()),
         "{} are read: {report}",
@@ -84,7 +80,7 @@ fn shard_in_a_database_is_rebuilt() {
         Err(reason) => return not_run(&reason),
     };
     let stores = [(); 3].map(|()| server.url());
-    stop(fill(&stores));
+    fill(&stores).stop();
     server.sql("DELETE FROM klamm.journal WHERE shard = 1").unwrap();
     assert!(refusal(&stores).contains("its journal is missing"));
     assert!(check_salvage(&stores) >= 1000);

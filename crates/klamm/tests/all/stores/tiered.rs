@@ -1,10 +1,10 @@
 //! Tests of tiered storage: the brokers' own disks, backed by an object store.
 
-use std::{fs, path::Path, thread::sleep, time::Duration};
+use std::{fs, path::Path};
 
-use klamm_testing::{Process, TempDir, command};
+use klamm_testing::{Broker, TempDir, eventually, free_address};
 
-use super::{Broker, KLAMM, LIMIT};
+use crate::common::serve;
 
 /// Returns the total size in bytes of all files below `folder`.
 fn bytes_in(folder: &Path) -> u64 {
@@ -17,36 +17,38 @@ fn bytes_in(folder: &Path) -> u64 {
     entries.flatten().map(size).sum()
 }
 
-fn serve(folder: &TempDir, peer: &str) -> Broker {
-    let mut serve = command(KLAMM);
-    serve.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log=warn", "--bootstrap-expect", "1"]);
-    serve.args(["--store", &format!("tiered+file:{}", folder.file("far").display())]);
-    serve.args(["-c", &format!("peer.listen={peer}"), "-c", "klamm.journal.file.bytes=1MiB"]);
-    serve.args(["-c", "remote.log.manager.task.interval.ms=200", "--data"]).arg(folder.file("data"));
-    let mut process = Process::spawn(&mut serve).expect("it starts");
-    let address = process.ready(LIMIT).expect("it is ready");
-    Broker { process, address, http: String::new() }
+fn start(folder: &TempDir, peer: &str) -> Broker {
+    serve()
+        .args([
+            "--bootstrap-expect",
+            "1",
+            "--store",
+            &format!("tiered+file:{}", folder.file("far").display()),
+        ])
+        .set(["klamm.log=warn", &format!("peer.listen={peer}"), "klamm.journal.file.bytes=1MiB"])
+        .set(["remote.log.manager.task.interval.ms=200"])
+        .data(folder.file("data"))
+        .start()
 }
 
 #[test]
 fn old_records_leave_the_disks_for_the_object_store() {
     const MIB: u64 = 1 << 20;
     let folder = TempDir::new();
-    let peer = format!("127.0.0.1:{}", klamm_testing::servers::free_port());
+    let peer = free_address();
     fs::create_dir(folder.file("far")).expect("it is new");
-    let broker = serve(&folder, &peer);
+    let broker = start(&folder, &peer);
     broker.run("klamm topic create far -c local.retention.bytes=0 && klamm topic create near");
     let fill = "head -c 24000000 /dev/zero | tr '\\0' x | fold -w 999 | nl -w 12 -s ' ' -n rz";
     broker.run(&format!("{fill} | klamm produce far -q"));
     let (near, far) = (folder.file("data"), folder.file("far"));
-    let mut waited = Duration::ZERO;
-    while bytes_in(&far) < 20 * MIB || bytes_in(&near) > 14 * MIB {
-        assert!(waited < LIMIT, "near: {} bytes, far: {} bytes", bytes_in(&near), bytes_in(&far));
-        sleep(Duration::from_millis(200));
-        waited += Duration::from_millis(200);
-    }
+    eventually(|| {
+        let (near, far) = (bytes_in(&near), bytes_in(&far));
+        let is_moved = far >= 20 * MIB && near <= 14 * MIB;
+        if is_moved { Ok(()) } else { Err(format!("near: {near} bytes, far: {far} bytes")) }
+    });
     drop(broker.process); // kills the broker
-    let broker = serve(&folder, &peer);
+    let broker = start(&folder, &peer);
     let read = "klamm consume far --from-beginning -e 2> /dev/null | cut -c 1-12 | uniq | wc -l";
     assert_eq!(broker.run(read).trim(), "24025");
     let last = "klamm consume far --from-beginning -e 2> /dev/null | tail -n 1 | cut -c 1-12";

@@ -2,10 +2,11 @@
 
 use std::fs;
 
+use klamm_testing::{Broker, Launched};
 use serde_json::{Value, json};
 
-use super::{AT_LEVEL_1, Site, UP_TO_LEVEL_1, stop, wait_for};
-use crate::common::stores::{Broker, consume_numbers};
+use super::{AT_LEVEL_1, Site, UP_TO_LEVEL_1, wait_for_text};
+use crate::common::stores::consume_numbers;
 
 const CREATE_GATED: &str = "klamm topic create gated -c klamm.validate.compressed=false";
 
@@ -63,8 +64,8 @@ fn single_broker_can_be_downgraded_until_the_level_is_raised() {
 
     let broker = site.start(1, "");
     assert_eq!(outcome(&broker, ""), json!(["raised", 4]));
-    wait_for("feature changed feature=klamm.format.level version=4 principal=", || site.log(1));
-    wait_for("klamm data format 5", || format(&site, 1));
+    wait_for_text("feature changed feature=klamm.format.level version=4 principal=", || site.log(1));
+    wait_for_text("klamm data format 5", || format(&site, 1));
     broker.run(CREATE_GATED);
     drop(broker);
 
@@ -84,7 +85,7 @@ fn a_cluster_stays_at_level_2_until_it_is_raised_again() {
     let broker = site.start(1, AT_LEVEL_1);
     assert_eq!(outcome(&broker, "--level 1"), json!(["unchanged", 1]));
     assert_eq!(outcome(&broker, "--level 2"), json!(["raised", 2]));
-    wait_for("klamm data format 3", || format(&site, 1));
+    wait_for_text("klamm data format 3", || format(&site, 1));
     broker.run(CREATE_GATED);
     let output = broker.run(&format!("! {ADD_MEMBER} 2>&1"));
     assert!(output.contains("needs format level 3, and the cluster is at 2"), "{output}");
@@ -100,7 +101,7 @@ fn a_cluster_stays_at_level_2_until_it_is_raised_again() {
     let broker = site.start(1, "");
     assert_eq!(format(&site, 1), "klamm data format 3\n");
     assert_eq!(outcome(&broker, ""), json!(["raised", 4]));
-    wait_for("klamm data format 5", || format(&site, 1));
+    wait_for_text("klamm data format 5", || format(&site, 1));
     broker.run(ADD_MEMBER);
     drop(broker);
     site.check_start_fails_on_newer_data(1, UP_TO_LEVEL_2);
@@ -110,22 +111,22 @@ fn a_cluster_stays_at_level_2_until_it_is_raised_again() {
 fn old_broker_blocks_the_raise_even_while_it_is_down() {
     let site = Site::replicated(3);
     let launched = [site.launch(1, AT_LEVEL_1), site.launch(2, AT_LEVEL_1), site.launch(3, UP_TO_LEVEL_1)];
-    let [one, two, old] = launched.map(|broker| broker.ready());
+    let [one, two, old] = launched.map(Launched::ready);
     one.run("klamm topic create numbers -p 3 && seq 1 30 | klamm produce numbers -q");
     // Retry the command, because it fails with an unrelated error if the controller changes while it runs.
     let attempt = || two.run("klamm cluster upgrade 2>&1 || true");
-    wait_for("broker 3 supports up to level 1", attempt);
+    wait_for_text("broker 3 supports up to level 1", attempt);
     drop(old);
-    wait_for("broker 3 is fenced and supports up to level 1", attempt);
+    wait_for_text("broker 3 is fenced and supports up to level 1", attempt);
     assert_eq!([1, 2, 3].map(|id| format(&site, id)), ["klamm data format 2\n"; 3]);
 
     let three = site.start(3, "");
-    wait_for("can be raised from 1 to 4", || two.run("klamm cluster upgrade --dry-run 2>&1 || true"));
-    wait_for("at format level 4", attempt);
+    wait_for_text("can be raised from 1 to 4", || two.run("klamm cluster upgrade --dry-run 2>&1 || true"));
+    wait_for_text("at format level 4", attempt);
     for id in 1..=3 {
-        wait_for("klamm data format 5", || format(&site, id));
+        wait_for_text("klamm data format 5", || format(&site, id));
     }
-    stop(three);
+    three.stop();
     site.check_start_fails_on_newer_data(3, UP_TO_LEVEL_1);
     let mut numbers = consume_numbers(&site.start(3, ""));
     numbers.dedup();

@@ -11,7 +11,7 @@ use klamm_store::{
 };
 use klamm_testing::{not_run, servers::environment};
 
-use super::{AT_LEVEL_1, Site, UP_TO_LEVEL_1, files, stop, wait_for};
+use super::{AT_LEVEL_1, Site, UP_TO_LEVEL_1, files, wait_for_text};
 use crate::common::stores::{Servers, consume_numbers};
 
 const FIRST_FILE: &str = "journal/00000000000000000000.log";
@@ -62,7 +62,7 @@ fn append(path: &Path, entry: impl FnOnce(&Header) -> Vec<u8>) -> Vec<u8> {
 fn check_data_directory(site: &Site, journal: &str) {
     let broker = site.start(1, "");
     broker.run("seq 1 3 | klamm produce numbers -q");
-    stop(broker);
+    broker.stop();
     let changes: [(&str, FileEdit); 3] = [
         ("format", |path| fs::write(path, "klamm data format 6\n").unwrap()),
         (journal, |path| drop(append(path, |last| with_header_byte(last, 4, 2)))),
@@ -131,7 +131,7 @@ fn follower_stops_on_newer_data_in_an_object_store() {
     site.flags = format!("--store {url}");
     let controller = site.start(1, AT_LEVEL_1);
     drop(site.start(2, UP_TO_LEVEL_1));
-    wait_for("broker 2 is fenced", || controller.run("! klamm cluster upgrade 2>&1"));
+    wait_for_text("broker 2 is fenced", || controller.run("! klamm cluster upgrade 2>&1"));
     let output = controller.run("klamm cluster upgrade --unregister 2");
     assert!(output.contains("raised from 1 to 4"), "{output}");
     site.check_start_fails_on_newer_data(2, UP_TO_LEVEL_1);

@@ -5,7 +5,9 @@ use std::{
     net::TcpStream,
 };
 
-use super::{Site, files, stop, wait_for};
+use klamm_testing::Launched;
+
+use super::{Site, files, wait_for_text};
 use crate::common::stores::LIMIT;
 
 const OK: &str = "200 ok\n";
@@ -32,15 +34,15 @@ fn a_broker_is_live_while_it_starts_and_ready_when_it_has_caught_up() {
     let site = Site::replicated(3);
     // The first broker can't finish starting without its peers.
     let first = site.launch(1, "");
-    wait_for(OK, || get(&first.http, "/livez"));
+    wait_for_text(OK, || get(&first.http, "/livez"));
     for path in ["/startupz", "/readyz", "/metrics", "/api/v1/topics"] {
         assert_eq!(get(&first.http, path), STARTING, "{path}");
     }
 
-    let brokers = [first, site.launch(2, ""), site.launch(3, "")].map(|broker| broker.ready());
+    let brokers = [first, site.launch(2, ""), site.launch(3, "")].map(Launched::ready);
     for broker in &brokers {
         assert_eq!([get(&broker.http, "/livez"), get(&broker.http, "/startupz")], [OK; 2]);
-        wait_for(OK, || get(&broker.http, "/readyz"));
+        wait_for_text(OK, || get(&broker.http, "/readyz"));
     }
     let [one, two, three] = brokers;
     let description = get(&one.http, "/api/v1/openapi.json");
@@ -48,16 +50,16 @@ fn a_broker_is_live_while_it_starts_and_ready_when_it_has_caught_up() {
     one.run("klamm topic create filler");
 
     // The other two brokers stay ready while broker 3 is down.
-    stop(three);
+    three.stop();
     one.run("head -c 3000000 /dev/urandom | base64 -w 1000 | klamm produce filler -q");
     one.run(&format!("echo {LAST_RECORD} | klamm produce filler -q"));
     for broker in [&one, &two] {
-        wait_for(OK, || get(&broker.http, "/readyz"));
+        wait_for_text(OK, || get(&broker.http, "/readyz"));
     }
 
     let three = site.start(3, "");
-    wait_for(OK, || get(&three.http, "/readyz"));
-    stop(three);
+    wait_for_text(OK, || get(&three.http, "/readyz"));
+    three.stop();
     let has_record = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(LAST_RECORD);
     assert!(files(site.data(3)).iter().any(|(_, bytes)| has_record(bytes)), "it was ready too soon");
 }

@@ -8,11 +8,11 @@ mod registry;
 mod rest;
 
 use std::collections::BTreeSet;
-use std::thread;
-use std::time::{Duration, Instant};
 
+use klamm_testing::eventually;
+
+use super::Fixture;
 use super::secured::{AUDIT_TOPIC, audit_events};
-use super::{Fixture, LIMIT};
 
 /// The user who makes all changes. `admin` only prepares them.
 const USER: &str = "carol";
@@ -84,16 +84,14 @@ impl<'a> Trail<'a> {
     fn expect(&mut self, operation: &str, response: &str) {
         let class = self.table.iter().find(|row| row.1.contains(&operation)).map(|row| row.0);
         let Some(Class::Change(message)) = class else { panic!("{operation} is classified as {class:?}") };
-        let deadline = Instant::now() + LIMIT;
-        loop {
+        self.log_bytes = eventually(|| {
             let log = self.broker.server.whole_log();
             if has_line(&log[self.log_bytes..], message, self.address) {
-                self.log_bytes = log.len();
-                break;
+                Ok(log.len())
+            } else {
+                Err(format!("{operation} has no line \"{message}\"; response: {response}"))
             }
-            assert!(Instant::now() < deadline, "{operation} has no line \"{message}\"; response: {response}");
-            thread::sleep(Duration::from_millis(20));
-        }
+        });
         self.performed.insert(operation.to_owned());
         self.messages.push(message.split_once(" step=").map_or(message, |(message, _)| message));
     }
@@ -123,8 +121,7 @@ impl<'a> Trail<'a> {
                 assert!(self.performed.contains(*operation), "the test does not perform {operation}");
             }
         }
-        let deadline = Instant::now() + LIMIT;
-        loop {
+        eventually(|| {
             let mut missing = self.messages.clone();
             for event in audit_events(self.broker) {
                 if event["actor"]["user"]["name"] == USER
@@ -134,11 +131,7 @@ impl<'a> Trail<'a> {
                     missing.remove(index);
                 }
             }
-            if missing.is_empty() {
-                return;
-            }
-            assert!(Instant::now() < deadline, "the audit topic lacks {missing:?}");
-            thread::sleep(Duration::from_millis(100));
-        }
+            if missing.is_empty() { Ok(()) } else { Err(format!("the audit topic lacks {missing:?}")) }
+        });
     }
 }

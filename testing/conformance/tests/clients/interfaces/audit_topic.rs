@@ -7,10 +7,11 @@ use klamm_conformance::{batch, records};
 use klamm_protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use klamm_protocol::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
 use klamm_protocol::{DeleteRecordsRequest, DeleteTopicsRequest, ErrorCode, WriteTxnMarkersRequest};
+use klamm_testing::wait_until;
 use serde_json::{Value, json};
 
 use super::secured::{AUDIT_TOPIC, audit_events, cluster, connect, restart, to_create};
-use super::{Fixture, basic, eventually};
+use super::{Fixture, basic};
 
 const AUTHENTICATION: u32 = 3002;
 const API_ACTIVITY: u32 = 6003;
@@ -23,7 +24,7 @@ fn await_event(broker: &Fixture, message: &str, pointer: &str, value: &str) -> V
         event["message"] == message && event.pointer(pointer).and_then(Value::as_str) == Some(value)
     };
     let found: RefCell<Option<Value>> = RefCell::new(None);
-    eventually(&format!("an event \"{message}\" has {value} at {pointer}"), || {
+    wait_until(&format!("an event \"{message}\" has {value} at {pointer}"), || {
         found.replace(audit_events(broker).into_iter().find(is_wanted));
         found.borrow().is_some()
     });
@@ -210,7 +211,7 @@ fn retention_removes_old_events_and_its_change_is_audited() {
     let end = connect(&broker, &broker.token("admin")).end("audit", 0);
 
     retain("1");
-    eventually("the old events are deleted", || {
+    wait_until("the old events are deleted", || {
         connect(&broker, &broker.token("admin")).offset("audit", 0, EARLIEST, -1).offset >= end
     });
     retain("3600000");

@@ -1,7 +1,9 @@
 //! Which credentials log in, and for how long.
 
+use klamm_testing::wait_until;
+
 use super::wire::{OK, UNAUTHENTICATED, exchange, field};
-use super::{Fixture, basic, eventually};
+use super::{Fixture, basic};
 
 #[test]
 #[ignore = "needs clients: ./test main"]
@@ -47,7 +49,7 @@ fn streams_end_with_their_token() {
             continue;
         }
         assert_eq!([publishing.status(), idle.status()], [UNAUTHENTICATED; 2]);
-        eventually("the stalled member leaves its group", || !has_members());
+        wait_until("the stalled member leaves its group", || !has_members());
         assert_eq!(stalled.status(), UNAUTHENTICATED);
         assert_eq!(grpc.call(&token, "ListTopics", &[]).status(), UNAUTHENTICATED);
         assert_eq!(grpc.call(&broker.token("admin"), "ListTopics", &[]).status(), OK);
@@ -72,11 +74,11 @@ fn streams_obey_the_limit_on_logins() {
     let broker = Fixture::secured(&["connections.max.reauth.ms=2000"]);
     let (grpc, login) = (broker.grpc(), basic("admin:secret"));
     // Any request may outlast so short a login.
-    eventually("the topic exists", || {
+    wait_until("the topic exists", || {
         broker.http(&login, r#"POST /api/v1/topics {"name":"orders"}"#).0 == 409
     });
     assert_eq!(grpc.call(&login, "Consume", &field(1, "orders")).status(), UNAUTHENTICATED);
-    eventually("the password logs in again", || grpc.call(&login, "ListTopics", &[]).status() == OK);
+    wait_until("the password logs in again", || grpc.call(&login, "ListTopics", &[]).status() == OK);
 }
 
 #[test]

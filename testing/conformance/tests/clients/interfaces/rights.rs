@@ -10,11 +10,12 @@ use std::collections::BTreeSet;
 
 use klamm_conformance::{Raw, Server, run_klamm};
 use klamm_protocol::{ErrorCode, GetTelemetrySubscriptionsRequest, PushTelemetryRequest};
+use klamm_testing::wait_until;
 use serde_json::{Value, json};
 
 use self::holders::{for_each_holder, rules, token_with_groups};
+use super::Fixture;
 use super::wire::{OK, PERMISSION_DENIED, UNAUTHENTICATED, field};
-use super::{Fixture, eventually};
 
 const RULES: &str =
     r#"[{"principal":"User:x","permission":"allow","operation":"read","resource":"topic:x"}]"#;
@@ -249,7 +250,7 @@ fn a_user_acknowledges_with_the_rights_of_a_group() {
     assert_eq!(acknowledge("bob", &["finance", "staff"]), PERMISSION_DENIED, "another member of the group");
     assert_eq!(acknowledge("alice", &["staff"]), PERMISSION_DENIED, "the user without the group");
     assert_eq!(acknowledge("alice", &["staff", "finance"]), OK, "a new token with the same groups");
-    eventually("the offset is committed", || {
+    wait_until("the offset is committed", || {
         broker.admin("GET /api/v1/groups/billing/offsets").contains(r#""committed":1"#)
     });
 }

@@ -7,12 +7,13 @@ use klamm_protocol::{
     CreateDelegationTokenRequest, EndTxnRequest, ErrorCode, JoinGroupRequest, OffsetCommitRequest,
     SyncGroupRequest,
 };
+use klamm_testing::wait_until;
 use serde_json::{Value, json};
 
+use super::Fixture;
 use super::secured::{
     begin_transaction, cluster, connect, restart, restartable, to_create, to_result, token_with_groups,
 };
-use super::{Fixture, eventually};
 
 const GROUPS_CLAIM: &str = "sasl.oauthbearer.groups.claim.name=groups";
 const TOPIC_DENIED: ErrorCode = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
@@ -266,10 +267,10 @@ fn assert_teams_create_topics(broker: &Fixture, name: &str) {
     for (token, own, other) in [(broker.token("alice"), "red", "blue"), (bob(broker), "blue", "red")] {
         let attempt = |team: &str| create(&mut connect(broker, &token), &format!("{team}.{name}"));
         // An attempt that timed out during an election may have created the topic.
-        eventually(&format!("{own}.{name} is created"), || {
+        wait_until(&format!("{own}.{name} is created"), || {
             matches!(attempt(own), ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS)
         });
-        eventually(&format!("{other}.{name} is denied"), || attempt(other) == TOPIC_DENIED);
+        wait_until(&format!("{other}.{name} is denied"), || attempt(other) == TOPIC_DENIED);
     }
 }
 

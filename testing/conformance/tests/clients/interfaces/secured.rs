@@ -12,17 +12,13 @@ use klamm_protocol::{
     ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use klamm_records::{BatchBuilder, Codec, Compression};
-use klamm_testing::servers::free_port;
+use klamm_testing::{free_address, wait_until};
 use serde_json::{Value, json};
 
-use super::{Fixture, basic, eventually};
+use super::{Fixture, basic};
 
 /// The setting that turns on the topic which [`audit_events`] reads.
 pub(super) const AUDIT_TOPIC: &str = "audit.topic=audit";
-
-fn free_address() -> String {
-    format!("127.0.0.1:{}", free_port())
-}
 
 /// [`Fixture::secured`] on a port that stays free during a [`restart`].
 pub(super) fn restartable(settings: &[&str]) -> Fixture {
@@ -54,7 +50,7 @@ pub(super) fn restart(broker: &mut Fixture) {
 
 fn await_logins(broker: &Fixture) {
     for login in [broker.token("admin"), basic("admin:secret")] {
-        eventually("admin can log in", || broker.http(&login, "GET /api/v1/cluster").0 == 200);
+        wait_until("admin can log in", || broker.http(&login, "GET /api/v1/cluster").0 == 200);
     }
 }
 

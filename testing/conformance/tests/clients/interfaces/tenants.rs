@@ -4,9 +4,10 @@ use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use klamm_conformance::{Server, run_klamm};
+use klamm_testing::wait_until;
 use serde_json::json;
 
-use super::{Fixture, eventually};
+use super::Fixture;
 
 const VALIDATED: &str = "-c klamm.value.schema.validation=payload";
 
@@ -82,13 +83,13 @@ fn dead_letters_follow_the_current_rights_of_their_owner() {
     let letters = || broker.admin("GET /api/v1/topics/dlq.jobs/partitions/0/records");
     let count = || letters().matches("__dlq.errors.offset").count();
     reject(&broker, "unreadable");
-    eventually("the first letter is written", || count() == 1);
+    wait_until("the first letter is written", || count() == 1);
     allow(&broker, "read topic:jobs");
     reject(&broker, "granted");
-    eventually("the second letter is written", || count() == 2);
+    wait_until("the second letter is written", || count() == 2);
     broker.acls("alice", "deny", "read:topic");
     reject(&broker, "revoked");
-    eventually("the third letter is written", || count() == 3);
+    wait_until("the third letter is written", || count() == 3);
     assert_eq!(
         ["unreadable", "granted", "revoked"].map(|value| letters().contains(value)),
         [false, true, false]
@@ -96,11 +97,11 @@ fn dead_letters_follow_the_current_rights_of_their_owner() {
 
     broker.acls("alice", "deny", "write:topic");
     reject(&broker, "unwritable");
-    eventually("the letter waits", || broker.server.whole_log().contains("may not be written by the user"));
+    wait_until("the letter waits", || broker.server.whole_log().contains("may not be written by the user"));
     assert_eq!(count(), 3);
     broker.admin(&configure);
     reject(&broker, "taken over");
-    eventually("both letters are written", || count() == 5);
+    wait_until("both letters are written", || count() == 5);
 }
 
 #[test]
@@ -119,7 +120,7 @@ fn dead_letters_obey_the_schema_of_their_topic() {
     // The consumer rejects a record that it can't decode.
     broker.cli("consume jobs --share-group workers -c 1 --decode");
     let letters = || broker.admin("GET /api/v1/topics/dlq.jobs/partitions/0/records");
-    eventually("the dead letter is written", || letters().contains("__dlq.errors.offset"));
+    wait_until("the dead letter is written", || letters().contains("__dlq.errors.offset"));
     assert!(!letters().contains("no schema"), "{}", letters());
 }
 
@@ -227,7 +228,7 @@ fn a_mirrors_password_is_private_and_gone_after_its_stop() {
     assert!(has_text(&target.data(), PASSWORD));
     assert_eq!(fs::metadata(target.data()).unwrap().permissions().mode() & 0o077, 0);
     run_klamm(&["mirror", "stop", "-b", target.addr()], &[]).expect_success("stopping the mirror");
-    eventually("the password is gone", || !has_text(&target.data(), PASSWORD));
+    wait_until("the password is gone", || !has_text(&target.data(), PASSWORD));
 }
 
 #[test]

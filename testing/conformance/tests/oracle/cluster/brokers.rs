@@ -3,7 +3,7 @@
 use std::thread;
 
 use klamm_conformance::{Server, TempDir};
-use klamm_testing::servers::free_port;
+use klamm_testing::free_address;
 
 use crate::access::{script, secured_properties};
 
@@ -49,7 +49,7 @@ impl Brokers {
     }
 
     pub(crate) fn klamm() -> Self {
-        let address = || format!("127.0.0.1:{}", free_port());
+        let address = || free_address();
         let peers = [(); 3].map(|()| address()).join(",");
         let start = |id: i64| {
             let (node, user) = (format!("node.id={id}"), format!("sasl.first.user={ADMIN}:{ADMIN}"));

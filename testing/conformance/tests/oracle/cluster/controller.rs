@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::survey::{Role, Survey, count, metadata_request, quorum_request, wait_for};
+use super::survey::{Role, Survey, await_state, count, metadata_request, quorum_request};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -208,7 +208,7 @@ pub(crate) fn reassign(topic: &str, replicas: Option<&[i64]>) -> Value {
 
 /// Waits until no partition is being reassigned.
 pub(crate) fn await_reassignments(survey: &mut Survey) {
-    wait_for("the end of all reassignments", || {
+    await_state("the end of all reassignments", || {
         let answer = survey.at(Role::Controller).prepare("ListPartitionReassignments", 0, json!({}));
         if answer["errorCode"] == "NONE" && count(&answer["topics"]) == 0 { Ok(()) } else { Err(answer) }
     });

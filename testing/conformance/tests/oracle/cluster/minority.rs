@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::brokers::ADMIN;
-use super::survey::{Role, Survey, metadata_request, quorum_request, wait_for};
+use super::survey::{Role, Survey, await_state, metadata_request, quorum_request};
 use super::{controller, groups, partitions, transactions};
 use crate::schema::Api;
 
@@ -70,7 +70,7 @@ fn lose_majority(survey: &mut Survey) {
     survey.assign_roles_around("two down", |_| leader);
     // Kafka's broker goes on as before, so there is nothing to wait for.
     if survey.is_klamm() {
-        wait_for("the broker to notice that it has no majority", || {
+        await_state("the broker to notice that it has no majority", || {
             let answer = survey.at(Role::Leader).exchange("ListTransactions", 0, &json!({}));
             if answer["errorCode"] == "COORDINATOR_NOT_AVAILABLE" { Ok(()) } else { Err(answer) }
         });

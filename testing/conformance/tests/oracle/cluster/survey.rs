@@ -3,9 +3,9 @@
 //! A row's name is `API vN: PHASE, at ROLE: WHAT`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
-use std::{fmt, thread};
+use std::fmt;
 
+use klamm_testing::eventually;
 use serde_json::{Value, json};
 
 use super::brokers::{ADMIN, Brokers};
@@ -14,8 +14,6 @@ use crate::rows::transactions::number;
 use crate::run::{Answers, Run};
 use crate::schema::Api;
 
-/// The limit of each wait for a condition. It covers an election and a session timeout on a busy machine.
-const WAIT_LIMIT: Duration = Duration::from_secs(90);
 /// The number of names among which one with a given coordinator is looked for.
 const CANDIDATE_NAMES: usize = 64;
 
@@ -65,15 +63,8 @@ pub(crate) struct Survey {
 }
 
 /// Calls `check` until it succeeds. Its last error explains a timeout.
-pub(crate) fn wait_for<T>(what: &str, mut check: impl FnMut() -> Result<T, Value>) -> T {
-    let deadline = Instant::now() + WAIT_LIMIT;
-    loop {
-        match check() {
-            Ok(found) => return found,
-            Err(seen) => assert!(Instant::now() < deadline, "timed out waiting for {what}: {seen}"),
-        }
-        thread::sleep(Duration::from_millis(50));
-    }
+pub(crate) fn await_state<T>(what: &str, mut check: impl FnMut() -> Result<T, Value>) -> T {
+    eventually(|| check().map_err(|seen| format!("{what}: {seen}")))
 }
 
 /// Returns the length of a JSON array, or 0 for another value.
@@ -99,7 +90,7 @@ impl Survey {
             count(&told["brokers"]) == 3
         });
         for key_type in [0, 1] {
-            wait_for("a coordinator on each broker", || {
+            await_state("a coordinator on each broker", || {
                 let found = survey.candidates(key_type, "probe");
                 let coordinators: BTreeSet<_> = found.values().copied().collect();
                 if coordinators == [1, 2, 3].into() { Ok(()) } else { Err(json!(found)) }
@@ -236,7 +227,7 @@ impl Survey {
         is_ready: impl Fn(&Value) -> bool,
     ) {
         for run in self.runs.values_mut() {
-            wait_for(what, || {
+            await_state(what, || {
                 let answer = run.prepare(api, Api::of(api).versions.1, request.clone());
                 if is_ready(&answer) { Ok(()) } else { Err(answer) }
             });
@@ -251,7 +242,7 @@ impl Survey {
             let rate = f64::from(1_000_000 + self.barriers);
             let entity = json!([{"entityType": "user", "entityName": "barrier"}]);
             let entry = json!({"entity": entity, "ops": [{"key": "producer_byte_rate", "value": rate}]});
-            wait_for("a change of the metadata", || {
+            await_state("a change of the metadata", || {
                 let answer = self.any().prepare("AlterClientQuotas", 1, json!({"entries": [entry]}));
                 if answer["entries"][0]["errorCode"] == "NONE" { Ok(()) } else { Err(answer) }
             });
@@ -263,7 +254,7 @@ impl Survey {
     }
 
     fn controller(&mut self) -> i64 {
-        wait_for("a controller", || {
+        await_state("a controller", || {
             let answer = self.any().prepare("DescribeQuorum", 2, quorum_request());
             let id = answer["topics"][0]["partitions"][0]["leaderId"].as_i64();
             id.filter(|id| self.runs.contains_key(id)).ok_or(answer)
@@ -322,7 +313,7 @@ impl Survey {
                 && partition["errorCode"] == "NONE"
         });
         for key_type in [0, 1] {
-            wait_for("the failover of all coordinators", || {
+            await_state("the failover of all coordinators", || {
                 let found = self.candidates(key_type, "probe");
                 if found.values().all(|id| self.runs.contains_key(id)) { Ok(()) } else { Err(json!(found)) }
             });
@@ -393,7 +384,7 @@ impl Survey {
     /// Returns a group id or a transactional id that the broker with this role coordinates.
     pub(crate) fn coordinated_by(&mut self, role: Role, key_type: i8, name: &str) -> String {
         let (name, id) = (self.name(name), self.id(role));
-        let key = wait_for("a name for a coordinator", || {
+        let key = await_state("a name for a coordinator", || {
             let found = self.candidates(key_type, &name);
             found
                 .iter()

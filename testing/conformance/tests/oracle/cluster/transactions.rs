@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::survey::{Role, Survey, wait_for};
+use super::survey::{Role, Survey, await_state};
 use super::{groups, partitions};
 use crate::rows::transactions::{Producer, number, settle};
 
@@ -85,7 +85,7 @@ fn abort_by_marker(survey: &mut Survey) {
         "coordinatorEpoch": 0, "topics": [{"name": topic, "partitionIndexes": [0]}]});
     survey.ask_all_in(1, what, "WriteTxnMarkers", json!({"markers": [marker]}));
     survey.describe(what, "DescribeProducers", partitions::describe_producers(&topic));
-    wait_for("the end of the transaction", || {
+    await_state("the end of the transaction", || {
         let answer = survey.at(Role::Leader).prepare("EndTxn", 5, producer.end(false));
         if answer["errorCode"] == "NONE" { Ok(()) } else { Err(answer) }
     });

@@ -1,5 +1,6 @@
 //! Consumer groups: found, joined, synced, kept alive, left, described, listed, deleted.
 
+use klamm_testing::wait_until;
 use serde_json::{Value, json};
 
 use crate::run::Run;
@@ -189,7 +190,7 @@ fn together(run: &mut Run) {
     let (mut one, mut other) = (run.line(), run.line());
     run.ask("one of two to come", "SyncGroup", 5, sync(&group, &first, 1, json!({})));
     run.start(&mut other, "the second waits", "JoinGroup", 9, join(&group, &second, two.clone()));
-    wait_for(run, &group, "PreparingRebalance");
+    wait_for_state(run, &group, "PreparingRebalance");
     run.ask("a rebalance is told", "Heartbeat", 4, beat(&group, &first, 1));
     run.ask("a sync while joining", "SyncGroup", 5, sync(&group, &first, 1, json!({})));
     run.ask("while joining", "DescribeGroups", 5, json!({"groups": [group]}));
@@ -228,7 +229,7 @@ fn superseded(run: &mut Run) {
     let second = text(&run.prepare("JoinGroup", 9, join(&group, "", plain.clone()))["memberId"]);
     let (mut old, mut new) = (run.line(), run.line());
     run.start(&mut old, "a join that waits", "JoinGroup", 9, join(&group, &second, plain.clone()));
-    wait_for(run, &group, "PreparingRebalance");
+    wait_for_state(run, &group, "PreparingRebalance");
     run.start(&mut new, "the join after it", "JoinGroup", 9, join(&group, &second, plain.clone()));
     run.finish_or_silence(&mut old);
     run.ask("the first joins", "JoinGroup", 9, join(&group, &first, plain));
@@ -237,7 +238,7 @@ fn superseded(run: &mut Run) {
     let asked = sync(&group, &second, 2, json!({"assignments": []}));
     run.start(&mut old, "a sync that waits", "SyncGroup", 5, asked.clone());
     // Nothing tells from outside that it arrived. The time counts from a response, so a broker that stands still does not use it up.
-    wait_for(run, &group, "CompletingRebalance");
+    wait_for_state(run, &group, "CompletingRebalance");
     std::thread::sleep(std::time::Duration::from_millis(300));
     run.start(&mut new, "the sync after it", "SyncGroup", 5, asked);
     run.finish_or_silence(&mut old);
@@ -274,7 +275,7 @@ fn choosing(run: &mut Run) {
             9,
             join(&group, &second, of(lists[1])),
         );
-        wait_for(run, &group, "PreparingRebalance");
+        wait_for_state(run, &group, "PreparingRebalance");
         run.start(
             &mut three,
             &format!("{row}: the third"),
@@ -295,25 +296,17 @@ fn choosing(run: &mut Run) {
 
 fn wait_for_members(run: &mut Run, group: &str, count: usize) {
     let asked = json!({"groups": [group]});
-    for _ in 0..3000 {
+    wait_until(&format!("{group} has {count} members"), || {
         let described = run.prepare("DescribeGroups", 5, asked.clone());
-        if described["groups"][0]["members"].as_array().is_some_and(|members| members.len() == count) {
-            return;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
-    panic!("{group} has not {count} members");
+        described["groups"][0]["members"].as_array().is_some_and(|members| members.len() == count)
+    });
 }
 
-fn wait_for(run: &mut Run, group: &str, state: &str) {
+fn wait_for_state(run: &mut Run, group: &str, state: &str) {
     let asked = json!({"groups": [group]});
-    for _ in 0..3000 {
-        if run.prepare("DescribeGroups", 5, asked.clone())["groups"][0]["groupState"] == state {
-            return;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
-    panic!("{group} is not {state}");
+    wait_until(&format!("{group} is {state}"), || {
+        run.prepare("DescribeGroups", 5, asked.clone())["groups"][0]["groupState"] == state
+    });
 }
 
 fn statics(run: &mut Run) {

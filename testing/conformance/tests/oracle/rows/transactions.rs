@@ -1,9 +1,9 @@
 //! Transactions: of clients that add partitions and keep their epoch, and of newer ones (KIP-890).
 
-use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use klamm_records::{BatchBuilder, Codec, Compression};
+use klamm_testing::wait_until;
 use serde_json::{Value, json};
 
 use super::UNKNOWN_ID;
@@ -44,15 +44,13 @@ pub(crate) fn number(value: &Value) -> i64 {
 
 /// Waits until all know of the end of the last transaction.
 pub(crate) fn settle(run: &mut Run, producer: &Producer) {
-    let deadline = Instant::now() + Duration::from_secs(30);
     let request = json!({"transactionalIds": [producer.name]});
-    while run.prepare("DescribeTransactions", 0, request.clone())["transactionStates"][0]["transactionState"]
-        .as_str()
-        .is_none_or(|state| state.starts_with("Prepare"))
-    {
-        assert!(Instant::now() < deadline, "{} does not end", producer.name);
-        thread::sleep(Duration::from_millis(20));
-    }
+    wait_until(&format!("the transaction of {} ends", producer.name), || {
+        let described = run.prepare("DescribeTransactions", 0, request.clone());
+        described["transactionStates"][0]["transactionState"]
+            .as_str()
+            .is_some_and(|state| !state.starts_with("Prepare"))
+    });
 }
 
 impl Producer {

@@ -1,13 +1,11 @@
 //! A rejected record gets its dead letter even if the log has removed it, and dead letters follow the configuration of their topic.
 
-use std::thread;
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
 use klamm_conformance::{Raw, Server, batch, records};
 use klamm_protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use klamm_protocol::{DeleteRecordsRequest, ErrorCode};
 use klamm_records::{BatchBuilder, Codec, Compression, TimestampType, batches};
+use klamm_testing::wait_until;
 
 use super::{Worker, klamm};
 
@@ -26,14 +24,6 @@ fn start(copies_records: bool, source: Configs<'_>, destination: Configs<'_>) ->
     let copy = format!("errors.deadletterqueue.copy.record.enable={copies_records}");
     klamm(&server, &format!("group config set workers share.auto.offset.reset=earliest {topic} {copy}"));
     (server, raw)
-}
-
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out until {what}");
-        thread::sleep(Duration::from_millis(10));
-    }
 }
 
 /// Acquires the first `count` records, calls `meanwhile`, and rejects them. Returns the values of their dead letters.

@@ -3,6 +3,7 @@
 use klamm_protocol::offset_delete::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use klamm_protocol::offset_fetch::OffsetFetchRequestTopic;
 use klamm_protocol::{DeleteGroupsRequest, DeleteTopicsRequest, OffsetDeleteRequest, OffsetFetchRequest};
+use klamm_testing::wait_until;
 
 use super::*;
 
@@ -32,11 +33,9 @@ pub(super) fn pending(raw: &mut Raw, committed_offset: i64) -> Transaction {
 pub(super) fn commit_fully(raw: &mut Raw, me: &Transaction) {
     assert_eq!(me.end(raw, 4, true), ErrorCode::NONE);
     let request = DescribeTransactionsRequest { transactional_ids: vec![me.id.as_str().into()] };
-    let deadline = Instant::now() + LIMIT;
-    while raw.ask(0, &request).transaction_states[0].transaction_state != "CompleteCommit" {
-        assert!(Instant::now() < deadline, "the transaction does not complete");
-        thread::sleep(Duration::from_millis(20));
-    }
+    wait_until("the transaction completes", || {
+        raw.ask(0, &request).transaction_states[0].transaction_state == "CompleteCommit"
+    });
 }
 
 pub(super) fn stable_offset(raw: &mut Raw) -> (ErrorCode, i64) {

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_testing::wait_until;
 use serde_json::json;
 
 use super::{assert_committed, exclusive, is_listed, settle};
-use crate::script::{PARTITIONS, Script, State, Told, shared, until};
+use crate::script::{PARTITIONS, Script, State, Told, shared};
 
 with_each_client! { script, [], confluent Confluent franz_go FranzGo java Java }
 
@@ -40,7 +41,7 @@ impl Progress {
     /// Writes until the group is stable with these members and this type. Then they read to the end and commit.
     fn step(&mut self, run: &mut Script, members: &[&'static str], group_type: &str) -> Told {
         let each = PARTITIONS as usize / members.len();
-        until(&format!("{members:?} are a stable {group_type} group"), || {
+        wait_until(&format!("{members:?} are a stable {group_type} group"), || {
             run.append(1);
             let states = exclusive(|| members.iter().map(|member| run.state(member)).collect());
             shared(&states, each) && is_listed(run, group_type, "Stable")

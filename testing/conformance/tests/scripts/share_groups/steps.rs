@@ -10,10 +10,11 @@ use klamm_protocol::alter_share_group_offsets::{
 use klamm_protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use klamm_protocol::{AlterShareGroupOffsetsRequest, DeleteRecordsRequest};
 use klamm_records::{BatchBuilder, Codec, Compression};
+use klamm_testing::wait_until;
 use serde_json::{Value, json};
 
 use super::{GROUP_CONFIGS, acknowledging, configure, lags, poll};
-use crate::script::{Script, until};
+use crate::script::Script;
 
 const INVALID_RECORD_STATE: i64 = 121;
 
@@ -49,10 +50,10 @@ impl Case {
                 "set" => self.set(&mut raw, rest),
                 "append" => self.append(&mut raw, rest),
                 "transact" => self.transact(run, &mut raw, rest),
-                "compacted" => until(step, || self.stored_offsets(&mut raw) == offsets(rest)),
+                "compacted" => wait_until(step, || self.stored_offsets(&mut raw) == offsets(rest)),
                 "trim" => self.trim(&mut raw, number(rest)),
                 "start" => self.start_at(&mut raw, number(rest)),
-                "lag" => until(step, || lags(&mut raw, &self.group) == [number(rest)]),
+                "lag" => wait_until(step, || lags(&mut raw, &self.group) == [number(rest)]),
                 "dead" => self.expect_dead_letters(run, &mut raw, rest),
                 member => self.act(run, member, rest),
             }
@@ -89,7 +90,7 @@ impl Case {
         let (end, end_offset) = first_word(arguments);
         let how = json!({"member": self.group, "transactional_id": self.group, "end": end});
         run.client.transact(&self.topic, &Record::text(1, "transacted"), how).expect("a transaction");
-        until("the marker is written", || raw.end(&self.topic, 0) == number(end_offset));
+        wait_until("the marker is written", || raw.end(&self.topic, 0) == number(end_offset));
     }
 
     /// Fetches from every offset, because a response ends with its segment.
@@ -182,7 +183,7 @@ impl Case {
             "renews" => {
                 let (held, duration_ms) = first_word(rest);
                 let end = Instant::now() + Duration::from_millis(number(duration_ms) as u64);
-                until(action, || {
+                wait_until(action, || {
                     run.client.tell(acknowledging(member, acknowledgements(&format!("{held} renew"))));
                     Instant::now() >= end
                 });
@@ -212,7 +213,7 @@ fn work_through(run: &mut Script, member: &str, list: &str) {
 /// Offset and delivery count of the records of the first poll that has any, sorted.
 fn next_records(run: &mut Script, member: &str) -> Vec<(i64, i64)> {
     let mut got: Vec<(i64, i64)> = vec![];
-    until(&format!("{member} gets records"), || {
+    wait_until(&format!("{member} gets records"), || {
         got = poll(run, member).iter().map(|delivery| (delivery.offset, delivery.count)).collect();
         !got.is_empty()
     });

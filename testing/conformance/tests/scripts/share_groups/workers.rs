@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use klamm_testing::wait_until;
 use serde_json::json;
 
 use super::{GROUP_CONFIGS, acknowledging, configure, lags, poll};
-use crate::script::{PARTITIONS, Script, Told, until};
+use crate::script::{PARTITIONS, Script, Told};
 
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 
@@ -18,7 +19,7 @@ pub(super) fn accept_each_once(run: &mut Script) -> Told {
         run.client.tell(join);
     }
     let (mut accepted, mut working, mut end) = (vec![], BTreeSet::new(), 0);
-    until("every member has got records", || {
+    wait_until("every member has got records", || {
         for member in MEMBERS {
             end = run.append(10);
             if work(run, member, &mut accepted) {
@@ -31,14 +32,14 @@ pub(super) fn accept_each_once(run: &mut Script) -> Told {
     run.to("a", "share_leave", json!({}))?;
     run.append(10);
     let written = run.written_from(0);
-    until("the others accept the rest", || {
+    wait_until("the others accept the rest", || {
         work(run, "b", &mut accepted);
         work(run, "c", &mut accepted);
         accepted.len() >= written.len()
     });
     accepted.sort();
     assert_eq!(accepted, written, "each record once");
-    until("there is no lag", || lags(&mut raw, &run.group) == [0; PARTITIONS as usize]);
+    wait_until("there is no lag", || lags(&mut raw, &run.group) == [0; PARTITIONS as usize]);
     run.tell("each record was accepted once");
     run.to("b", "share_leave", json!({}))?;
     run.to("c", "share_leave", json!({}))

@@ -5,15 +5,13 @@ use std::{fs, thread};
 use klamm_conformance::{Client, Raw, Server, TempDir, Tool, batch};
 use klamm_protocol::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use klamm_protocol::{CreateTopicsRequest, ErrorCode, MetadataRequest};
-use klamm_testing::servers::free_port;
+use klamm_testing::{free_address, wait_until};
 use serde_json::json;
-
-use crate::script::until;
 
 const TOPIC: &str = "moved";
 
 fn start_cluster() -> Vec<Server> {
-    let peers: Vec<_> = (0..3).map(|_| format!("127.0.0.1:{}", free_port())).collect();
+    let peers: Vec<_> = (0..3).map(|_| free_address()).collect();
     let peers = peers.join(",");
     let start =
         |id: i32| Server::start(&["--cluster", peers.as_str(), "-c", format!("node.id={id}").as_str()]);
@@ -27,7 +25,7 @@ fn start_cluster() -> Vec<Server> {
 fn await_leader(brokers: &[Server], leader: i32) {
     for broker in brokers {
         let mut raw = Raw::connect(broker.addr());
-        until(&format!("broker {leader} has the partition"), || {
+        wait_until(&format!("broker {leader} has the partition"), || {
             let metadata = raw.ask(4, &MetadataRequest { topics: None, ..Default::default() });
             let topics = metadata.topics.iter().filter(|topic| topic.name.as_deref() == Some(TOPIC));
             let mut partitions = topics.flat_map(|topic| &topic.partitions);
@@ -63,11 +61,11 @@ fn verify_removes_the_throttle() {
     };
     let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only: false };
     let mut raw = Raw::connect(brokers[1].addr());
-    until("the topic is created", || {
+    wait_until("the topic is created", || {
         [ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS].contains(&raw.ask(7, &create).topics[0].error_code)
     });
     await_leader(&brokers, 2);
-    until("a record is written", || raw.produce(TOPIC, 0, batch(&["kept"])).error_code.is_ok());
+    wait_until("a record is written", || raw.produce(TOPIC, 0, batch(&["kept"])).error_code.is_ok());
 
     let (dir, mut tools) = (TempDir::new(), Client::start(Tool::JavaTools, brokers[0].addr()));
     let plan = json!({"version": 1, "partitions": [{"topic": TOPIC, "partition": 0, "replicas": [3]}]});
@@ -82,21 +80,21 @@ fn verify_removes_the_throttle() {
         "leader.replication.throttled.replicas=0:2",
         "follower.replication.throttled.replicas=0:3",
     ];
-    until("the throttle is set", || {
+    wait_until("the throttle is set", || {
         let printed = configs(&mut tools);
         throttles.iter().all(|throttle| printed.contains(*throttle))
     });
 
     await_leader(&brokers, 3);
-    until("the tool reports the end and clears the throttle", || {
+    wait_until("the tool reports the end and clears the throttle", || {
         let printed = run(&mut tools, "reassign", &["--reassignment-json-file", file.as_str(), "--verify"]);
         printed.contains("moved-0 is completed") && printed.contains("Clearing topic-level throttles")
     });
-    until("the throttle is removed", || {
+    wait_until("the throttle is removed", || {
         let printed = configs(&mut tools);
         let headings = ["configs for broker 2", "configs for broker 3", "configs for topic moved"];
         headings.iter().all(|heading| printed.contains(*heading)) && !printed.contains("throttled")
     });
     let mut raw = Raw::connect(brokers[2].addr());
-    until("the new leader has the record", || raw.offset(TOPIC, 0, -1, -1).offset >= 1);
+    wait_until("the new leader has the record", || raw.offset(TOPIC, 0, -1, -1).offset >= 1);
 }

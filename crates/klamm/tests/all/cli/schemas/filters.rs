@@ -1,8 +1,9 @@
 //! Tests of conditions on the fields of decoded records, through the command line and REST.
 
+use klamm_testing::free_address;
 use serde_json::{Value, json};
 
-use super::{Broker, ORDER, free_port, with_http};
+use super::{Broker, ORDER, with_http};
 
 const AVRO: &str = r#"{"type":"record","name":"Sale","fields":[
     {"name":"id","type":"long"},
@@ -93,7 +94,7 @@ fn ids_are_looked_up_in_the_context_of_the_topic_or_in_the_named_one() {
 
 #[test]
 fn an_external_registry_is_used_and_its_failure_skips_nothing() {
-    let registry_http = format!("127.0.0.1:{}", free_port());
+    let registry_http = free_address();
     let (broker, http) = with_http(&["-c", &format!("registry.url=http://{registry_http}")]);
     let records = "{\"value_base64\":\"AAAAAAEC\"}\n{\"value_base64\":\"AAAAAAEE\"}\n";
     broker.run_ok("produce|orders|--json", records);

@@ -15,10 +15,11 @@ use klamm::{
         list_offsets::{ListOffsetsPartition, ListOffsetsTopic},
     },
 };
+use klamm_testing::{Broker, Launched, eventually};
 
-use super::{Cluster, ready};
+use super::Cluster;
 use crate::{
-    common::stores::{Broker, eventually},
+    stores::cluster::await_broker_ids,
     wire::{send_request, send_request_on},
 };
 
@@ -30,8 +31,8 @@ fn start() -> (Cluster, Vec<Broker>) {
     // After the fencing timeout, a broker without a majority closes its connections. `healing` tests that.
     let flags = ["--bootstrap-expect", "3", "-c", "klamm.fencing.timeout.ms=50s"];
     let waiting: Vec<_> = (0..3).map(|index| cluster.launch(index, &flags)).collect();
-    let brokers: Vec<_> = waiting.into_iter().map(ready).collect();
-    brokers[0].await_broker_ids(3);
+    let brokers: Vec<_> = waiting.into_iter().map(Launched::ready).collect();
+    await_broker_ids(&brokers[0], 3);
     brokers[0].run("klamm topic create numbers -p 1 --replicas 3 && seq 100 | klamm produce numbers -q");
     (cluster, brokers)
 }
@@ -55,7 +56,7 @@ fn followers_describe_their_replicas() {
             let dir = &response.results[0];
             require(dir.topics.iter().any(|topic| topic.partitions[0].partition_size > 0), &response)?;
             assert!((1..=dir.total_bytes).contains(&dir.usable_bytes), "the size of the disk: {response:?}");
-            Ok(dir.log_dir.clone())
+            Ok::<_, String>(dir.log_dir.clone())
         });
         let topics = vec![AlterReplicaLogDirTopic { name: TOPIC.into(), partitions: vec![0] }];
         let request = AlterReplicaLogDirsRequest { dirs: vec![AlterReplicaLogDir { path, topics }] };

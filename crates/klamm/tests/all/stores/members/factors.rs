@@ -4,13 +4,14 @@ use std::fs;
 
 use klamm::Env;
 use klamm_store_raft::Operator;
-use klamm_testing::{Signal, command};
+use klamm_testing::{Broker, Launched, Signal, command, eventually};
 use serde_json::Value;
 
-use super::{Cluster, ready};
+use super::Cluster;
 use crate::{
     KLAMM,
-    common::stores::{Broker, LIMIT, await_leaders, consume_numbers, eventually},
+    common::stores::{LIMIT, await_leaders, consume_numbers},
+    stores::cluster::await_broker_ids,
 };
 
 /// Starts a cluster of `count` brokers. The broker at index N of the result has the id N + 1.
@@ -18,8 +19,8 @@ fn start(count: usize) -> (Cluster, Vec<Option<Broker>>) {
     let (cluster, expect) = (Cluster::new(count), count.to_string());
     let flags = ["--bootstrap-expect", expect.as_str()];
     let waiting: Vec<_> = (0..count).map(|number| cluster.launch(number, &flags)).collect();
-    let brokers: Vec<_> = waiting.into_iter().map(|process| Some(ready(process))).collect();
-    first(&brokers).await_broker_ids(count);
+    let brokers: Vec<_> = waiting.into_iter().map(Launched::ready).map(Some).collect();
+    await_broker_ids(first(&brokers), count);
     (cluster, brokers)
 }
 
@@ -129,7 +130,7 @@ fn single_replicas_on_a_replaced_disk_restart_empty() {
     fs::remove_dir_all(cluster.data(lost)).expect("it goes");
     let restarted = cluster.launch(lost, &[]);
     cluster.cluster_command(&["replace-disk", &id]);
-    brokers[lost] = Some(ready(restarted));
+    brokers[lost] = Some(restarted.ready());
     await_leaders(first(&brokers), |now| {
         now.iter().all(|leader| *leader > 0) && now[index] != leaders[index]
     });

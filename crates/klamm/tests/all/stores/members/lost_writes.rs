@@ -2,9 +2,9 @@
 
 use std::{fs, process::Command};
 
-use klamm_testing::Signal;
+use klamm_testing::{Broker, Launched, Signal, wait_until};
 
-use super::{Broker, Cluster, LIMIT, count_records, ready, wait_until};
+use super::{Cluster, count_records};
 
 #[test]
 fn rolled_back_disk_catches_up() {
@@ -26,8 +26,7 @@ fn rolled_back_disk_catches_up() {
         drop(victim);
         fs::rename(&data, &intact).unwrap();
         fs::rename(&copy, &data).unwrap();
-        let mut process = cluster.launch(2, &[]);
-        if process.ready(LIMIT).is_ok() {
+        if let Ok(_restarted) = cluster.launch(2, &[]).try_ready() {
             // This write needs the rolled-back replica, and so does the quorum afterwards.
             produce(&brokers[0], 3);
             brokers.truncate(1);
@@ -35,7 +34,6 @@ fn rolled_back_disk_catches_up() {
             return;
         }
         assert!(attempt < 10 && cluster.log().matches("is an old copy").count() >= attempt);
-        drop(process);
         fs::remove_dir_all(&data).unwrap();
         fs::rename(&intact, &data).unwrap();
         victim = cluster.serve(2, &[]);
@@ -53,7 +51,7 @@ fn directory_with_a_missing_part_is_refused() {
         // The first attempt must leave nothing that lets the second one pass.
         for _ in 0..2 {
             let logged = cluster.log().len();
-            assert!(cluster.launch(0, &["--bootstrap-expect", "1"]).ready(LIMIT).is_err(), "{part}");
+            assert!(cluster.launch(0, &["--bootstrap-expect", "1"]).try_ready().is_err(), "{part}");
             assert!(cluster.log()[logged..].contains(&format!("{part} is missing")), "{part}");
         }
         // Opening the store creates an empty directory for the log.
@@ -68,7 +66,7 @@ fn missing_value_files_are_restored_without_a_read() {
     let cluster = Cluster::new(3);
     // Erasure moves the values into files of their own.
     let flags = ["--bootstrap-expect", "3", "-c", "klamm.erase.interval.ms=1000"];
-    let mut brokers = [0, 1, 2].map(|index| cluster.launch(index, &flags)).map(ready).map(Some);
+    let mut brokers = [0, 1, 2].map(|index| cluster.launch(index, &flags)).map(Launched::ready).map(Some);
     brokers[0].as_ref().unwrap().run("seq 1 20 | klamm produce numbers -q");
     let replicas = cluster.data(2).join("replicas");
     let files =

@@ -1,8 +1,9 @@
 //! Tests of two clusters without secrets, one of which has a broker at an address that the other one has used.
 
-use klamm_testing::command;
+use klamm_testing::{command, wait_until};
 
-use super::{Cluster, KLAMM, LIMIT, count_records, wait_until};
+use super::{Cluster, KLAMM, LIMIT, count_records};
+use crate::stores::cluster::await_broker_ids;
 
 #[test]
 fn remove_changes_only_the_cluster_of_its_seeds() {
@@ -26,7 +27,7 @@ fn remove_changes_only_the_cluster_of_its_seeds() {
     second.cluster_command(&["remove", "2"]);
     assert!(moved.process.wait(LIMIT).is_some());
     assert!(!first.log().contains("change=remove broker=2"));
-    assert_eq!(first_brokers[1].await_broker_ids(2), [1, 2]);
+    assert_eq!(await_broker_ids(&first_brokers[1], 2), [1, 2]);
 }
 
 #[test]
@@ -43,8 +44,8 @@ fn empty_broker_at_a_reused_address_joins_the_cluster_of_its_seed() {
 
     let seed = second.serve(0, &["--bootstrap-expect", "2"]);
     seed.run("seq 1 20 | klamm produce numbers -q");
-    assert_eq!(count_records(&super::ready(waiting)), 20);
-    assert_eq!(seed.await_broker_ids(2), [1, 4]);
+    assert_eq!(count_records(&waiting.ready()), 20);
+    assert_eq!(await_broker_ids(&seed, 2), [1, 4]);
 }
 
 #[test]

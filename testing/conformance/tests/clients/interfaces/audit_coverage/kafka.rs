@@ -27,10 +27,10 @@ use klamm_protocol::{
     RenewDelegationTokenRequest, Request, UnregisterBrokerRequest, UpdateFeaturesRequest,
     WriteTxnMarkersRequest, alter_configs, incremental_alter_configs,
 };
+use klamm_testing::wait_until;
 
 use super::Class::{Change, Elsewhere, Read, Traffic};
 use super::{DIRECT, Table, Trail, USER, has_line, start};
-use crate::interfaces::eventually;
 use crate::interfaces::secured::{cluster, connect, to_commit, to_create};
 
 const APIS: Table = &[
@@ -231,7 +231,7 @@ fn unregistering_a_broker_has_an_event() {
     first.acls(USER, "allow", "alter:cluster");
     third.server.terminate();
     // The controller refuses while it counts the broker as live, and it writes the audit line.
-    eventually("the broker is unregistered", || {
+    wait_until("the broker is unregistered", || {
         connect(&first, &first.token(USER)).ask(0, &UnregisterBrokerRequest { broker_id: 3 });
         let log = [first.server.whole_log(), second.server.whole_log()].concat();
         has_line(&log, "broker unregistered", DIRECT)

@@ -1,10 +1,11 @@
 //! The private APIs on the Kafka listeners, which the command line calls.
 
 use klamm_conformance::{Server, TempDir, run_klamm};
+use klamm_testing::wait_until;
 
 use super::Class::{Change, Elsewhere, Read, Traffic};
 use super::{DIRECT, Table, Trail, USER, start, start_empty};
-use crate::interfaces::{Fixture, eventually};
+use crate::interfaces::Fixture;
 
 const BACKUP: Table = &[
     (
@@ -153,7 +154,7 @@ fn each_change_of_a_mirror_has_an_event() {
     run_klamm(&["topic", "create", "payments", "-b", source.addr()], &[]).expect_success("creating a topic");
     let mut trail = Trail::new(&broker, MIRRORS, &served, DIRECT);
     run(&mut trail, &["mirror", "start", "--from", source.addr()], &["Start"]);
-    eventually("the mirror has created the topic", || {
+    wait_until("the mirror has created the topic", || {
         broker.http(&broker.token("admin"), "GET /api/v1/topics/payments").0 == 200
     });
     run(&mut trail, &["mirror", "promote", "--force"], &["Promote"]);

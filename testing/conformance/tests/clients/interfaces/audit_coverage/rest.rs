@@ -4,12 +4,13 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use klamm_conformance::{Server, run_klamm};
+use klamm_testing::wait_until;
 use serde_json::{Value, json};
 
 use super::Class::{Change, Elsewhere, Read, Traffic};
 use super::{FORWARDED, Table, Trail, USER, start};
 use crate::interfaces::secured::{begin_transaction, connect};
-use crate::interfaces::{Fixture, LIMIT, eventually};
+use crate::interfaces::{Fixture, LIMIT};
 
 /// The routes of all methods but GET.
 const ROUTES: Table = &[
@@ -131,7 +132,7 @@ fn run_mirror(broker: &Fixture, trail: &mut Trail<'_>) {
     run_klamm(&["topic", "create", "payments", "-b", source.addr()], &[]).expect_success("creating a topic");
     let settings = json!({"source": {"bootstrap": [source.addr()]}});
     change(trail, "PUT /api/v1/mirrors/{name}", &settings.to_string());
-    eventually("the mirror has created the topic", || {
+    wait_until("the mirror has created the topic", || {
         broker.http(&broker.token("admin"), "GET /api/v1/topics/payments").0 == 200
     });
     change(trail, "POST /api/v1/mirrors/{name}/promotion", r#"{"force":true}"#);
