@@ -1,4 +1,4 @@
-//! Import cycles between the modules of a product crate. It reads formatted source text, without tests and comments.
+//! Import cycles between the modules of a crate. It reads formatted source text, without unit tests and comments.
 //!
 //! A module depends on its submodules, and on each module that it names by a path from `crate` or `super`. What a module takes from its own
 //! ancestors does not count, also if they re-export it: that is the crate's shared vocabulary.
@@ -15,11 +15,14 @@ use crate::tidy::{is_test, members, sources};
 /// A module's path within its crate; empty for the root.
 type Module = Vec<String>;
 
-/// Checks all crates in `crates/`, and the operator.
+/// Checks all crates in `crates/`, the operator, and the test suites.
 pub fn run(root: &Path) -> Result<String, String> {
     let crates = crate_folders(&root.join("crates")).map_err(|error| format!("crates: {error}"))?;
+    let suites = suite_folders(root).map_err(|error| format!("test suites: {error}"))?;
     let (mut found, mut modules) = (Vec::new(), 0);
-    for folder in crates.into_iter().chain([root.join("operator")]).map(|folder| folder.join("src")) {
+    for folder in
+        crates.into_iter().chain([root.join("operator")]).map(|folder| folder.join("src")).chain(suites)
+    {
         let files = read(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         modules += files.len();
         let name = folder.strip_prefix(root).unwrap_or(&folder).display();
@@ -45,6 +48,13 @@ fn crate_folders(folder: &Path) -> io::Result<Vec<PathBuf>> {
         }
     }
     Ok(found)
+}
+
+/// The folders with the root module of a test tool or of a test binary.
+fn suite_folders(root: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    let files = [sources(&root.join("testing"))?, sources(&root.join("crates/klamm/tests"))?].concat();
+    let roots = files.iter().filter(|file| file.ends_with("lib.rs") || file.ends_with("main.rs"));
+    Ok(roots.filter_map(|file| file.parent()).map(Path::to_owned).collect())
 }
 
 /// The sources below `folder` by their relative paths.

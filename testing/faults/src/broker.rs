@@ -12,10 +12,11 @@ use klamm_testing::{Process, Serve, Signal, command, free_address, servers::envi
 
 use crate::{
     bench::Bench,
-    planted,
     stop::{Stop, wait_for},
 };
 
+/// The variable that selects a planted bug, in a broker with the feature `planted`.
+pub(crate) const BUG_VARIABLE: &str = "PLANTED_BUG";
 const START_LIMIT: Duration = Duration::from_secs(30);
 /// Small, so that files are sealed and checkpoints made all the time.
 const SETTINGS: [&str; 1] = ["klamm.journal.file.bytes=1MiB"];
@@ -131,7 +132,7 @@ impl Broker {
             false => serve.args(&self.stores).envs(environment()),
         };
         let settings = SETTINGS.iter().filter(|_| !self.has_default_files).chain(self.settings);
-        let serve = serve.set(settings).envs(self.bug.map(|bug| (planted::VARIABLE, bug))).log(&self.log);
+        let serve = serve.set(settings).envs(self.bug.map(|bug| (BUG_VARIABLE, bug))).log(&self.log);
         self.child = Some(serve.try_launch().map_err(Stop::io("run", &self.binary))?.process);
         Ok(())
     }

@@ -13,13 +13,11 @@ use std::process::{Command, ExitCode};
 
 use crate::{
     bench::Bench,
+    broker::BUG_VARIABLE,
     rows::ROWS,
     stop::{Stop, check},
     trial::Counts,
 };
-
-/// Names the bug to a broker with the feature.
-pub(crate) const VARIABLE: &str = "PLANTED_BUG";
 
 /// A bug, the row that must find it, and within how many faults.
 struct Hunt {
@@ -88,7 +86,7 @@ impl Hunt {
     fn is_planted(&self, bench: &Bench) -> Result<(), Stop> {
         let starts = |name: &str| {
             let mut command = Command::new(&bench.binary);
-            let output = command.arg("--version").env(VARIABLE, name).output();
+            let output = command.arg("--version").env(BUG_VARIABLE, name).output();
             output.map(|output| output.status.success()).map_err(Stop::io("run", &bench.binary))
         };
         if starts("no bug")? {

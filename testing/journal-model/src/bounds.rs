@@ -6,6 +6,9 @@ pub const BROKERS_MAX: usize = 3;
 /// The most keys beyond the expected one that a scan reads ahead.
 pub const AHEAD_MAX: usize = 2;
 
+/// The most entries that are sent in one run.
+pub const ENTRIES_MAX: usize = 15;
+
 /// Bounds of one search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
@@ -56,7 +59,7 @@ impl Bounds {
             Some("in-flight must be at least 1")
         } else if usize::from(self.ahead) > AHEAD_MAX {
             Some("ahead must be at most 2")
-        } else if entries + 1 > crate::state::ENTRIES_MAX {
+        } else if entries + 1 > ENTRIES_MAX {
             Some("takeovers + trims + appends must be at most 14")
         } else {
             None

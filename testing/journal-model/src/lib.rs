@@ -12,7 +12,7 @@
 //! | `entry` | entries, keys, chains |
 //! | `state` | one state and its bytes |
 //! | `model`, `steps/` | what can happen next |
-//! | `check` | what must hold |
+//! | `check`, `violation` | what must hold |
 //! | `search`, `visited` | breadth-first search |
 //! | `trace` | a run in words |
 //! | `bundles` | a second model, for the rules of bundle logs |
@@ -27,9 +27,10 @@ pub mod search;
 pub mod state;
 mod steps;
 pub mod trace;
+mod violation;
 mod visited;
 
 pub use bounds::Bounds;
-pub use check::Violation;
 pub use rules::{Rule, Rules};
 pub use search::{Outcome, Report, search};
+pub use violation::Violation;

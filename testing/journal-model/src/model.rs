@@ -5,10 +5,10 @@
 //! `steps/`.
 
 use crate::bounds::Bounds;
-use crate::check::Violation;
 use crate::entry::{Arena, Entry, Id, Key, Kind};
 use crate::rules::{Rule, Rules};
 use crate::state::{Finding, Phase, Sent, State};
+use crate::violation::Violation;
 
 /// A broker's number, for `State::procs`.
 pub type ProcId = usize;

@@ -6,10 +6,10 @@
 //! two levels only.
 
 use crate::bounds::Bounds;
-use crate::check::Violation;
 use crate::model::{Action, Model, Step};
 use crate::rules::Rules;
 use crate::state::{STATE_BYTES_MAX, State};
+use crate::violation::Violation;
 use crate::visited::{Visited, fingerprint};
 
 /// How a search ended.

@@ -4,11 +4,8 @@
 //! contains no references. `encode` returns compact bytes, and the same bytes for states that differ only in
 //! the names of the brokers.
 
-use crate::bounds::{AHEAD_MAX, BROKERS_MAX};
+use crate::bounds::{AHEAD_MAX, BROKERS_MAX, ENTRIES_MAX};
 use crate::entry::Id;
-
-/// The most entries that are sent in one run.
-pub const ENTRIES_MAX: usize = 15;
 
 /// The longest encoded state.
 pub const STATE_BYTES_MAX: usize = 16 + ENTRIES_MAX * 4 + BROKERS_MAX * PROC_BYTES_MAX;

@@ -19,7 +19,8 @@ use crate::{
     host::{Control, Host},
     library_client::client,
     objects::Lie,
-    run::{network, watched},
+    outcome::watched,
+    run::network,
     stores::RemoteStore,
 };
 

@@ -18,7 +18,7 @@ use crate::{
     disk::{Crash, Damage, Op, SimDisk, Trap},
     host::Control,
     model::Shared,
-    run::LAST_RESTART,
+    outcome::LAST_RESTART,
 };
 
 /// The next fault for the running broker.

@@ -122,7 +122,7 @@ impl Seeds {
     pub(crate) fn run(self, world: World) -> Result<(), String> {
         #[cfg(feature = "planted")]
         if let Some(name) = &self.bug {
-            crate::planted::plant(name);
+            crate::plant(name);
         }
         let command = world.command();
         match (self.seed, self.seeds) {

@@ -155,12 +155,3 @@ impl Host {
         }
     }
 }
-
-/// In every other run, remote shards make multipart segments however small they are. It needs the feature `planted`.
-pub(crate) fn combine_in_some_runs(seed: u64, log: &Log) {
-    if cfg!(feature = "planted") && seed % 2 == 1 {
-        log.count("run whose small shards combine their segments", 1);
-        #[cfg(feature = "planted")]
-        klamm_model::enable_early_segment_combining();
-    }
-}

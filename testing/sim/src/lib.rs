@@ -3,7 +3,7 @@
 //!
 //! Code map:
 //!
-//! - `run` is one run with one or two brokers, which do not know each other.
+//! - `run` is one run with one or two brokers, which do not know each other. `outcome` is the result of any run.
 //! - `host` starts a broker through the library facade, on `env` (clock, randomness, and the network of
 //!   turmoil) and `disk`. In some runs it also has an object store (`stores`), and topics move between the two.
 //! - `guide` finds the brokers of a cluster for clients.
@@ -41,6 +41,7 @@ mod log;
 mod member;
 mod model;
 pub mod objects;
+mod outcome;
 mod panics;
 mod plain;
 mod producer;
@@ -58,6 +59,7 @@ mod uplink;
 pub use days::{days, rot};
 pub use group_protocol::GroupProtocol;
 pub use log::{Log, Time};
+pub use outcome::{Counts, LAST_RESTART, Outcome};
 pub use promises::NOT_CONVERGED;
 pub use rng::Dice;
-pub use run::{Counts, LAST_RESTART, Outcome, run, run_group, run_registry, run_share_groups};
+pub use run::{run, run_group, run_registry, run_share_groups};

@@ -132,11 +132,17 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
     if range.is_empty() { Err("no seed is in it".to_owned()) } else { Ok(range) }
 }
 
+/// Plants a bug in this process, by its name.
+#[cfg(feature = "planted")]
+fn plant(name: &str) {
+    klamm_model::plant(klamm_model::Bug::named(name).unwrap_or_else(|why| panic!("{why}")));
+}
+
 fn main() -> ExitCode {
     let cli = Cli::parse();
     #[cfg(feature = "planted")]
     if let Some(name) = &cli.bug {
-        planted::plant(name);
+        plant(name);
     }
     let result = match (cli.command, cli.what) {
         #[cfg(feature = "planted")]

@@ -2,7 +2,7 @@
 
 use std::{num::NonZero, thread::available_parallelism};
 
-use klamm_model::{Bug, plant as put};
+use klamm_model::Bug;
 use klamm_sim::{GroupProtocol, NOT_CONVERGED};
 
 use crate::{
@@ -23,11 +23,6 @@ const SHARE_GROUPS: [&str; 1] = [World::ShareGroups.command()];
 
 fn is_of_cluster(command: &[&str]) -> bool {
     command == CLUSTER || command == DISKS || command == MACHINES || command == ROLLBACKS || command == ZONES
-}
-
-/// Plants a bug in this process, by its name.
-pub(crate) fn plant(name: &str) {
-    put(Bug::named(name).unwrap_or_else(|why| panic!("{why}")));
 }
 
 /// Looks for the bugs of clusters or for all others, or for one.

@@ -1,9 +1,9 @@
-//! No modules of a product crate import each other, and the check finds those that do.
+//! No modules of a product crate or a test suite import each other, and the check finds those that do.
 
 use xtask::{cycles, root};
 
 #[test]
-fn the_product_has_no_cycles() {
+fn the_product_and_its_tests_have_no_cycles() {
     cycles::run(&root()).unwrap_or_else(|found| panic!("\n{found}"));
 }
 

@@ -11,6 +11,7 @@ mod records;
 mod retention;
 mod session;
 mod shares;
+mod state;
 mod steps;
 mod topics;
 mod transactions;

@@ -23,6 +23,9 @@ static ALLOCATED: PeakAlloc = PeakAlloc;
 
 const MIB: usize = 1 << 20;
 
+/// An input: the target's name, a name, the bytes.
+pub type Seed = (&'static str, String, Vec<u8>);
+
 /// A target.
 pub struct Target {
     /// Its name, also of its folder of kept inputs.

@@ -9,7 +9,7 @@ use klamm_partition::{MoveStep, Partitions, TransactionEnd};
 use klamm_records::{BatchBuilder, Codec, Compression, Limits, single, validate};
 use klamm_transaction::{Participants, Producer};
 
-use crate::seeds::Seed;
+use crate::Seed;
 
 const EPOCH: Epoch = Epoch(1);
 const TOPIC: TopicId = TopicId([5; 16]);

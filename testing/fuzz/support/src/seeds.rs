@@ -7,8 +7,7 @@ use klamm_protocol::{
 };
 use klamm_records::{BatchBuilder, Codec, Compression, compress};
 
-/// An input: the target's name, a name, the bytes.
-pub type Seed = (&'static str, String, Vec<u8>);
+use crate::Seed;
 
 /// All of them.
 pub fn all() -> Vec<Seed> {

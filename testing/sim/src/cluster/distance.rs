@@ -11,7 +11,8 @@ use crate::{
     guide,
     host::{Control, Host},
     library_client::client,
-    run::{Counts, network, watched},
+    outcome::{Counts, watched},
+    run::network,
 };
 
 /// Waits until so many brokers are live, and returns the controller.

@@ -19,7 +19,8 @@ use crate::{
     Dice, Log, Time,
     library_client::client,
     log::CONTROLLERS,
-    run::{Counts, network, watched},
+    outcome::{Counts, watched},
+    run::network,
 };
 
 const SEED: u64 = 1;

@@ -9,7 +9,7 @@ use crate::{
     host::Control,
     log::CONTROLLERS,
     objects::{BUNDLE_DELETES, Way},
-    run::LAST_RESTART,
+    outcome::LAST_RESTART,
 };
 
 /// How long a broker stays away, in milliseconds.

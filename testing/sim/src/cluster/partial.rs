@@ -19,7 +19,8 @@ use crate::{
     library_client::client,
     log::TAKEOVERS,
     objects::Way,
-    run::{Counts, Outcome, network, watched},
+    outcome::{Counts, Outcome, watched},
+    run::network,
     stores::RemoteStore,
     uplink::Uplink,
 };

@@ -13,7 +13,8 @@ use crate::{
     host::{Control, Host},
     library_client::client,
     objects::Way,
-    run::{Counts, network, watched},
+    outcome::{Counts, watched},
+    run::network,
     stores::RemoteStore,
 };
 

@@ -21,9 +21,10 @@ use crate::{
     host::{Control, Host},
     log::DAMAGED_COPIES,
     model::{Model, Phase, Shared},
+    outcome::{Counts, Outcome, judge, watched},
     promises::NOT_CONVERGED,
     releases::Releases,
-    run::{Counts, Outcome, judge, network, watched},
+    run::network,
     share_group,
     stores::RemoteStore,
 };
@@ -154,7 +155,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         log.count("run whose calls between brokers come again later", 1);
         klamm_model::enable_duplicate_calls();
     }
-    crate::host::combine_in_some_runs(seed, log);
+    crate::objects::combine_in_some_runs(seed, log);
     let remote = (kept == Kept::InOneStore).then(|| RemoteStore::shared(seed, log.clone()));
     let releases = is_upgrading.then(|| Releases::new(Dice::new(seed, "releases"), log.clone(), calm_at));
     let (mut hosts, mut controls) = (Vec::new(), Vec::new());

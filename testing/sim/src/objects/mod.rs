@@ -20,8 +20,8 @@ mod witness;
 mod world;
 
 pub(crate) use store::{BUNDLE_DELETES, BUNDLE_PUTS, Lie, Objects, Way};
-pub(crate) use world::pace;
 pub use world::run;
+pub(crate) use world::{combine_in_some_runs, pace};
 
 /// How counts begin that tell what was done, and are no faults.
 pub const DONE: &str = "shards: ";

@@ -26,8 +26,8 @@ use crate::{
     disk::SimDisk,
     env::{SimClock, SimEntropy, SimNet},
     model::{Model, Phase, Shared},
+    outcome::{Counts, LAST_RESTART, Outcome, judge, watched},
     promises::NOT_CONVERGED,
-    run::{Counts, LAST_RESTART, Outcome, judge, watched},
 };
 
 const TICK: Duration = Duration::from_millis(1);
@@ -80,6 +80,15 @@ fn runtime() -> Runtime {
     Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime")
 }
 
+/// In every other run, remote shards make multipart segments however small they are. It needs the feature `planted`.
+pub(crate) fn combine_in_some_runs(seed: u64, log: &Log) {
+    if cfg!(feature = "planted") && seed % 2 == 1 {
+        log.count("run whose small shards combine their segments", 1);
+        #[cfg(feature = "planted")]
+        klamm_model::enable_early_segment_combining();
+    }
+}
+
 /// The pace of a local disk, or one like an object store's, with shorter times and smaller entries.
 pub(crate) fn pace(dice: &mut Dice) -> Pace {
     if dice.one_in(3) {
@@ -98,7 +107,7 @@ impl World {
     fn new(seed: u64, time: Time, log: &Log) -> Self {
         let mut dice = Dice::new(seed, "world");
         let store = Objects::new(seed, log.clone());
-        crate::host::combine_in_some_runs(seed, log);
+        combine_in_some_runs(seed, log);
         let settings = Settings {
             shards: dice.within(1..4) as usize,
             file_bytes: *dice.pick(&[2 << 10, 8 << 10, 64 << 10, 1 << 20]),

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, env, path::PathBuf, process::Command};
 
-use super::{PASSWORD, s3};
+use super::PASSWORD;
+
+pub(super) const S3_USER: &str = "klamm";
 
 /// Sends a request without a body, and succeeds unless the server refuses or fails. "Conflict" means that it was done before.
 const ASK: &str = r#"
@@ -15,7 +17,7 @@ read -r _ status _ <&3
 /// The variables of the environment with which clients may use these servers.
 pub fn environment() -> BTreeMap<String, String> {
     let variables = [
-        ("AWS_ACCESS_KEY_ID", s3::USER),
+        ("AWS_ACCESS_KEY_ID", S3_USER),
         ("AWS_SECRET_ACCESS_KEY", PASSWORD),
         ("AZURE_STORAGE_ACCOUNT_NAME", "devstoreaccount1"),
         // Every emulator has this one.
@@ -26,6 +28,12 @@ pub fn environment() -> BTreeMap<String, String> {
         ("STORAGE_EMULATOR_HOST", "127.0.0.1"),
     ];
     variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+}
+
+/// The URL of the bucket on an S3 server.
+pub(super) fn s3_url(port: u16, is_secure: bool) -> String {
+    let scheme = if is_secure { "https" } else { "http" };
+    format!("s3://klamm?region=eu-central-1&endpoint={scheme}://127.0.0.1:{port}")
 }
 
 /// The command that sends a request.

@@ -5,7 +5,7 @@ use std::{
     process::Command,
 };
 
-use super::{Program, Server, folder, http, s3};
+use super::{Program, Server, folder, http};
 use crate::command;
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl Program for Moto {
     fn url(&self, port: u16, is_secure: bool) -> String {
         match self.store {
             "gcs" => format!("gs://klamm?endpoint=http://127.0.0.1:{port}"),
-            _ => s3::url(port, is_secure),
+            _ => http::s3_url(port, is_secure),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use super::{Program, free_port, s3};
+use super::{Program, free_port, http};
 
 #[derive(Debug)]
 pub(super) struct OtherS3 {
@@ -46,7 +46,7 @@ impl Program for OtherS3 {
     }
 
     fn url(&self, port: u16, is_secure: bool) -> String {
-        s3::url(port, is_secure)
+        http::s3_url(port, is_secure)
     }
 }
 

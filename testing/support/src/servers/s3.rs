@@ -9,23 +9,15 @@ use std::{
 use super::{PASSWORD, Program, Server, folder, http, other_s3::OtherS3};
 use crate::command;
 
-pub(super) const USER: &str = "klamm";
-
 #[derive(Debug)]
 struct Minio(PathBuf);
-
-/// The URL of the bucket.
-pub(super) fn url(port: u16, is_secure: bool) -> String {
-    let scheme = if is_secure { "https" } else { "http" };
-    format!("s3://klamm?region=eu-central-1&endpoint={scheme}://127.0.0.1:{port}")
-}
 
 impl Program for Minio {
     fn serve(&self, data: &Path, port: u16) -> Result<Command, String> {
         let mut minio = command(&self.0);
         minio.args(["server", "--quiet", "--address", &format!("127.0.0.1:{port}")]);
         minio.env("MINIO_VOLUMES", data).env("MINIO_SITE_REGION", "eu-central-1").env("MINIO_BROWSER", "off");
-        minio.env("MINIO_ROOT_USER", USER).env("MINIO_ROOT_PASSWORD", PASSWORD);
+        minio.env("MINIO_ROOT_USER", http::S3_USER).env("MINIO_ROOT_PASSWORD", PASSWORD);
         // With Go's default, MinIO spends much of its time on garbage collection.
         minio.env("GOGC", "400");
         // By default, deleted objects keep their space for five minutes.
@@ -52,7 +44,7 @@ impl Program for Minio {
     }
 
     fn url(&self, port: u16, is_secure: bool) -> String {
-        url(port, is_secure)
+        http::s3_url(port, is_secure)
     }
 }
 

@@ -6,26 +6,13 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::session::{Session, items};
+use super::state::Member;
 use super::steps::{Step, TOPICS};
 
 /// The only member that has an instance id.
 const STATIC_MEMBER: usize = 0;
 const LEAVE_EPOCH: i64 = -1;
 const STATIC_LEAVE_EPOCH: i64 = -2;
-
-/// The state that a consumer keeps between its requests.
-pub(super) struct Member {
-    /// The index of the member, and of the topic that it subscribes to.
-    pub(super) index: usize,
-    pub(super) is_classic: bool,
-    pub(super) id: Value,
-    /// The member epoch or the generation.
-    pub(super) epoch: Value,
-    /// The last assignment, in the form of the member's protocol.
-    pub(super) assignment: Value,
-    /// The errors of the current step.
-    errors: BTreeSet<String>,
-}
 
 impl Member {
     pub(super) fn instance(&self) -> Option<&'static str> {

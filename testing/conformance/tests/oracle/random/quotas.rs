@@ -44,9 +44,6 @@ const CLIENTS: [Component; 4] = [
     Component::Exact(CLIENT_IDS[1]),
 ];
 
-/// The entity and the key of each quota that a step has set.
-pub(super) type AlteredQuotas = Vec<(Value, &'static str)>;
-
 fn entity(user: Component, client: Component) -> Value {
     let part = |(kind, component)| match component {
         Component::Exact(name) => Some(json!({"entityType": kind, "entityName": name})),

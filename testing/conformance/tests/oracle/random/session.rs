@@ -4,12 +4,8 @@ use std::cell::RefCell;
 
 use serde_json::{Value, json};
 
-use super::members::Member;
-use super::quotas::AlteredQuotas;
-use super::shares::ShareConsumers;
+use super::state::{AlteredQuotas, Member, Producer, ShareConsumers, Topic};
 use super::steps::{Operation, Step, TOPICS};
-use super::topics::Topic;
-use super::transactions::Producer;
 use crate::run::{Answer, Answers, Run};
 
 /// The state of all clients of one broker.

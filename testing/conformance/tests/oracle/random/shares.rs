@@ -3,15 +3,14 @@
 //! The brokers divide the available records among responses in different ways. So a consumer produces one more batch, and fetches until it
 //! has acquired that one. All records that it acquired on the way are compared. No lock expires, unless a seed takes a minute.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use super::records::RECORDS_PER_BATCH;
 use super::session::{Session, integer, items};
+use super::state::{ShareConsumer, ShareConsumers};
 use super::steps::Step;
-use crate::run::Run;
 
 const GROUP_RESOURCE: i8 = 32;
 const FINAL_EPOCH: i64 = -1;
@@ -23,10 +22,6 @@ const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 
-/// The consumers that have a session, by the indexes of their topic and of their client.
-#[derive(Default)]
-pub(super) struct ShareConsumers(BTreeMap<(usize, usize), ShareConsumer>);
-
 impl ShareConsumers {
     pub(super) fn forget_topic(&mut self, deleted: usize) {
         self.0.retain(|&(topic, _), _| topic != deleted);
@@ -36,16 +31,6 @@ impl ShareConsumers {
     fn choose(&self, step: Step) -> Option<(usize, usize)> {
         self.0.keys().filter(|(topic, _)| *topic == step.topic).cycle().nth(step.client).copied()
     }
-}
-
-struct ShareConsumer {
-    connection: Run,
-    group: String,
-    member_id: String,
-    topic_id: Value,
-    session_epoch: i64,
-    /// The offsets of the records that it has acquired and not acknowledged.
-    held: Vec<i64>,
 }
 
 impl ShareConsumer {

@@ -3,18 +3,8 @@
 use serde_json::{Value, json};
 
 use super::session::Session;
+use super::state::Topic;
 use super::steps::{PARTITIONS, Step};
-
-pub(super) struct Topic {
-    pub(super) name: String,
-    pub(super) id: Value,
-    /// 0 if the topic does not exist.
-    pub(super) partition_count: usize,
-    /// True once a step has configured its retention.
-    pub(super) has_retention: bool,
-    /// True if the current step has changed its records or its retention.
-    pub(super) is_changed: bool,
-}
 
 impl Topic {
     pub(super) fn absent(name: String) -> Self {

@@ -1,31 +1,14 @@
 //! Transactions that write records and offsets, and stay open across other steps.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
 
 use super::records::{RECORDS_PER_BATCH, batch_builder};
 use super::session::{Session, integer};
+use super::state::{Partition, Producer};
 use super::steps::{Step, TOPICS};
 
 /// The only producer that adds partitions and groups to its transactions explicitly. The others use KIP-890.
 const OLD_PRODUCER: usize = 0;
-
-/// The indexes of a topic and of its partition.
-type Partition = (usize, usize);
-
-#[derive(Default)]
-pub(super) struct Producer {
-    transactional_id: String,
-    id: i64,
-    epoch: i64,
-    /// The next sequence number for each partition.
-    sequences: BTreeMap<Partition, i32>,
-    /// The topics to which the open transaction has written records.
-    topics: Vec<usize>,
-    /// The partitions for which the open transaction has an offset, each with whether another commit may have superseded it.
-    offsets: BTreeMap<Partition, bool>,
-}
 
 impl Producer {
     pub(super) fn has_offset(&self, partition: Partition) -> bool {
