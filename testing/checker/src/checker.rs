@@ -15,7 +15,7 @@ pub struct Checker {
     plain: BTreeSet<u32>,
     groups: BTreeMap<String, Group>,
     consumer_groups: BTreeMap<String, ConsumerGroup>,
-    /// The group of each commit without an answer.
+    /// The group of each commit without a response.
     commits: BTreeMap<u64, String>,
     producer_ids: BTreeSet<i64>,
     queues: Queues,
@@ -26,7 +26,7 @@ pub struct Checker {
 /// The anomalies of a whole history.
 pub fn check<'a>(history: impl IntoIterator<Item = &'a Event>) -> Vec<Anomaly> {
     let mut checker = Checker::default();
-    history.into_iter().for_each(|event| checker.tell(event));
+    history.into_iter().for_each(|event| checker.record(event));
     checker.finish()
 }
 
@@ -39,7 +39,7 @@ fn named<'a>(all: &'a mut BTreeMap<String, Group>, name: &str) -> &'a mut Group 
 }
 
 impl Checker {
-    /// How many events it was told: what a request that is sent now has as `begun`.
+    /// The number of events recorded so far. A request that is sent now has it as `begun`.
     pub fn events(&self) -> u64 {
         self.events
     }
@@ -57,7 +57,7 @@ impl Checker {
     }
 
     /// The next event.
-    pub fn tell(&mut self, event: &Event) {
+    pub fn record(&mut self, event: &Event) {
         let at = self.events;
         self.events += 1;
         let found = &mut self.found;
@@ -91,10 +91,10 @@ impl Checker {
             }
             Event::Reloaded { .. } => self.groups.values_mut().for_each(|group| group.reloaded(at)),
             Event::Consumer(event) => {
-                self.consumer_groups.entry(event.group().to_owned()).or_default().tell(event, found);
+                self.consumer_groups.entry(event.group().to_owned()).or_default().record(event, found);
             }
-            Event::Share(event) => self.queues.tell(at, event, found),
-            Event::Txn(event) => self.transactions.tell(at, event, found),
+            Event::Share(event) => self.queues.record(at, event, found),
+            Event::Txn(event) => self.transactions.record(at, event, found),
             Event::Refused { what } => found.push(Anomaly::Refused(what.clone())),
             _ => self.grouped(at, event),
         }

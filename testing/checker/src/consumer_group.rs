@@ -3,7 +3,7 @@
 //! A member owns a partition from the response that assigns it until it sends a heartbeat without it. Two owners at a time are
 //! no anomaly yet, since the coordinator may have removed one that does not know it. But a removed member never reaches the
 //! epoch in which its partition went to another. So an overlap is an anomaly once the earlier owner reaches that epoch in the
-//! same membership. A mere successful heartbeat proves less: a replaced coordinator may have answered it.
+//! same membership. A mere successful heartbeat proves less: a replaced coordinator may have responded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +56,7 @@ impl Member {
 }
 
 impl ConsumerGroup {
-    pub(crate) fn tell(&mut self, event: &ConsumerEvent, found: &mut Vec<Anomaly>) {
+    pub(crate) fn record(&mut self, event: &ConsumerEvent, found: &mut Vec<Anomaly>) {
         match event {
             ConsumerEvent::HeartbeatInvoke { member, epoch, owned, .. } => {
                 self.member(member).sent(*epoch, owned);

@@ -66,7 +66,7 @@ pub struct Values {
     pub count: u32,
 }
 
-/// A partition's part of a poll's (a fetch's) answer.
+/// One partition of a fetch response.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Poll {
     /// The partition.
@@ -77,7 +77,7 @@ pub struct Poll {
     /// where a client library polls by itself: visibility is then judged by the last read only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begun: Option<u64>,
-    /// The offset that was asked for; None where a library chose it.
+    /// The offset that was requested; None where a library chose it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asked: Option<i64>,
     /// As the broker said, if known.
@@ -100,7 +100,7 @@ impl Default for Part {
 }
 
 /// An event. `…Invoke` is recorded before the request leaves; `…Ok`, `…Fail` (it certainly has no effect) or `…Info`
-/// (nobody knows) after its answer came, before the same client does anything that depends on it.
+/// (nobody knows) after its response came, before the same client does anything that depends on it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
@@ -123,7 +123,7 @@ pub enum Event {
     SendFail(Values),
     /// They may be in the log, or come into it later.
     SendInfo(Values),
-    /// A poll was answered.
+    /// A fetch response arrived.
     Poll(Poll),
     /// The consumer's next poll of the partition may begin anywhere (a seek, a new assignment, a reset).
     Seek {
@@ -132,7 +132,7 @@ pub enum Event {
         /// Where.
         part: Part,
     },
-    /// Records below an offset may go from now on: DeleteRecords is asked for, or retention is on (`i64::MAX`).
+    /// Records below an offset may go from now on: DeleteRecords is requested, or retention is on (`i64::MAX`).
     TrimInvoke {
         /// The partition.
         part: Part,
@@ -162,7 +162,7 @@ pub enum Event {
         /// It.
         id: i64,
     },
-    /// JoinGroup was answered. Group names are not used again once a group was deleted.
+    /// JoinGroup responded. Group names are not used again once a group was deleted.
     Joined {
         /// The group.
         group: String,
@@ -177,7 +177,7 @@ pub enum Event {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         owned: Vec<Part>,
     },
-    /// SyncGroup was answered: the generation is durable, and the member owns these in it.
+    /// SyncGroup responded: the generation is durable, and the member owns these partitions in it.
     Assigned {
         /// The group.
         group: String,
@@ -217,7 +217,7 @@ pub enum Event {
         /// Which.
         commit: u64,
     },
-    /// OffsetFetch was answered.
+    /// OffsetFetch responded.
     Committed {
         /// The group.
         group: String,
@@ -250,7 +250,7 @@ pub enum Event {
     Share(ShareEvent),
     /// Something about a transaction.
     Txn(TxnEvent),
-    /// An answer that no correct broker gives; the recorder judged.
+    /// A response that no correct broker gives; the recorder judged.
     Refused {
         /// Which, and why.
         what: String,

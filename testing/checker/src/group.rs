@@ -2,7 +2,7 @@
 //! of each partition.
 //!
 //! The register is linearizable: a read must return a commit that can be the latest one when the read is
-//! answered. In a cooperative group, a member keeps its partitions while the group rebalances. No other
+//! completed. In a cooperative group, a member keeps its partitions while the group rebalances. No other
 //! member of the new generation may own a partition that a member brings into it.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -50,10 +50,10 @@ struct Write {
     generation: Option<i32>,
     offset: Option<i64>,
     invoked: u64,
-    answered: Option<u64>,
-    /// When the broker that it was sent to ended, if no answer had come: it had its effect by then, or has none.
+    responded: Option<u64>,
+    /// When the broker that it was sent to ended, if no response had come: it had its effect by then, or has none.
     cut_off: Option<u64>,
-    /// The answer's event of a write that certainly came later.
+    /// The response's event of a write that certainly came later.
     replaced: Option<u64>,
 }
 
@@ -72,7 +72,7 @@ impl Group {
         }
     }
 
-    /// A generation that was not durable may be gone. Requests that are under way may be answered by those that are there now.
+    /// A generation that was not durable may be gone. The new broker may respond to requests that are in flight.
     pub(crate) fn reloaded(&mut self, at: u64) {
         self.joined = self.assigned;
         self.restarted = at + 1;
@@ -85,7 +85,7 @@ impl Group {
     pub(crate) fn restarted(&mut self, at: u64) {
         self.reloaded(at);
         for write in self.registers.values_mut().flat_map(|register| &mut register.writes) {
-            if write.answered.is_none() {
+            if write.responded.is_none() {
                 write.cut_off.get_or_insert(at);
             }
         }
@@ -99,7 +99,7 @@ impl Group {
         owned: &[Part],
         found: &mut Vec<Anomaly>,
     ) {
-        // An answer of the broker that was there before: its generation may be gone.
+        // A response of the broker that was there before: its generation may be gone.
         if begun.is_some_and(|begun| begun < self.restarted) {
             return;
         }
@@ -160,7 +160,7 @@ impl Group {
         let newest = self.assigned.max(self.joined);
         self.pending.insert(commit, Pending { part, generation, newest });
         let write =
-            Write { commit, generation, offset, invoked: at, answered: None, cut_off: None, replaced: None };
+            Write { commit, generation, offset, invoked: at, responded: None, cut_off: None, replaced: None };
         self.registers.entry(part).or_default().writes.push_back(write);
     }
 
@@ -207,7 +207,7 @@ impl Register {
         let (generation, to) = (this.generation?, this.offset?);
         let earlier = self.writes.iter().filter(|write| {
             write.generation == Some(generation)
-                && write.answered.is_some_and(|answered| answered < this.invoked)
+                && write.responded.is_some_and(|responded| responded < this.invoked)
         });
         let from = earlier.filter_map(|write| write.offset).max().filter(|from| *from > to)?;
         Some((generation, from, to))
@@ -215,11 +215,11 @@ impl Register {
 
     fn written(&mut self, at: u64, commit: u64) {
         let Some(this) = self.writes.iter_mut().find(|write| write.commit == commit) else { return };
-        this.answered = Some(at);
+        this.responded = Some(at);
         let invoked = this.invoked;
         for write in &mut self.writes {
-            // An answer may be heard of after the end of the broker that gave it.
-            let over = write.cut_off.or(write.answered);
+            // A response may be recorded after the broker that sent it has stopped.
+            let over = write.cut_off.or(write.responded);
             if write.replaced.is_none() && over.is_some_and(|over| over < invoked) {
                 write.replaced = Some(at);
             }
@@ -231,7 +231,7 @@ impl Register {
 
     /// Returns the offsets that a read started at `begun` may return now. A generation's commit is not accepted after a later one's.
     fn possible(&self, begun: u64) -> Vec<Option<i64>> {
-        let before = |write: &&Write| write.answered.is_some_and(|answered| answered < begun);
+        let before = |write: &&Write| write.responded.is_some_and(|responded| responded < begun);
         let certain = self.writes.iter().any(|write| before(&write));
         let newest = self.writes.iter().filter(before).filter_map(|write| write.generation).max();
         let mut possible: Vec<_> = (!certain).then_some(None).into_iter().collect();

@@ -10,7 +10,7 @@
 //! The result is a list of [`Anomaly`]. The histories of a correct broker have none, whatever crashes
 //! happened. [`jsonl`] writes and reads events, one on each line. [`Event`] has the rules for recording.
 //!
-//! Not checked: `acks=0` and `acks=1`, because they promise nothing that this crate could check. Record their answers
+//! Not checked: `acks=0` and `acks=1`, because they promise nothing that this crate could check. Record their responses
 //! as [`Event::SendInfo`].
 //!
 //! Code map: `partition` judges one partition. `life` adds what matters for a partition in memory. `group`

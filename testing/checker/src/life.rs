@@ -2,7 +2,7 @@
 //! records, as promised. But offsets that were acknowledged or seen are never used again, and all usual
 //! promises hold between two restarts.
 //!
-//! The old broker may answer a request from before a restart, and the answer may be recorded after the
+//! The old broker may respond to a request from before a restart, and the response may be recorded after the
 //! restart. So only requests that were sent after the restart say something about the new life.
 
 use std::collections::BTreeMap;
@@ -15,12 +15,12 @@ pub(crate) struct Life {
     since: u64,
     /// Offsets below were used in earlier lives.
     used: i64,
-    /// Where the log started when this life told it first.
+    /// The first log start that was reported in this life.
     start: Option<i64>,
     /// The lowest offset that this life acknowledged.
     acked: Option<i64>,
-    /// Records below may go, as somebody asked.
-    trim_asked: i64,
+    /// Records below this offset may be deleted, because a client requested it.
+    trim_requested: i64,
     /// When each batch (writer, first number) was sent last.
     sent: BTreeMap<(u32, u32), u64>,
     /// The highest offset that was seen.
@@ -40,7 +40,7 @@ impl Life {
         (self.start, self.acked) = (None, None);
     }
 
-    /// Whether what was asked then was certainly asked of this life.
+    /// Whether a request that was sent at that time certainly went to this life.
     pub(crate) fn is_of(&self, begun: Option<u64>) -> bool {
         begun.is_some_and(|begun| begun >= self.since)
     }
@@ -55,7 +55,7 @@ impl Life {
     }
 
     /// Whether an acknowledgement is of this life.
-    pub(crate) fn answers(&mut self, values: &Values) -> bool {
+    pub(crate) fn acknowledges(&mut self, values: &Values) -> bool {
         let sent = self.sent.remove(&(values.writer, values.first));
         self.is_of(sent)
     }
@@ -75,22 +75,22 @@ impl Life {
         }
     }
 
-    /// Somebody asks for a trim. Gives how far the log start may go from now on.
+    /// Records a trim request. Returns how far the log start may advance from now on.
     pub(crate) fn may_trim(&mut self, below: i64) -> i64 {
-        self.trim_asked = self.trim_asked.max(below);
-        self.start.map_or(i64::MAX, |start| start.max(self.trim_asked))
+        self.trim_requested = self.trim_requested.max(below);
+        self.start.map_or(i64::MAX, |start| start.max(self.trim_requested))
     }
 
-    /// This life tells where the log starts; by the first word it is known how far it may go on.
+    /// Records a reported log start. The first one of a life determines how far it may advance.
     pub(crate) fn starts(&mut self, part: Part, log_start: i64, found: &mut Vec<Anomaly>) -> Option<i64> {
         if self.start.is_some() {
             return None;
         }
         self.start = Some(log_start);
-        let allowed = self.acked.map(|acked| acked.max(self.trim_asked));
+        let allowed = self.acked.map(|acked| acked.max(self.trim_requested));
         if let Some(allowed) = allowed.filter(|allowed| log_start > *allowed) {
             found.push(Anomaly::LogStartTooFar { part, log_start, allowed });
         }
-        Some(log_start.max(self.trim_asked))
+        Some(log_start.max(self.trim_requested))
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct Partition {
     last: Option<Last>,
     /// Of a partition in memory.
     life: Option<Life>,
-    /// It was told already that values lie in another order than they were sent in.
+    /// True once it was reported that values are stored in another order than they were sent in.
     is_disordered: bool,
 }
 
@@ -102,7 +102,7 @@ impl Partition {
     pub(crate) fn acked(&mut self, at: u64, values: &Values, offset: i64, found: &mut Vec<Anomaly>) {
         let end = offset + i64::from(values.count);
         if let Some(life) = &mut self.life {
-            if !life.answers(values) {
+            if !life.acknowledges(values) {
                 self.acked_end.at_least(at, end);
                 for (offset, number) in (offset..).zip(values.first..values.first + values.count) {
                     self.was(offset, Value { writer: values.writer, number }, found);

@@ -43,7 +43,7 @@ struct Record {
 }
 
 impl Queues {
-    pub(crate) fn tell(&mut self, at: u64, event: &ShareEvent, found: &mut Vec<Anomaly>) {
+    pub(crate) fn record(&mut self, at: u64, event: &ShareEvent, found: &mut Vec<Anomaly>) {
         match event {
             ShareEvent::Queue { part, deliveries_max, has_dead_letters } => {
                 let queue = self.queue(*part);

@@ -36,7 +36,7 @@ pub enum ShareEvent {
         /// Offsets and values.
         records: Vec<(i64, Value)>,
     },
-    /// The values of this writer are those of one transaction, whose commit is never asked for. The group reads committed records.
+    /// The values of this writer are those of one transaction, whose commit is never requested. The group reads committed records.
     Aborted {
         /// The writer.
         writer: u32,

@@ -19,7 +19,7 @@
 //!   `c- COMMIT` and `c? COMMIT` are the outcomes.
 //! - `o OFFSET` (or `o -`) reads the committed offset.
 //! - `w TXN COUNT` are acknowledged records of a transaction of writer 0 in partition 1, and `W TXN COUNT` in partition 2.
-//!   `y TXN` commits its number for the group. `q TXN` asks for its commit, and `q+ TXN` is the answer.
+//!   `y TXN` commits its number for the group. `q TXN` requests its commit, and `q+ TXN` is the response.
 //! - `R FROM [transactions] STABLE` reads committed records of partition 1; `-` is another offset. `U` reads partition 2. Both are
 //!   the last reads if the word `end` follows. `O OFFSET` is the group's offset in the end.
 //! - `e` says that offsets expire, `r` is a restart, `l` says that the group was loaded again, and `no` is a
@@ -322,7 +322,7 @@ fn log_starts() {
     has("s0+2; a0+2@0; t 1; b; T 1; g 1 [] 2 0; F 1 [1] 2 1", &[]);
     has("s0+2; a0+2@0; F 1 [1] 2 1", &["LogStartTooFar"]);
     has("s0+2; a0+2@0; t 1; F 2 [] 2 2", &["LogStartTooFar"]);
-    // Trimming is allowed, and was not done: nothing may be missing above the log start that is told.
+    // Trimming is allowed, and was not done: nothing may be missing above the log start that is reported.
     has("s0+2; a0+2@0; t 2; F 0 [0] 2 0", &["Unseen", "Lost"]);
 }
 
@@ -371,7 +371,7 @@ fn commits_end_with_their_broker() {
     has("c 1 - 5; r; c 2 - 6; c+ 2; o 5", &["CommitLost"]);
     has("c 1 - 5; r; c 2 - 6; c+ 2; o 6", &[]);
     has("c 1 - 5; c? 1; r; c 2 - 6; c+ 2; o 5", &["CommitLost"]);
-    // Its answer is heard of after the restart.
+    // Its response is recorded after the restart.
     has("c 1 - 5; r; c 2 - 6; c+ 2; c+ 1; o 5", &["CommitLost"]);
     // Nothing was written since; not accepted yet; the read began before that.
     has("c 1 - 5; r; o 5; o -", &[]);
@@ -391,7 +391,7 @@ fn owners() {
 }
 
 #[test]
-fn what_a_member_brings_is_nobody_elses() {
+fn partitions_are_revoked_before_they_are_reassigned() {
     has("m 1 a [1 2]; j 2 a [1 2]; j 2 b; m 2 a [1]; m 2 b [2]", &["NotRevoked"]);
     has("m 1 a [1 2]; j 2 a [1 2]; j 2 b; m 2 b [2]; m 2 a [1]", &["NotRevoked"]);
     // In whatever order it is heard of.
@@ -408,7 +408,7 @@ fn what_a_member_brings_is_nobody_elses() {
 }
 
 #[test]
-fn commits_go_on() {
+fn committed_offsets_are_monotonic() {
     has("m 1 a [1]; c 1 1 5; c+ 1; c 2 1 6; c+ 2; o 6", &[]);
     has("m 1 a [1]; c 1 1 5; c+ 1; c 2 1 4; c+ 2; o 4", &["CommitBack"]);
     // At the same time; in another generation; from outside.
@@ -422,7 +422,7 @@ fn commits_go_on() {
 }
 
 #[test]
-fn what_is_in_memory_goes_with_the_broker() {
+fn memory_topics_may_lose_records_only_at_a_restart() {
     has("v; s0+2; a0+2@0; r; F 9 [] 9 9", &[]);
     has("s0+2; a0+2@0; r; F 9 [] 9 9", &["LogStartTooFar"]);
     // Without a restart it stays.
@@ -436,9 +436,9 @@ fn what_is_in_memory_goes_with_the_broker() {
     has("v; s0+2; a0+2@0; r; f 9 [] 9 9; s2+3; a2+3@9; F 9 [2 3] 12 9", &["Unseen", "Lost"]);
     has("v; r; f 9 [] 9 9; s0+2; F 9 [0 0] 11 9", &["Duplicate"]);
     has("v; r; f 9 [] 9 9; s0+2; F 9 [1 0] 11 9", &["OutOfOrder"]);
-    // Trimmed when somebody asked.
+    // Trimmed on request.
     has("v; s0+2; a0+2@0; r; s2+2; a2+2@9; t 10; F 10 [3] 11 10", &[]);
-    // An answer of the broker before, heard later.
+    // A response of the previous broker is recorded late.
     has("v; s0+2; r; a0+2@0; F 9 [] 9 9", &[]);
     has("v; s0+2; b; r; f 0 [0 1] 2 0; s0+2; a0+2@9; F 9 [0 1] 11 9", &[]);
 }

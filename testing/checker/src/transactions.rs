@@ -24,7 +24,7 @@ struct Transaction {
 /// The outcome of a transaction, as far as its producer knows.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Fate {
-    /// Nobody asked for its commit.
+    /// Its commit was never requested.
     #[default]
     Aborted,
     Unknown,
@@ -42,7 +42,7 @@ struct Committed {
 }
 
 impl Transactions {
-    pub(crate) fn tell(&mut self, at: u64, event: &TxnEvent, found: &mut Vec<Anomaly>) {
+    pub(crate) fn record(&mut self, at: u64, event: &TxnEvent, found: &mut Vec<Anomaly>) {
         match event {
             TxnEvent::Sent { of, part, count } => {
                 *self.all.entry(*of).or_default().sent.entry(*part).or_default() += count;

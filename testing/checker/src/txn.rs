@@ -28,7 +28,7 @@ pub enum TxnEvent {
         /// The group.
         group: String,
     },
-    /// The commit is about to be asked for. A transaction without this event has no effect, whatever happens.
+    /// The commit is about to be requested. A transaction without this event has no effect, whatever happens.
     CommitInvoke {
         /// The transaction.
         of: Txn,
@@ -38,7 +38,7 @@ pub enum TxnEvent {
         /// The transaction.
         of: Txn,
     },
-    /// A reader with the isolation level `read_committed` got an answer.
+    /// A reader with the isolation level `read_committed` got a response.
     Read(CommittedRead),
     /// The group's committed offset, once no transaction is open any more.
     GroupOffset {
@@ -58,7 +58,7 @@ pub struct CommittedRead {
     /// then its last stable offset may be an old one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begun: Option<u64>,
-    /// The offset that was asked for.
+    /// The offset that was requested.
     pub from: i64,
     /// Where the reader goes on.
     pub next: i64,

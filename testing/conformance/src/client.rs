@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::{Read, Record, TempDir, Tool, process};
 
-const ANSWER_LIMIT: Duration = Duration::from_secs(180);
+const RESPONSE_LIMIT: Duration = Duration::from_secs(180);
 
 /// A running client of some language.
 #[derive(Debug)]
@@ -19,14 +19,14 @@ pub struct Client {
     tool: Tool,
     child: Child,
     stdin: ChildStdin,
-    answers: Receiver<String>,
+    responses: Receiver<String>,
     dir: TempDir,
 }
 
 /// The client said that the broker (or the client itself) refused.
 #[derive(Debug)]
 pub struct Refusal {
-    /// Kafka's error code, where the client tells it.
+    /// Kafka's error code, if the client reports it.
     pub code: Option<i64>,
     /// The client's error message.
     pub error: String,
@@ -64,9 +64,9 @@ impl Client {
             .unwrap_or_else(|e| panic!("cannot start {tool:?}: {e}"));
         let stdin = child.stdin.take().expect("piped");
         let stdout = BufReader::new(child.stdout.take().expect("piped"));
-        let (line, answers) = mpsc::channel();
+        let (line, responses) = mpsc::channel();
         thread::spawn(move || stdout.lines().map_while(Result::ok).for_each(|text| drop(line.send(text))));
-        Client { tool, child, stdin, answers, dir }
+        Client { tool, child, stdin, responses, dir }
     }
 
     /// Which client it is.
@@ -74,39 +74,40 @@ impl Client {
         self.tool
     }
 
-    /// Sends a command, `{"do": …}`, and waits for its answer.
+    /// Sends a command, `{"do": …}`, and waits for its response.
     ///
     /// # Errors
-    /// When the client answers that it failed.
+    /// If the client reports a failure.
     ///
     /// # Panics
-    /// When it gives no answer within 180 s; the message has the end of its log.
-    pub fn ask(&mut self, command: Value) -> Result<Value, Refusal> {
+    /// When it gives no response within 180 s; the message has the end of its log.
+    pub fn try_call(&mut self, command: Value) -> Result<Value, Refusal> {
         let sent = writeln!(self.stdin, "{command}").and_then(|()| self.stdin.flush());
-        let answer = match sent {
-            Ok(()) => self.answers.recv_timeout(ANSWER_LIMIT).map_err(|e| e.to_string()),
+        let response = match sent {
+            Ok(()) => self.responses.recv_timeout(RESPONSE_LIMIT).map_err(|e| e.to_string()),
             Err(e) => Err(e.to_string()),
         };
-        let answer = answer.unwrap_or_else(|e| panic!("{:?} on {command}: {e}\n{}", self.tool, self.log()));
-        let answer: Value = serde_json::from_str(&answer)
-            .unwrap_or_else(|e| panic!("{:?} on {command} answered {answer:?}: {e}", self.tool));
-        match answer["ok"].as_bool() {
-            Some(true) => Ok(answer),
+        let response =
+            response.unwrap_or_else(|e| panic!("{:?} on {command}: {e}\n{}", self.tool, self.log()));
+        let response: Value = serde_json::from_str(&response)
+            .unwrap_or_else(|e| panic!("{:?} on {command} answered {response:?}: {e}", self.tool));
+        match response["ok"].as_bool() {
+            Some(true) => Ok(response),
             _ => Err(Refusal {
-                code: answer["code"].as_i64(),
-                error: answer["error"].to_string(),
-                unsupported: answer["unsupported"].as_str().map(str::to_owned),
+                code: response["code"].as_i64(),
+                error: response["error"].to_string(),
+                unsupported: response["unsupported"].as_str().map(str::to_owned),
             }),
         }
     }
 
-    /// [`Client::ask`] for a command that must succeed.
+    /// [`Client::try_call`] for a command that must succeed.
     ///
     /// # Panics
     /// When it does not.
-    pub fn tell(&mut self, command: Value) -> Value {
+    pub fn call(&mut self, command: Value) -> Value {
         let shown = command.to_string();
-        self.ask(command)
+        self.try_call(command)
             .unwrap_or_else(|refusal| panic!("{:?} on {shown}: {refusal:?}\n{}", self.tool, self.log()))
     }
 
@@ -114,8 +115,8 @@ impl Client {
     /// client reports.
     pub fn produce(&mut self, topic: &str, records: &[Record], how: Value) -> Vec<i64> {
         let command = self.with_records("produce", topic, records, how);
-        let answer = self.tell(command);
-        answer["offsets"].as_array().expect("offsets").iter().map(|o| o.as_i64().unwrap_or(-1)).collect()
+        let response = self.call(command);
+        response["offsets"].as_array().expect("offsets").iter().map(|o| o.as_i64().unwrap_or(-1)).collect()
     }
 
     fn with_records(&self, what: &str, topic: &str, records: &[Record], how: Value) -> Value {
@@ -129,10 +130,10 @@ impl Client {
     /// Produces `records` to partition 0 of `topic` in a transaction; `how` has the other fields of the command.
     ///
     /// # Errors
-    /// When the client answers that it failed.
+    /// If the client reports a failure.
     pub fn transact(&mut self, topic: &str, records: &[Record], how: Value) -> Result<(), Refusal> {
         let command = self.with_records("transact", topic, records, how);
-        self.ask(command).map(drop)
+        self.try_call(command).map(drop)
     }
 
     /// Reads `count` records of partition 0 of `topic` from `start` (`"earliest"` or an offset).
@@ -149,7 +150,7 @@ impl Client {
         committed: bool,
     ) -> Vec<Read> {
         let path = self.dir.file("consumed");
-        self.tell(json!({
+        self.call(json!({
             "do": "consume", "topic": topic, "start": start.into(), "count": count, "records": path,
             "committed": committed,
         }));
@@ -159,14 +160,14 @@ impl Client {
     /// [`Client::consume`] from the start, as a consumer in `rack`. Only [`Tool::Confluent`] knows racks.
     pub fn consume_in_rack(&mut self, topic: &str, rack: &str, count: usize) -> Vec<Read> {
         let path = self.dir.file("consumed");
-        self.tell(json!({"do": "consume", "topic": topic, "rack": rack, "count": count, "records": path}));
+        self.call(json!({"do": "consume", "topic": topic, "rack": rack, "count": count, "records": path}));
         Read::read_all(&path)
     }
 
     /// The offset at `at`: `"earliest"`, `"latest"` or a timestamp in ms.
     pub fn offset_at(&mut self, topic: &str, at: impl Into<Value>) -> i64 {
-        let answer = self.tell(json!({"do": "offsets", "topic": topic, "at": at.into()}));
-        answer["offset"].as_i64().expect("an offset")
+        let response = self.call(json!({"do": "offsets", "topic": topic, "at": at.into()}));
+        response["offset"].as_i64().expect("an offset")
     }
 
     fn log(&self) -> String {

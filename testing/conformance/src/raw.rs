@@ -1,4 +1,4 @@
-//! A small blocking Kafka client over our own codec, for what real clients never send. Answers borrow from frames that
+//! A small blocking Kafka client over our own codec, for what real clients never send. Responses borrow from frames that
 //! are leaked: a test is short.
 
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use klamm_protocol::{Decode as _, Decoder, Request, decode_response_header, encode_request_frame};
 
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+const RESPONSE_LIMIT: Duration = Duration::from_secs(20);
 
 /// A connection to a broker.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub struct Raw {
     pub client_id: String,
 }
 
-/// A request whose answer is still to come.
+/// A request whose response is still to come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sent {
     version: i16,
@@ -32,22 +32,22 @@ impl Raw {
     /// When nobody listens there.
     pub fn connect(address: &str) -> Raw {
         let stream = TcpStream::connect(address).unwrap_or_else(|e| panic!("{address}: {e}"));
-        stream.set_read_timeout(Some(ANSWER_LIMIT)).expect("a limit");
+        stream.set_read_timeout(Some(RESPONSE_LIMIT)).expect("a limit");
         stream.set_nodelay(true).expect("a socket");
         Raw { stream, next: 1, client_id: "conformance".into() }
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     ///
     /// # Panics
-    /// When there is no answer within 20 s, or it is not one of that version.
-    pub fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response<'static> {
+    /// When there is no response within 20 s, or it is not one of that version.
+    pub fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response<'static> {
         let sent = self.send(version, request);
         self.receive::<R>(sent)
     }
 
-    /// [`Raw::ask`] that gives `None` when the broker closes the connection instead.
-    pub fn try_ask<R: Request>(&mut self, version: i16, request: &R) -> Option<R::Response<'static>> {
+    /// [`Raw::call`] that gives `None` when the broker closes the connection instead.
+    pub fn try_call<R: Request>(&mut self, version: i16, request: &R) -> Option<R::Response<'static>> {
         let sent = self.send(version, request);
         self.frame().map(|frame| decode::<R>(sent, frame))
     }
@@ -65,10 +65,10 @@ impl Raw {
         Sent { version, correlation_id }
     }
 
-    /// Waits for the answer to what was sent first of what is not answered yet.
+    /// Waits for the response to the oldest outstanding request.
     ///
     /// # Panics
-    /// When there is no answer within 20 s, or it is not one of that request.
+    /// When there is no response within 20 s, or it is not one of that request.
     pub fn receive<R: Request>(&mut self, sent: Sent) -> R::Response<'static> {
         let frame =
             self.frame().unwrap_or_else(|| panic!("{} v{}: the broker closed it", R::API, sent.version));
@@ -100,11 +100,11 @@ impl Raw {
             self.stream.peek(&mut [0]),
             Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
         );
-        self.stream.set_read_timeout(Some(ANSWER_LIMIT)).expect("a limit");
+        self.stream.set_read_timeout(Some(RESPONSE_LIMIT)).expect("a limit");
         silent
     }
 
-    /// Waits at most `limit` for the broker to close; an answer is a fault.
+    /// Waits at most `limit` for the broker to close; a response is a fault.
     pub fn is_closed_within(&mut self, limit: Duration) -> bool {
         self.stream.set_read_timeout(Some(limit)).expect("a limit");
         match self.stream.read(&mut [0; 64]) {
@@ -134,7 +134,7 @@ impl Raw {
         match self.stream.read_exact(buffer) {
             Ok(()) => Some(()),
             Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                panic!("no answer within {ANSWER_LIMIT:?}")
+                panic!("no answer within {RESPONSE_LIMIT:?}")
             }
             Err(_) => None,
         }

@@ -103,7 +103,7 @@ impl Server {
         self.process = None;
     }
 
-    /// Asks it to stop, by SIGTERM, and waits for its end.
+    /// Sends SIGTERM, and waits for its exit.
     ///
     /// # Panics
     /// When it does not run, or still runs after 20 s.

@@ -19,7 +19,7 @@ pub(crate) struct Bench {
     pub(crate) at_once_max: u32,
     /// Clusters and pipelines run over S3 only, with brokers in three zones and all clients in the first.
     pub(crate) has_zones: bool,
-    dice: ChaCha8Rng,
+    rng: ChaCha8Rng,
 }
 
 impl Bench {
@@ -33,9 +33,9 @@ impl Bench {
                 "there is no klamm beside this program: cargo build -p klamm, or name it with --binary",
             )
         })?;
-        let dice = ChaCha8Rng::seed_from_u64(seed);
+        let rng = ChaCha8Rng::seed_from_u64(seed);
         let python = install("python")?.join("python/bin/python");
-        Ok(Self { binary, python, bug: None, at_once_max: u32::MAX, has_zones, dice })
+        Ok(Self { binary, python, bug: None, at_once_max: u32::MAX, has_zones, rng })
     }
 
     /// The arguments that assign zones to this broker and its clients. Empty without zones.
@@ -49,7 +49,7 @@ impl Bench {
 
     /// A number of a range.
     pub(crate) fn within(&mut self, range: std::ops::Range<u64>) -> u64 {
-        range.start + self.dice.next_u64() % (range.end - range.start)
+        range.start + self.rng.next_u64() % (range.end - range.start)
     }
 
     /// A time of a range of milliseconds.

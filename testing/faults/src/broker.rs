@@ -99,7 +99,7 @@ impl Broker {
     }
 
     /// Returns the argument that follows `flag` on the broker's command line.
-    pub(crate) fn told(&self, flag: &str) -> &str {
+    pub(crate) fn argument(&self, flag: &str) -> &str {
         let at = self.stores.iter().position(|word| word == flag).expect("it is told");
         &self.stores[at + 1]
     }
@@ -113,7 +113,7 @@ impl Broker {
     }
 
     /// Runs a `klamm` command against this broker, and returns its output.
-    pub(crate) fn ask(&self, words: &[&str]) -> Result<Vec<u8>, Stop> {
+    pub(crate) fn output(&self, words: &[&str]) -> Result<Vec<u8>, Stop> {
         let output = command(&self.binary).args(words).args(["-b", &self.address]).output();
         Ok(output.map_err(Stop::io("run", &self.binary))?.stdout)
     }

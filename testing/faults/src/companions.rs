@@ -50,7 +50,7 @@ impl Companions {
         Ok(Self(loads))
     }
 
-    /// Tells them to send no more.
+    /// Makes them stop sending.
     pub(crate) fn end(&mut self) {
         self.0.iter_mut().for_each(|(_, load)| load.end());
     }

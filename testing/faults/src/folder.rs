@@ -145,6 +145,6 @@ pub(crate) fn run(name: &str, arguments: &[&str]) -> Result<(), String> {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("{name}: {}: {}", output.status, said.trim()))
+    let message = String::from_utf8_lossy(&output.stderr);
+    Err(format!("{name}: {}: {}", output.status, message.trim()))
 }

@@ -117,9 +117,9 @@ impl Load {
         }
     }
 
-    /// Tells it to send no more.
+    /// Makes it stop sending.
     pub(crate) fn end(&mut self) {
-        // A load that has ended says so when its next line is asked for.
+        // If the load has exited, reading its next line reports that.
         let _ = self.stdin.as_mut().map(|stdin| stdin.write_all(b"end\n"));
     }
 }

@@ -46,17 +46,17 @@ pub(crate) fn hunt(bench: &mut Bench, only: &str) -> ExitCode {
         eprintln!("faults: no row looks for {only}; there are {}", names.join(", "));
         return ExitCode::FAILURE;
     }
-    let (mut said, mut found) = (Vec::new(), 0);
+    let (mut report, mut found) = (Vec::new(), 0);
     for hunt in &hunts {
         match hunt.run(bench) {
             Ok((faults, how)) => {
-                said.push(format!("{}: caught after {faults} {}: {how}", hunt.bug, hunt.row));
+                report.push(format!("{}: caught after {faults} {}: {how}", hunt.bug, hunt.row));
                 found += 1;
             }
-            Err(why) => said.push(format!("{}: NOT CAUGHT: {why}", hunt.bug)),
+            Err(why) => report.push(format!("{}: NOT CAUGHT: {why}", hunt.bug)),
         }
     }
-    println!("\n{}\n{found} passed, {} failed", said.join("\n"), hunts.len() - found);
+    println!("\n{}\n{found} passed, {} failed", report.join("\n"), hunts.len() - found);
     if found == hunts.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

@@ -81,7 +81,7 @@ pub(crate) fn check() -> Result<(), Stop> {
     if SIGNALLED.load(Ordering::Relaxed) { Err(Stop::Signal) } else { Ok(()) }
 }
 
-/// Asks again and again until there is an answer; None after `limit`.
-pub(crate) fn wait_for<T>(limit: Duration, mut ask: impl FnMut() -> Option<T>) -> Result<Option<T>, Stop> {
-    watch(limit, || check().map(|()| ask()).transpose()).transpose()
+/// Polls until `read` returns a value, or `None` after `limit`. Fails when a signal arrives.
+pub(crate) fn wait_for<T>(limit: Duration, mut read: impl FnMut() -> Option<T>) -> Result<Option<T>, Stop> {
+    watch(limit, || check().map(|()| read()).transpose()).transpose()
 }

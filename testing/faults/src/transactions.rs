@@ -48,7 +48,7 @@ impl Transactions {
         while !self.is_done {
             match self.load.next(Instant::now())? {
                 Some(Line::Event(Event::Refused { what })) => self.errors.push(what),
-                Some(Line::Event(event)) => self.tell(&event),
+                Some(Line::Event(event)) => self.record(&event),
                 Some(Line::Done) => self.is_done = true,
                 Some(Line::End | Line::Acked(_)) => {}
                 None => break,
@@ -57,14 +57,14 @@ impl Transactions {
         Ok(())
     }
 
-    fn tell(&mut self, event: &Event) {
+    fn record(&mut self, event: &Event) {
         if matches!(event, Event::Txn(TxnEvent::CommitOk { .. })) {
             let now = Instant::now();
             let before = self.last_commit.replace(now).unwrap_or(now);
             self.pause = self.pause.max(now - before);
             self.commits += 1;
         }
-        self.checker.tell(event);
+        self.checker.record(event);
     }
 
     /// Whether a commit was acknowledged after that time.
@@ -72,7 +72,7 @@ impl Transactions {
         self.last_commit.is_some_and(|last| last > since)
     }
 
-    /// The longest time between two commits, since this was asked last.
+    /// The longest time between two commits, since the last call.
     pub(crate) fn take_pause(&mut self) -> Duration {
         std::mem::take(&mut self.pause)
     }

@@ -42,10 +42,10 @@ pub(crate) struct Trial<'a> {
     pub(crate) counts: &'a mut Counts,
     load: Load,
     checker: Checker,
-    /// Everything that was told, for who needs it twice.
+    /// All recorded events, for rows that need them again.
     history: Vec<Event>,
     last_read_began: Option<u64>,
-    /// The load was told what no correct broker says; it writes no more. [`Trial::finish`] says all that is wrong.
+    /// The load got a response that no correct broker sends, and has stopped writing. [`Trial::finish`] reports all problems.
     refused: bool,
     /// When each partition took records last.
     acked: BTreeMap<Part, Instant>,
@@ -116,7 +116,7 @@ impl<'a> Trial<'a> {
         self.refused
     }
 
-    fn tell(&mut self, mut event: Event) {
+    fn record(&mut self, mut event: Event) {
         match &mut event {
             Event::SendInvoke(values) => {
                 self.pending.entry(values.part).or_insert_with(|| (0, Instant::now())).0 += values.count;
@@ -139,11 +139,11 @@ impl<'a> Trial<'a> {
             Event::Refused { .. } => self.refused = true,
             _ => {}
         }
-        self.checker.tell(&event);
+        self.checker.record(&event);
         self.history.push(event);
     }
 
-    /// The longest time for which a partition took none of the records that waited for it, since this was asked last.
+    /// The longest time for which a partition took none of the records that waited for it, since the last call.
     pub(crate) fn take_silence(&mut self) -> Duration {
         std::mem::take(&mut self.silence)
     }
@@ -158,7 +158,7 @@ impl<'a> Trial<'a> {
         let deadline = Instant::now() + time;
         while let Some(line) = self.load.next(deadline)? {
             if let Line::Event(event) = line {
-                self.tell(event);
+                self.record(event);
             }
         }
         Ok(())
@@ -173,7 +173,7 @@ impl<'a> Trial<'a> {
         while let Some(line) = self.load.next(began + limit)? {
             let Line::Event(event) = line else { continue };
             let ok = matches!(event, Event::SendOk { .. });
-            self.tell(event);
+            self.record(event);
             if ok || self.refused {
                 return Ok(began.elapsed());
             }
@@ -199,7 +199,7 @@ impl<'a> Trial<'a> {
     pub(crate) fn kill(&mut self) -> Result<(), Stop> {
         self.broker.kill();
         self.live(Duration::from_millis(20))?;
-        self.tell(Event::Restart { what: "kill -9".to_owned() });
+        self.record(Event::Restart { what: "kill -9".to_owned() });
         Ok(())
     }
 
@@ -215,7 +215,7 @@ impl<'a> Trial<'a> {
         let deadline = Instant::now() + FINISH_LIMIT;
         loop {
             match self.load.next(deadline)? {
-                Some(Line::Event(event)) => self.tell(event),
+                Some(Line::Event(event)) => self.record(event),
                 Some(Line::End) => self.last_read_began = Some(self.checker.events()),
                 Some(Line::Done) => break,
                 Some(Line::Acked(_)) => {}

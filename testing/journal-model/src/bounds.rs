@@ -13,7 +13,7 @@ pub const ENTRIES_MAX: usize = 15;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     /// Processes that contend for the shard; the first owns epoch 1 at the start. All of them claim the same
-    /// broker id, the worst case: only nonces tell them apart.
+    /// broker id, the worst case: only nonces distinguish them.
     pub brokers: usize,
     /// Takeovers that are put, the failing ones included.
     pub takeovers: u8,

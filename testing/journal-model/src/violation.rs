@@ -7,7 +7,7 @@ use std::fmt;
 pub enum Violation {
     /// An acknowledged entry is not on the chain.
     AckedOffChain,
-    /// A broker believes to be owner but its Takeover is not on the chain.
+    /// A broker acts as the owner, but its Takeover is not on the chain.
     OwnerOffChain,
     /// Two brokers are owners by the same Takeover.
     TwoOwners,

@@ -31,7 +31,7 @@ fn check_holds(bounds: Bounds) -> Option<usize> {
 }
 
 #[test]
-fn the_rules_hold_and_get_somewhere() {
+fn the_rules_hold_and_allow_progress() {
     let witness = check_holds(SMALL);
     assert!(witness.is_some(), "no run takes over, trims, appends and scans");
 }

@@ -13,7 +13,7 @@ use klamm_client::{Client, Codec, Compression, Isolation, NewTopic, Record, Topi
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    Counts, Dice, Log, Outcome, Time,
+    Counts, Log, Outcome, Rng, Time,
     disk::SimDisk,
     guide,
     host::{Control, Host},
@@ -51,8 +51,8 @@ impl Accident {
         Self::Stray([LOG, LOG, LOG]),
     ];
 
-    fn choose(seed: u64, dice: &mut Dice) -> Self {
-        let part = *dice.pick(&[
+    fn choose(seed: u64, rng: &mut Rng) -> Self {
+        let part = *rng.pick(&[
             "/bundles/",
             "/bundles/",
             "/bundles/",
@@ -64,8 +64,8 @@ impl Accident {
         ]);
         match seed % 4 {
             0 => Self::Lie(Lie::NotFound(part)),
-            1 => Self::Lie(Lie::ShortListing(part, *dice.pick(&[0, 0, 1, 3]))),
-            2 => Self::LostPrefix(dice.pick::<&str>(&[
+            1 => Self::Lie(Lie::ShortListing(part, *rng.pick(&[0, 0, 1, 3]))),
+            2 => Self::LostPrefix(rng.pick::<&str>(&[
                 "klamm/shard/1/",
                 "klamm/shard/",
                 "klamm/shard/1/head/",
@@ -77,7 +77,7 @@ impl Accident {
                 "meta/blob/bundles/",
                 "meta/",
             ])),
-            _ => Self::Stray(*dice.pick(&[
+            _ => Self::Stray(*rng.pick(&[
                 [LOG, LOG, LOG],
                 [EMPTY, LOG, LOG],
                 [META, EMPTY, LOG],
@@ -150,10 +150,10 @@ struct World<'a> {
 
 impl World<'_> {
     fn new(seed: u64, time: &Time, log: &Log) -> Self {
-        let mut sim = network(seed, &mut Dice::new(seed, "network"), Duration::from_secs(3600));
+        let mut sim = network(seed, &mut Rng::new(seed, "network"), Duration::from_secs(3600));
         let store = RemoteStore::shared(seed, log.clone());
         store.heal();
-        let disk = SimDisk::new(BROKER, Dice::new(seed, BROKER), log.clone()).of(BROKER);
+        let disk = SimDisk::new(BROKER, Rng::new(seed, BROKER), log.clone()).of(BROKER);
         let mut host = Host::new(seed, 0, time.clone(), log.clone(), disk, Control::default())
             .with_remote(Some(store.clone()));
         let config = &mut host.config;
@@ -267,17 +267,17 @@ async fn when_up(client: Client, work: impl Future<Output = turmoil::Result>) ->
 }
 
 fn simulate(seed: u64, time: &Time, log: &Log, acknowledged: &Shared) -> turmoil::Result {
-    let (mut world, mut dice) = (World::new(seed, time, log), Dice::new(seed, "accidents"));
+    let (mut world, mut rng) = (World::new(seed, time, log), Rng::new(seed, "accidents"));
     let topic = NewTopic { name: TOPIC.into(), partitions: Some(2), replicas: None, configs: Vec::new() };
     world.drive(STEP_TIMEOUT, |client| {
         when_up(client.clone(), async move { Ok(client.create_topic(&topic).await.map(drop)?) })
     })?;
     for round in 0..ROUNDS {
-        world.drive(STEP_TIMEOUT, |client| write(client, Rc::clone(acknowledged), dice.within(4..60)))?;
+        world.drive(STEP_TIMEOUT, |client| write(client, Rc::clone(acknowledged), rng.within(4..60)))?;
         let accident =
-            if round == 0 { Accident::WORST[seed as usize % 4] } else { Accident::choose(seed, &mut dice) };
+            if round == 0 { Accident::WORST[seed as usize % 4] } else { Accident::choose(seed, &mut rng) };
         // After a crash, nothing records how many bundles there were.
-        let is_graceful = (round > 0 && dice.one_in(3))
+        let is_graceful = (round > 0 && rng.one_in(3))
             || matches!(accident, Accident::LostPrefix(prefix) if prefix.contains("bundles"));
         world
             .suffer(accident, acknowledged, is_graceful)

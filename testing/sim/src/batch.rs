@@ -7,7 +7,7 @@ use klamm_records::{
 
 use klamm_checker::{Part, Value, Values};
 
-use crate::Dice;
+use crate::Rng;
 
 /// A batch that is sent until it is acknowledged.
 #[derive(Debug, Clone)]
@@ -52,31 +52,31 @@ impl Batch {
         first: u32,
         writer: Writer,
         time_ms: i64,
-        dice: &mut Dice,
+        rng: &mut Rng,
     ) -> Self {
-        let (records_max, bytes_max) = match dice.within(0..100) {
+        let (records_max, bytes_max) = match rng.within(0..100) {
             0..40 => (250, 30),
             40..70 => (40, 200),
             70..90 => (10, 2_000),
             90..97 => (4, 60_000),
             _ => (2, 450_000),
         };
-        let codec = if dice.one_in(4) { Codec::Lz4 } else { Codec::None };
+        let codec = if rng.one_in(4) { Codec::Lz4 } else { Codec::None };
         let mut builder = BatchBuilder::new(Compression::of(codec));
         if writer.id >= 0 {
             builder = builder.producer(writer.id, writer.epoch, writer.sequence);
         }
-        let count = dice.within(1..records_max + 1) as u32;
+        let count = rng.within(1..records_max + 1) as u32;
         let mut size = 0;
         let mut pushed = 0;
         for number in first..first + count {
-            let filler = dice.within(0..bytes_max);
+            let filler = rng.within(0..bytes_max);
             size += filler + 100;
             if pushed > 0 && size > BATCH_BYTES_MAX {
                 break;
             }
             let mut value = vec![0; 8 + filler as usize];
-            dice.fill(&mut value[8..]);
+            rng.fill(&mut value[8..]);
             value[..8].copy_from_slice(&Value { writer: sender, number }.to_bytes());
             let (body, mark) = value.split_at_mut(marked_bytes(8 + filler as usize));
             mark.copy_from_slice(&mark_of(part, body)[..mark.len()]);
@@ -140,10 +140,10 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_is_read() {
+    fn batches_round_trip() {
         let writer = Writer { id: -1, epoch: -1, sequence: -1 };
         for seed in 0..60 {
-            let batch = Batch::make(PART, 7, 5, writer, 0, &mut Dice::new(seed, "batch"));
+            let batch = Batch::make(PART, 7, 5, writer, 0, &mut Rng::new(seed, "batch"));
             let read = values(&batch.bytes, PART, 0).unwrap();
             let Values { first, count, .. } = batch.values;
             let sent = (0..).zip((first..first + count).map(|number| Value { writer: 7, number }));

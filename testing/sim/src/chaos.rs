@@ -14,7 +14,7 @@ use std::{
 use klamm_checker::Event;
 
 use crate::{
-    Dice, Log, Time,
+    Log, Rng, Time,
     disk::{Crash, Damage, Op, SimDisk, Trap},
     host::Control,
     model::Shared,
@@ -52,7 +52,7 @@ pub(crate) struct Target {
 /// The faults of one broker's run.
 pub(crate) struct Chaos {
     name: String,
-    dice: Dice,
+    rng: Rng,
     log: Log,
     target: Target,
     plan: Plan,
@@ -68,13 +68,13 @@ pub(crate) struct Chaos {
 const SPELL_MS_MAX: u64 = 1500;
 
 impl Chaos {
-    pub(crate) fn new(name: String, mut dice: Dice, log: Log, target: Target, minutes: Option<u64>) -> Self {
+    pub(crate) fn new(name: String, mut rng: Rng, log: Log, target: Target, minutes: Option<u64>) -> Self {
         // Many more than there is time for.
-        let crashes_left = minutes.map_or(dice.within(4..16), |minutes| minutes * 1000);
-        target.resets.store(dice.one_in(2), Ordering::Relaxed);
+        let crashes_left = minutes.map_or(rng.within(4..16), |minutes| minutes * 1000);
+        target.resets.store(rng.one_in(2), Ordering::Relaxed);
         let (plan, cut_until, full_until) = (Plan::Rest, None, None);
         let ended = false;
-        let mut chaos = Self { name, dice, log, target, plan, crashes_left, cut_until, full_until, ended };
+        let mut chaos = Self { name, rng, log, target, plan, crashes_left, cut_until, full_until, ended };
         chaos.plan_end();
         chaos
     }
@@ -91,28 +91,27 @@ impl Chaos {
             return;
         };
         self.crashes_left = left;
-        let trap = match self.dice.within(0..10) {
-            0 => Some(Trap { op: None, on: "", after: self.dice.within(0..40) }),
-            1..4 => Some(Trap { op: Some(Op::Sync), on: "", after: self.dice.within(0..100) }),
+        let trap = match self.rng.within(0..10) {
+            0 => Some(Trap { op: None, on: "", after: self.rng.within(0..40) }),
+            1..4 => Some(Trap { op: Some(Op::Sync), on: "", after: self.rng.within(0..100) }),
             4..6 => {
-                let op = *self.dice.pick(&[Op::Rename, Op::Truncate, Op::Replace, Op::Create, Op::Remove]);
-                Some(Trap { op: Some(op), on: "", after: self.dice.within(0..5) })
+                let op = *self.rng.pick(&[Op::Rename, Op::Truncate, Op::Replace, Op::Create, Op::Remove]);
+                Some(Trap { op: Some(op), on: "", after: self.rng.within(0..5) })
             }
             // In the midst of a merge: its file is created, synced or gets its name; what it replaced goes.
             6..8 => {
-                let on = *self.dice.pick(&["merge.tmp", ".seg"]);
-                Some(Trap { op: None, on, after: self.dice.within(0..4) })
+                let on = *self.rng.pick(&["merge.tmp", ".seg"]);
+                Some(Trap { op: None, on, after: self.rng.within(0..4) })
             }
             8 => {
-                self.target.disk.fail_sync(self.dice.within(0..100));
+                self.target.disk.fail_sync(self.rng.within(0..100));
                 None
             }
             _ => None,
         };
         self.target.disk.lay(trap);
-        let at = now + self.dice.within(1..2000);
-        self.plan =
-            if trap.is_none() && self.dice.one_in(3) { Plan::Stop { at } } else { Plan::Crash { at } };
+        let at = now + self.rng.within(1..2000);
+        self.plan = if trap.is_none() && self.rng.one_in(3) { Plan::Stop { at } } else { Plan::Crash { at } };
         self.note(format_args!("plans {:?}, {trap:?}", self.plan));
     }
 
@@ -145,7 +144,7 @@ impl Chaos {
         let now = self.log.millis();
         self.network(sim, now);
         self.space(now);
-        if !self.ended && self.dice.one_in(150) {
+        if !self.ended && self.rng.one_in(150) {
             self.jump();
         }
         let wish = self.target.model.borrow_mut().crash_wish.take().filter(|_| !self.ended);
@@ -154,7 +153,7 @@ impl Chaos {
             Plan::Start { at } if now >= at => {
                 self.note(format_args!("the broker starts"));
                 sim.bounce(&*self.target.broker);
-                // Answers of the one before may have come since it ended.
+                // Responses of the one before may have come since it ended.
                 self.restarted("comes back");
                 self.plan_end();
             }
@@ -169,10 +168,10 @@ impl Chaos {
             // It stopped, or could not go on.
             _ if !running => {
                 self.note(format_args!("the broker ended"));
-                let was_asked = matches!(self.plan, Plan::Stop { at } if now >= at);
-                self.log.count("broker ended by itself", u64::from(!was_asked));
+                let was_requested = matches!(self.plan, Plan::Stop { at } if now >= at);
+                self.log.count("broker ended by itself", u64::from(!was_requested));
                 self.restarted("ended");
-                if self.dice.one_in(2) {
+                if self.rng.one_in(2) {
                     self.end_disk(Crash::PowerCut);
                 }
                 self.plan_start();
@@ -189,7 +188,7 @@ impl Chaos {
     }
 
     fn restarted(&self, what: &str) {
-        self.target.model.borrow_mut().tell(Event::Restart { what: what.to_owned() });
+        self.target.model.borrow_mut().record(Event::Restart { what: what.to_owned() });
     }
 
     /// Ends the broker for the last time.
@@ -199,13 +198,13 @@ impl Chaos {
 
     /// Ends the broker now.
     fn crash(&mut self, sim: &mut turmoil::Sim<'_>, is_last: bool) {
-        let silent = self.dice.one_in(3);
+        let silent = self.rng.one_in(3);
         let broker = self.target.broker.clone();
         if silent {
-            // The clients are not told: they find out by themselves.
+            // The clients are not notified: they find out by themselves.
             self.target.clients.iter().for_each(|client| sim.partition(&*broker, client.as_str()));
         }
-        let crash = if self.dice.one_in(4) { Crash::Kill } else { Crash::PowerCut };
+        let crash = if self.rng.one_in(4) { Crash::Kill } else { Crash::PowerCut };
         self.note(format_args!("{crash:?}{}", if silent { ", silent" } else { "" }));
         let kind = if crash == Crash::Kill { "kill" } else { "power cut" };
         self.log.count(if is_last { LAST_RESTART } else { kind }, 1);
@@ -232,12 +231,12 @@ impl Chaos {
         // On a disk that stays full a start may fail again and again.
         let is_long = self.full_until.is_some_and(|until| until > now + SPELL_MS_MAX);
         let pause_max = if is_long { 5000 } else { 300 };
-        let pause = if self.dice.one_in(2) && !is_long { 1 } else { self.dice.within(1..pause_max) };
+        let pause = if self.rng.one_in(2) && !is_long { 1 } else { self.rng.within(1..pause_max) };
         self.plan = Plan::Start { at: now + pause };
     }
 
     fn jump(&mut self) {
-        let skew = self.target.time.jump(&mut self.dice);
+        let skew = self.target.time.jump(&mut self.rng);
         self.note(format_args!("the wall clock is {skew} ms off"));
         self.log.count("clock jump", 1);
     }
@@ -251,15 +250,15 @@ impl Chaos {
                 self.target.disk.leave(None);
                 self.full_until = None;
             }
-            None if !self.ended && self.dice.one_in(3000) => {
-                let pause = self.dice.within(1..SPELL_MS_MAX);
+            None if !self.ended && self.rng.one_in(3000) => {
+                let pause = self.rng.within(1..SPELL_MS_MAX);
                 let pause = self.target.long_spell_ms.take().unwrap_or(pause);
-                if self.dice.one_in(2) {
+                if self.rng.one_in(2) {
                     self.note(format_args!("the disk is full for {pause} ms"));
                     self.target.disk.fill(true);
                 } else {
                     // Deletions free space, and the remaining space is used up in pieces.
-                    let left = self.dice.within(0..400_000);
+                    let left = self.rng.within(0..400_000);
                     self.note(format_args!("the disk has {left} bytes left for {pause} ms"));
                     self.target.disk.leave(Some(left));
                 }
@@ -279,10 +278,10 @@ impl Chaos {
                 sim.repair(broker, client);
                 self.cut_until = None;
             }
-            None if self.crashes_left > 0 && self.dice.one_in(200) => {
-                let number = self.dice.within(0..self.target.clients.len() as u64) as usize;
+            None if self.crashes_left > 0 && self.rng.one_in(200) => {
+                let number = self.rng.within(0..self.target.clients.len() as u64) as usize;
                 let client = self.target.clients[number].as_str();
-                let pause = self.dice.within(1..Duration::from_secs(2).as_millis() as u64);
+                let pause = self.rng.within(1..Duration::from_secs(2).as_millis() as u64);
                 self.note(format_args!("{client} is cut off for {pause} ms"));
                 self.log.count("client cut off", 1);
                 sim.partition(broker, client);

@@ -1,4 +1,4 @@
-//! A client's connection: frames of the real codec over the simulated network. Answers come in the order of requests.
+//! A client's connection: frames of the real codec over the simulated network. Responses come in the order of requests.
 
 use std::{collections::VecDeque, io, time::Duration};
 
@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::{Log, env::SimNet};
 
-/// How long a client waits for a connection or an answer.
+/// How long a client waits for a connection or a response.
 const PATIENCE: Duration = Duration::from_millis(1500);
 
 /// The response timeout of a client with a zone, whose writes wait for a bundle at the proxy and again at the owner.
@@ -27,7 +27,7 @@ pub(crate) const ZONE_TAG: &str = "klamm_zone=";
 /// The key of the schema registry's private API.
 const REGISTRY_KEY: i16 = 0x4b52;
 
-/// Why a connection is of no use any more. What was asked may or may not have been done.
+/// Why a connection is unusable. Its requests may or may not have taken effect.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Lost {
     #[error("{0}")]
@@ -36,10 +36,10 @@ pub(crate) enum Lost {
     Late,
     /// No correct broker gives it, whatever the network does.
     #[error("an answer that is none: {0}")]
-    Answer(String),
+    BadResponse(String),
 }
 
-/// Whether an error of a broker that just starts, or waits for its disk, so that the same may be asked again.
+/// Whether the error comes from a broker that is starting or waiting for its disk, so that the request may be retried.
 pub(crate) fn passes(error: ErrorCode) -> bool {
     [
         ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -58,11 +58,11 @@ pub(crate) struct Client {
     received: BytesMut,
     next: i32,
     patience: Duration,
-    asked: VecDeque<(i32, ApiKey, i16)>,
+    in_flight: VecDeque<(i32, ApiKey, i16)>,
 }
 
-/// An answer: its frame, where the body begins in it, its version.
-pub(crate) struct Answer {
+/// A response: its frame, where the body begins in it, its version.
+pub(crate) struct ResponseFrame {
     frame: Bytes,
     body: usize,
     version: i16,
@@ -77,7 +77,7 @@ impl Client {
         Ok(client)
     }
 
-    /// Connects, and waits so long for this and for each answer.
+    /// Connects, and waits so long for this and for each response.
     pub(crate) async fn connect_within(
         patience: Duration,
         name: &str,
@@ -88,8 +88,16 @@ impl Client {
         let connecting = tokio::time::timeout(patience, net.connect(address));
         let connection = connecting.await.map_err(|_| Lost::Late)??;
         log.note(name, format_args!("connected to {address}"));
-        let (received, asked) = (BytesMut::new(), VecDeque::new());
-        Ok(Self { name: name.to_owned(), log: log.clone(), connection, received, next: 0, patience, asked })
+        let (received, in_flight) = (BytesMut::new(), VecDeque::new());
+        Ok(Self {
+            name: name.to_owned(),
+            log: log.clone(),
+            connection,
+            received,
+            next: 0,
+            patience,
+            in_flight,
+        })
     }
 
     /// Connects, however long it takes.
@@ -107,10 +115,10 @@ impl Client {
         let number = self.next;
         self.next += 1;
         let frame = encode_request_frame(version, number, Some(&self.name), request)
-            .map_err(|error| Lost::Answer(error.to_string()))?;
+            .map_err(|error| Lost::BadResponse(error.to_string()))?;
         let bytes: usize = frame.iter().map(Bytes::len).sum();
         self.log.note(&self.name, format_args!("asks {} v{version} #{number} {bytes} bytes", R::API));
-        self.asked.push_back((number, R::API, version));
+        self.in_flight.push_back((number, R::API, version));
         let write = async {
             for piece in &frame {
                 self.connection.write_all(piece).await?;
@@ -121,25 +129,29 @@ impl Client {
         Ok(())
     }
 
-    /// The answer to the oldest request that has none.
-    pub(crate) async fn receive(&mut self) -> Result<Answer, Lost> {
-        let (number, api, version) = self.asked.pop_front().expect("something was asked");
+    /// The response to the oldest request that has none.
+    pub(crate) async fn receive(&mut self) -> Result<ResponseFrame, Lost> {
+        let (number, api, version) = self.in_flight.pop_front().expect("something was asked");
         let frame = tokio::time::timeout(self.patience, self.frame()).await.map_err(|_| Lost::Late)??;
         let mut decoder = Decoder::trusting(&frame);
         let header = decode_response_header(&mut decoder, api, version)
-            .map_err(|error| Lost::Answer(error.to_string()))?;
+            .map_err(|error| Lost::BadResponse(error.to_string()))?;
         if header.correlation_id != number {
-            return Err(Lost::Answer(format!("#{} came for #{number}", header.correlation_id)));
+            return Err(Lost::BadResponse(format!("#{} came for #{number}", header.correlation_id)));
         }
         let crc = klamm_records::crc32c(&frame);
         self.log.note(&self.name, format_args!("is answered #{number} {} bytes {crc:08x}", frame.len()));
         let body = decoder.at();
-        Ok(Answer { frame, body, version })
+        Ok(ResponseFrame { frame, body, version })
     }
 
-    /// Asks and waits.
-    pub(crate) async fn ask<R: Request>(&mut self, version: i16, request: &R) -> Result<Answer, Lost> {
-        assert!(self.asked.is_empty(), "one after the other");
+    /// Sends a request, and waits for its response.
+    pub(crate) async fn call<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<ResponseFrame, Lost> {
+        assert!(self.in_flight.is_empty(), "one after the other");
         self.send(version, request).await?;
         self.receive().await
     }
@@ -151,7 +163,7 @@ impl Client {
         target: &str,
         body: &str,
     ) -> Result<(u16, Bytes), Lost> {
-        assert!(self.asked.is_empty(), "one after the other");
+        assert!(self.in_flight.is_empty(), "one after the other");
         let number = self.next;
         self.next += 1;
         let mut call = Vec::<u8>::new();
@@ -174,8 +186,8 @@ impl Client {
         };
         let mut frame = tokio::time::timeout(patience, exchange).await.map_err(|_| Lost::Late)??;
         let status = match (frame.try_get_i32(), frame.try_get_u16()) {
-            (Ok(answered), Ok(status)) if answered == number => status,
-            _ => return Err(Lost::Answer(format!("the registry's response is not that to #{number}"))),
+            (Ok(responded), Ok(status)) if responded == number => status,
+            _ => return Err(Lost::BadResponse(format!("the registry's response is not that to #{number}"))),
         };
         self.log.note(
             &self.name,
@@ -192,7 +204,7 @@ impl Client {
         offset: i64,
         bytes: i32,
         isolation_level: i8,
-    ) -> Result<Answer, Lost> {
+    ) -> Result<ResponseFrame, Lost> {
         let partition = FetchPartition {
             partition: index,
             current_leader_epoch: -1,
@@ -209,7 +221,7 @@ impl Client {
             topics: vec![topic],
             ..Default::default()
         };
-        self.ask(11, &request).await
+        self.call(11, &request).await
     }
 
     /// Where a partition's log starts.
@@ -235,11 +247,11 @@ impl Client {
         let partition = ListOffsetsPartition { partition_index: index, current_leader_epoch: -1, timestamp };
         let topics = vec![ListOffsetsTopic { name: topic.to_owned().into(), partitions: vec![partition] }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-        let answer = self.ask(7, &request).await?;
-        let response = answer.decode::<ListOffsetsRequest<'_>>()?;
-        let told = response.topics.first().and_then(|topic| topic.partitions.first());
-        let told = told.ok_or_else(|| Lost::Answer("not one partition".to_owned()))?;
-        Ok(if told.error_code.is_err() { Err(told.error_code) } else { Ok(told.offset) })
+        let reply = self.call(7, &request).await?;
+        let response = reply.decode::<ListOffsetsRequest<'_>>()?;
+        let result = response.topics.first().and_then(|topic| topic.partitions.first());
+        let result = result.ok_or_else(|| Lost::BadResponse("not one partition".to_owned()))?;
+        Ok(if result.error_code.is_err() { Err(result.error_code) } else { Ok(result.offset) })
     }
 
     /// Returns a group's committed offsets for partitions of a topic, in their order.
@@ -257,20 +269,21 @@ impl Client {
             require_stable: true,
             ..Default::default()
         };
-        let answer = self.ask(7, &request).await?;
-        let response = answer.decode::<OffsetFetchRequest<'_>>()?;
+        let reply = self.call(7, &request).await?;
+        let response = reply.decode::<OffsetFetchRequest<'_>>()?;
         if response.error_code.is_err() {
             return Ok(Err(response.error_code));
         }
-        let told = response.topics.first().map(|topic| &topic.partitions[..]).unwrap_or_default();
+        let result = response.topics.first().map(|topic| &topic.partitions[..]).unwrap_or_default();
         let mut offsets = Vec::new();
         for index in indexes {
-            let told = told.iter().find(|told| told.partition_index == *index);
-            let told = told.ok_or_else(|| Lost::Answer(format!("no offset of partition {index}")))?;
-            if told.error_code.is_err() {
-                return Ok(Err(told.error_code));
+            let result = result.iter().find(|result| result.partition_index == *index);
+            let result =
+                result.ok_or_else(|| Lost::BadResponse(format!("no offset of partition {index}")))?;
+            if result.error_code.is_err() {
+                return Ok(Err(result.error_code));
             }
-            offsets.push(Some(told.committed_offset).filter(|offset| *offset >= 0));
+            offsets.push(Some(result.committed_offset).filter(|offset| *offset >= 0));
         }
         Ok(Ok(offsets))
     }
@@ -291,18 +304,18 @@ impl Client {
     }
 }
 
-impl Answer {
+impl ResponseFrame {
     /// The frame, which what is decoded borrows from.
     pub(crate) fn frame(&self) -> &Bytes {
         &self.frame
     }
 
-    /// The body of an answer to `R`.
+    /// The body of a response to `R`.
     pub(crate) fn decode<R: Request>(&self) -> Result<R::Response<'_>, Lost> {
         let mut decoder = Decoder::trusting(&self.frame);
         let header = decode_response_header(&mut decoder, R::API, self.version);
-        header.map_err(|error| Lost::Answer(error.to_string()))?;
+        header.map_err(|error| Lost::BadResponse(error.to_string()))?;
         debug_assert_eq!(decoder.at(), self.body, "the header is as long as before");
-        R::Response::decode_all(decoder, self.version).map_err(|error| Lost::Answer(error.to_string()))
+        R::Response::decode_all(decoder, self.version).map_err(|error| Lost::BadResponse(error.to_string()))
     }
 }

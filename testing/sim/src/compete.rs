@@ -10,7 +10,7 @@ use klamm_sim::{
     objects, run_group, run_registry, run_share_groups,
 };
 
-use crate::{many, seeds, tell};
+use crate::{many, report, seeds};
 
 /// The kind of simulation to run.
 #[derive(Clone, Copy)]
@@ -127,7 +127,7 @@ impl Seeds {
         let command = world.command();
         match (self.seed, self.seeds) {
             (Some(seed), _) if self.twice => many::meta(seed, &[command]),
-            (Some(seed), _) => tell(seed, world.run(seed), self.log, &format!("sim {command}")),
+            (Some(seed), _) => report(seed, world.run(seed), self.log, &format!("sim {command}")),
             (None, Some(mut seeds)) if self.twice => seeds.try_for_each(|seed| many::meta(seed, &[command])),
             (None, seeds) => many::spread(seeds.expect("clap asks for one"), self.jobs, &[command]),
         }

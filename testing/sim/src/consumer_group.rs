@@ -49,7 +49,7 @@ pub(crate) async fn run(mut guide: Guide, model: Shared) {
         is_over: Cell::new(false),
     };
     group.base.create(&mut guide).await;
-    let count = guide.dice.within(2..7) as usize;
+    let count = guide.rng.within(2..7) as usize;
     let members: Vec<Member<'_>> =
         (0..count).map(|number| Member::new(&group, guide.another(format!("consumer{number}")))).collect();
     join!(join_all(members.into_iter().map(Member::run)), group.settle(&mut guide, count));
@@ -90,7 +90,7 @@ impl Group {
             self.base
                 .refuse(format!("{took} ms after the last restart, {steady} of {members} members are in"));
         }
-        self.base.tell(Event::Consumer(ConsumerEvent::Settled { group: GROUP.to_owned(), subscriptions }));
+        self.base.record(Event::Consumer(ConsumerEvent::Settled { group: GROUP.to_owned(), subscriptions }));
         self.is_over.set(true);
     }
 

@@ -23,7 +23,7 @@ use std::{
 
 use self::worker::Worker;
 use crate::{
-    Dice, Log, Time,
+    Log, Rng, Time,
     disk::{CHECKPOINTS, Crash, MERGED, SEALED, SimDisk},
     env::{SimNet, WALL_START_MS},
     host::{Control, Host},
@@ -44,7 +44,7 @@ const INTERVAL_MS: u64 = 300_000;
 
 /// The signals between the worker and the run.
 #[derive(Debug, Default)]
-struct Told {
+struct Signals {
     /// The broker is to crash now.
     crash: Cell<bool>,
     /// And some bit of its files is to be flipped.
@@ -90,21 +90,21 @@ fn simulate(seed: u64, hours: u64, rots: bool, time: &Time, log: &Log) -> Result
         .min_message_latency(Duration::ZERO)
         .max_message_latency(Duration::from_millis(1))
         .build();
-    let disk = SimDisk::new("disk", Dice::new(seed, "disk"), log.clone()).of("broker");
+    let disk = SimDisk::new("disk", Rng::new(seed, "disk"), log.clone()).of("broker");
     let mut host = Host::new(seed, 0, time.clone(), log.clone(), disk.clone(), Control::default());
     host.config.klamm_journal_file_bytes = FILE_BYTES;
     host.config.log_retention_check_interval_ms = INTERVAL_MS;
     host.config.klamm_erase_interval_ms = klamm_node::Config::default().klamm_erase_interval_ms;
     host.config.klamm_reorder_after_ms = klamm_node::Config::default().klamm_reorder_after_ms;
     sim.host("broker", move || host.live());
-    let told = Rc::new(Told::default());
-    let net = SimNet::new(Dice::new(seed, "worker's net"), log.clone());
-    let worker = Worker::new(net, log.clone(), Dice::new(seed, "worker"), disk.clone(), Rc::clone(&told));
+    let signals = Rc::new(Signals::default());
+    let net = SimNet::new(Rng::new(seed, "worker's net"), log.clone());
+    let worker = Worker::new(net, log.clone(), Rng::new(seed, "worker"), disk.clone(), Rc::clone(&signals));
     sim.client("worker", async move {
         worker.run(hours, rots).await?;
         Ok(())
     });
-    let mut dice = Dice::new(seed, "crashes");
+    let mut rng = Rng::new(seed, "crashes");
     let mut down = 0;
     loop {
         time.set(sim.elapsed());
@@ -120,26 +120,26 @@ fn simulate(seed: u64, hours: u64, rots: bool, time: &Time, log: &Log) -> Result
                 sim.bounce("broker");
             }
         } else if !sim.is_host_running("broker") {
-            told.ended.set(true);
-        } else if told.crash.take() {
-            let crash = if dice.one_in(3) { Crash::Kill } else { Crash::PowerCut };
+            signals.ended.set(true);
+        } else if signals.crash.take() {
+            let crash = if rng.one_in(3) { Crash::Kill } else { Crash::PowerCut };
             log.note("days", format_args!("{crash:?}"));
             disk.crash(crash);
             sim.crash("broker");
             down = DOWN_STEPS;
-            if told.rot.take() {
-                let what = rot::flip(&disk, &mut dice);
-                told.summary.borrow_mut().push_str(what);
+            if signals.rot.take() {
+                let what = rot::flip(&disk, &mut rng);
+                signals.summary.borrow_mut().push_str(what);
             }
         }
     }
     if rots {
-        return Ok(told.summary.borrow().clone());
+        return Ok(signals.summary.borrow().clone());
     }
     let counts = log.counts();
     let done: Vec<String> = [SEALED, MERGED, CHECKPOINTS]
         .iter()
         .map(|what| format!("{} {what}", counts.get(*what).copied().unwrap_or(0)))
         .collect();
-    Ok(format!("{hours} h: {}; {}", told.summary.borrow(), done.join(", ")))
+    Ok(format!("{hours} h: {}; {}", signals.summary.borrow(), done.join(", ")))
 }

@@ -33,7 +33,7 @@ use self::{
     content::Content,
     state::{DEVICE_FAILED, State},
 };
-use crate::{Dice, Log};
+use crate::{Log, Rng};
 
 /// The machine's disk, which outlives brokers.
 #[derive(Clone)]
@@ -48,8 +48,8 @@ pub(crate) struct DiskImage {
 
 impl SimDisk {
     /// An empty disk; the log knows it by its name.
-    pub fn new(name: &str, dice: Dice, log: Log) -> Self {
-        Self(Arc::new(Mutex::new(State::new(name, dice, log))))
+    pub fn new(name: &str, rng: Rng, log: Log) -> Self {
+        Self(Arc::new(Mutex::new(State::new(name, rng, log))))
     }
 
     /// Its broker, as log lines name it: errors of that one are expected while the disk is hurt.
@@ -82,7 +82,7 @@ impl SimDisk {
         Arc::new(Mount { disk: self.clone(), generation: state.generation })
     }
 
-    /// Ends the mount as the crash does; tells what became of unsynced writes.
+    /// Ends the mount as the crash does. Returns the fates of unsynced writes.
     pub fn crash(&self, crash: Crash) -> Damage {
         let mut state = self.0.lock();
         state.unmount();
@@ -181,7 +181,7 @@ impl SimDisk {
             || state.is_hurt && (why.contains(&full) || why.contains(DEVICE_FAILED))
     }
 
-    /// Whether it has no space, or little, and the mount was told so.
+    /// Whether it has little or no space, and the mount has seen that error.
     pub fn lacks_space(&self) -> bool {
         self.0.lock().lacks_space
     }

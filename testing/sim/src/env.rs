@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
 use crate::{
-    Dice, Log, Time,
+    Log, Rng, Time,
     uplink::{Gate, Uplink},
 };
 
@@ -40,7 +40,7 @@ impl Clock for SimClock {
 }
 
 /// Randomness of a seed.
-pub(crate) struct SimEntropy(pub(crate) Mutex<Dice>);
+pub(crate) struct SimEntropy(pub(crate) Mutex<Rng>);
 
 impl Entropy for SimEntropy {
     fn fill(&self, bytes: &mut [u8]) {
@@ -51,7 +51,7 @@ impl Entropy for SimEntropy {
 /// The network between turmoil's hosts. Writes are cut into segments of seeded sizes.
 #[derive(Clone)]
 pub(crate) struct SimNet {
-    dice: Arc<Mutex<Dice>>,
+    rng: Arc<Mutex<Rng>>,
     log: Log,
     resets: Arc<AtomicBool>,
     pub(crate) uplink: Uplink,
@@ -64,8 +64,8 @@ const RESET_ONE_IN: u64 = 30;
 
 impl SimNet {
     /// A host's end of the network.
-    pub(crate) fn new(dice: Dice, log: Log) -> Self {
-        Self { dice: Arc::new(Mutex::new(dice)), log, resets: Arc::default(), uplink: Uplink::default() }
+    pub(crate) fn new(rng: Rng, log: Log) -> Self {
+        Self { rng: Arc::new(Mutex::new(rng)), log, resets: Arc::default(), uplink: Uplink::default() }
     }
 
     /// Whether its connections are reset now and then.
@@ -132,11 +132,11 @@ impl AsyncWrite for SimConnection {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let allowed = ready!(self.output.poll_open(context));
-        if self.net.resets.load(Ordering::Relaxed) && self.net.dice.lock().one_in(RESET_ONE_IN) {
+        if self.net.resets.load(Ordering::Relaxed) && self.net.rng.lock().one_in(RESET_ONE_IN) {
             self.net.log.count("connection reset", 1);
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        let most = self.net.dice.lock().within(1..SEGMENT_BYTES_MAX + 1) as usize;
+        let most = self.net.rng.lock().within(1..SEGMENT_BYTES_MAX + 1) as usize;
         let some = &bytes[..bytes.len().min(most).min(allowed)];
         let written = ready!(Pin::new(&mut self.stream).poll_write(context, some))?;
         let now = Duration::from_millis(self.net.log.millis());

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, time::Duration};
 use klamm_checker::Part;
 
 use crate::{
-    Dice, Log,
+    Log, Rng,
     batch::Batch,
     client::{Client, Lost},
     env::SimNet,
@@ -34,7 +34,7 @@ pub(crate) struct Ephemeral {
     model: Shared,
     net: SimNet,
     log: Log,
-    dice: Dice,
+    rng: Rng,
     producer: Option<(i64, i16)>,
     /// Its partitions, by their indexes; empty if there is no topic.
     lanes: Vec<Lane>,
@@ -59,7 +59,7 @@ struct Lane {
     first: u32,
     /// The batch that is not acknowledged yet: sent again until it is.
     open: Option<Batch>,
-    /// Where it reads on, and where the log starts as it was told.
+    /// The next offset to read, and the reported log start.
     next: i64,
     log_start: i64,
     /// Batches to come before the last read.
@@ -90,11 +90,11 @@ impl Ephemeral {
         model: Shared,
         net: SimNet,
         log: Log,
-        mut dice: Dice,
+        mut rng: Rng,
     ) -> Self {
-        let is_bulky = dice.one_in(8);
+        let is_bulky = rng.one_in(8);
         let (producer, lanes, chore, last) = (None, Vec::new(), None, false);
-        Self { name, address, model, net, log, dice, producer, lanes, chore, is_bulky, last }
+        Self { name, address, model, net, log, rng, producer, lanes, chore, is_bulky, last }
     }
 
     /// Until its last read is done.
@@ -113,7 +113,7 @@ impl Ephemeral {
                     self.model.borrow_mut().lost(&self.name, &lost);
                 }
             }
-            tokio::time::sleep(Duration::from_millis(self.dice.within(1..40))).await;
+            tokio::time::sleep(Duration::from_millis(self.rng.within(1..40))).await;
         }
         self.log.note(&self.name, format_args!("is done"));
     }
@@ -125,16 +125,16 @@ impl Ephemeral {
             self.do_chore(client).await?;
             return Ok(false);
         }
-        if self.producer.is_none() || self.dice.one_in(300) {
+        if self.producer.is_none() || self.rng.one_in(300) {
             self.new_producer(client).await?;
             return Ok(false);
         }
         match phase {
             Phase::Producing => {
-                if self.dice.one_in(2) {
+                if self.rng.one_in(2) {
                     self.write(client).await?;
                 }
-                if self.dice.one_in(2) {
+                if self.rng.one_in(2) {
                     self.read(client).await?;
                 }
                 Ok(false)

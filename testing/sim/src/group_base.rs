@@ -80,9 +80,9 @@ impl GroupBase {
         };
         // Without a generation: members of different epochs commit side by side.
         let (group, part, offset) = (self.name.to_owned(), self.parts[index as usize], Some(commit as i64));
-        self.tell(Event::CommitInvoke { commit, group, generation: None, part, offset });
-        let result = ask_commit(client, &request).await;
-        self.tell(match result {
+        self.record(Event::CommitInvoke { commit, group, generation: None, part, offset });
+        let result = send_commit(client, &request).await;
+        self.record(match result {
             Ok(ErrorCode::NONE) => Event::CommitOk { commit },
             Ok(ErrorCode::STALE_MEMBER_EPOCH | ErrorCode::UNKNOWN_MEMBER_ID) => Event::CommitFail { commit },
             _ => Event::CommitInfo { commit },
@@ -97,7 +97,7 @@ impl GroupBase {
         match client.committed(self.name, &self.topic, &indexes).await? {
             Ok(offsets) => {
                 for (part, offset) in self.parts.iter().zip(offsets) {
-                    self.tell(Event::Committed { group: self.name.to_owned(), part: *part, begun, offset });
+                    self.record(Event::Committed { group: self.name.to_owned(), part: *part, begun, offset });
                 }
                 Ok(true)
             }
@@ -138,8 +138,8 @@ impl GroupBase {
         self.model.borrow().phase
     }
 
-    pub(crate) fn tell(&self, event: Event) {
-        self.model.borrow_mut().tell(event);
+    pub(crate) fn record(&self, event: Event) {
+        self.model.borrow_mut().record(event);
     }
 
     pub(crate) fn refuse(&self, what: String) {
@@ -151,9 +151,9 @@ impl GroupBase {
     }
 }
 
-async fn ask_commit(client: &mut Client, request: &OffsetCommitRequest<'_>) -> Result<ErrorCode, Lost> {
-    let answer = client.ask(9, request).await?;
-    let response = answer.decode::<OffsetCommitRequest<'_>>()?;
+async fn send_commit(client: &mut Client, request: &OffsetCommitRequest<'_>) -> Result<ErrorCode, Lost> {
+    let reply = client.call(9, request).await?;
+    let response = reply.decode::<OffsetCommitRequest<'_>>()?;
     let partition = response.topics.first().and_then(|topic| topic.partitions.first());
-    partition.map(|one| one.error_code).ok_or_else(|| Lost::Answer("not one partition".to_owned()))
+    partition.map(|one| one.error_code).ok_or_else(|| Lost::BadResponse("not one partition".to_owned()))
 }

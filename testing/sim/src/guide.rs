@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_protocol::{FindCoordinatorRequest, MetadataRequest, Uuid, metadata::MetadataRequestTopic};
 
 use crate::{
-    Dice, Log,
+    Log, Rng,
     client::{Client, Lost},
     env::SimNet,
 };
@@ -26,8 +26,8 @@ pub(crate) struct Guide {
     pub(crate) brokers: usize,
     pub(crate) net: SimNet,
     pub(crate) log: Log,
-    pub(crate) dice: Dice,
-    /// The broker that it found last: clients rather ask one that was there.
+    pub(crate) rng: Rng,
+    /// The broker that it found last: clients prefer one that was reachable.
     pub(crate) found: Option<u64>,
     /// How often in a row it has found that one.
     pub(crate) streak: u32,
@@ -36,19 +36,19 @@ pub(crate) struct Guide {
 impl Guide {
     /// The same for another client, whose moods are its own.
     pub(crate) fn another(&mut self, name: String) -> Self {
-        let dice = Dice::new(self.dice.within(0..u64::MAX), &name);
-        let net = SimNet::new(Dice::new(self.dice.within(0..u64::MAX), &name), self.log.clone());
-        Self { name, brokers: self.brokers, net, log: self.log.clone(), dice, found: self.found, streak: 0 }
+        let rng = Rng::new(self.rng.within(0..u64::MAX), &name);
+        let net = SimNet::new(Rng::new(self.rng.within(0..u64::MAX), &name), self.log.clone());
+        Self { name, brokers: self.brokers, net, log: self.log.clone(), rng, found: self.found, streak: 0 }
     }
 
     /// A connection to some broker.
     pub(crate) async fn any(&mut self) -> Client {
         loop {
-            let any = self.dice.within(0..self.brokers as u64);
+            let any = self.rng.within(0..self.brokers as u64);
             let last = self.found.take();
             let broker = match last {
                 Some(last) if self.streak >= STREAK_MAX => (last + 1) % self.brokers as u64,
-                Some(last) if !self.dice.one_in(4) => last,
+                Some(last) if !self.rng.one_in(4) => last,
                 _ => any,
             };
             self.streak = if last == Some(broker) { self.streak + 1 } else { 1 };
@@ -69,8 +69,8 @@ impl Guide {
     pub(crate) async fn leader(&mut self, topic: &str, index: i32) -> Client {
         loop {
             let mut client = self.any().await;
-            let told = leader(&mut client, topic, index).await;
-            if let Some(client) = self.follow(told).await {
+            let result = leader(&mut client, topic, index).await;
+            if let Some(client) = self.follow(result).await {
                 return client;
             }
         }
@@ -79,8 +79,8 @@ impl Guide {
     /// A connection to a broker by its id; None if it can't be had now.
     pub(crate) async fn broker(&mut self, id: i32) -> Option<Client> {
         let mut client = self.any().await;
-        let told = address_of(&mut client, id).await;
-        self.follow(told).await
+        let result = address_of(&mut client, id).await;
+        self.follow(result).await
     }
 
     /// A connection to the coordinator of a group.
@@ -96,18 +96,18 @@ impl Guide {
     async fn coordinator_of(&mut self, key: &str, key_type: i8) -> Client {
         loop {
             let mut client = self.any().await;
-            let told = coordinator(&mut client, key, key_type).await;
-            if let Some(client) = self.follow(told).await {
+            let result = coordinator(&mut client, key, key_type).await;
+            if let Some(client) = self.follow(result).await {
                 return client;
             }
         }
     }
 
-    async fn follow(&mut self, told: Result<Option<String>, Lost>) -> Option<Client> {
-        if let Ok(Some(address)) = &told {
+    async fn follow(&mut self, result: Result<Option<String>, Lost>) -> Option<Client> {
+        if let Ok(Some(address)) = &result {
             self.log.note(&self.name, format_args!("is sent to {address}"));
         }
-        if let Ok(Some(address)) = told
+        if let Ok(Some(address)) = result
             && let Ok(client) = Client::connect(&self.name, &address, &self.net, &self.log).await
         {
             return Some(client);
@@ -122,8 +122,8 @@ impl Guide {
         let request = MetadataRequest { topics, ..Default::default() };
         loop {
             let mut client = self.any().await;
-            if let Ok(answer) = client.ask(12, &request).await
-                && let Ok(response) = answer.decode::<MetadataRequest<'_>>()
+            if let Ok(reply) = client.call(12, &request).await
+                && let Ok(response) = reply.decode::<MetadataRequest<'_>>()
                 && let Some(topic) = response.topics.iter().find(|topic| topic.error_code.is_ok())
             {
                 return topic.topic_id;
@@ -134,7 +134,7 @@ impl Guide {
 
     /// Waits up to so many milliseconds.
     pub(crate) async fn pause(&mut self, millis: u64) {
-        tokio::time::sleep(Duration::from_millis(self.dice.within(1..millis + 1))).await;
+        tokio::time::sleep(Duration::from_millis(self.rng.within(1..millis + 1))).await;
     }
 }
 
@@ -142,8 +142,8 @@ impl Guide {
 pub(crate) async fn leader(client: &mut Client, topic: &str, index: i32) -> Result<Option<String>, Lost> {
     let name = Some(topic.to_owned().into());
     let topics = Some(vec![MetadataRequestTopic { topic_id: Uuid::ZERO, name }]);
-    let answer = client.ask(12, &MetadataRequest { topics, ..Default::default() }).await?;
-    let response = answer.decode::<MetadataRequest<'_>>()?;
+    let reply = client.call(12, &MetadataRequest { topics, ..Default::default() }).await?;
+    let response = reply.decode::<MetadataRequest<'_>>()?;
     let partitions = response.topics.first().map(|topic| &topic.partitions[..]).unwrap_or_default();
     let leader = partitions.iter().find(|one| one.partition_index == index).map(|one| one.leader_id);
     let broker = response.brokers.iter().find(|broker| Some(broker.node_id) == leader);
@@ -151,8 +151,8 @@ pub(crate) async fn leader(client: &mut Client, topic: &str, index: i32) -> Resu
 }
 
 async fn address_of(client: &mut Client, id: i32) -> Result<Option<String>, Lost> {
-    let answer = client.ask(12, &MetadataRequest { topics: Some(Vec::new()), ..Default::default() }).await?;
-    let response = answer.decode::<MetadataRequest<'_>>()?;
+    let reply = client.call(12, &MetadataRequest { topics: Some(Vec::new()), ..Default::default() }).await?;
+    let response = reply.decode::<MetadataRequest<'_>>()?;
     let broker = response.brokers.iter().find(|broker| broker.node_id == id);
     Ok(broker.map(|broker| format!("{}:{}", broker.host, broker.port)))
 }
@@ -160,8 +160,8 @@ async fn address_of(client: &mut Client, id: i32) -> Result<Option<String>, Lost
 async fn coordinator(client: &mut Client, key: &str, key_type: i8) -> Result<Option<String>, Lost> {
     let coordinator_keys = vec![key.to_owned().into()];
     let request = FindCoordinatorRequest { key_type, coordinator_keys, ..Default::default() };
-    let answer = client.ask(4, &request).await?;
-    let response = answer.decode::<FindCoordinatorRequest<'_>>()?;
-    let told = response.coordinators.first().filter(|told| told.error_code.is_ok());
-    Ok(told.map(|told| format!("{}:{}", told.host, told.port)))
+    let reply = client.call(4, &request).await?;
+    let response = reply.decode::<FindCoordinatorRequest<'_>>()?;
+    let result = response.coordinators.first().filter(|result| result.error_code.is_ok());
+    Ok(result.map(|result| format!("{}:{}", result.host, result.port)))
 }

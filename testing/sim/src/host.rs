@@ -9,14 +9,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{
-    Dice, Log, Time,
+    Log, Rng, Time,
     disk::SimDisk,
     env::{SimClock, SimEntropy, SimNet},
     releases::Releases,
     stores::RemoteStore,
 };
 
-/// Tells the running broker to stop in good order.
+/// Signals the running broker to shut down gracefully.
 #[derive(Clone, Default)]
 pub(crate) struct Control(Arc<Mutex<Arc<Notify>>>);
 
@@ -58,7 +58,7 @@ impl Host {
         disk: SimDisk,
         control: Control,
     ) -> Self {
-        let mut dice = Dice::new(seed, &format!("config {number}"));
+        let mut rng = Rng::new(seed, &format!("config {number}"));
         let config = Config {
             listen: "0.0.0.0:9092".to_owned(),
             insecure: true,
@@ -67,24 +67,24 @@ impl Host {
             auto_create_topics_enable: false,
             // Small, so that files are sealed and merged; some batches are larger than one. The smallest, so that the
             // metadata and the groups come to checkpoints.
-            klamm_journal_file_bytes: *dice.pick(&[4 << 10, 128 << 10, 256 << 10, 1 << 20]),
+            klamm_journal_file_bytes: *rng.pick(&[4 << 10, 128 << 10, 256 << 10, 1 << 20]),
             // The smallest: readers come to the files; the usual: to the tail.
-            klamm_tail_bytes: *dice.pick(&[1 << 20, 64 << 20]),
-            log_retention_check_interval_ms: *dice.pick(&[50, 300, 2000]),
+            klamm_tail_bytes: *rng.pick(&[1 << 20, 64 << 20]),
+            log_retention_check_interval_ms: *rng.pick(&[50, 300, 2000]),
             log_cleaner_backoff_ms: 500,
             klamm_erase_interval_ms: if seed % 2 == 1 { 2500 } else { 0 },
             // Dozens of crashes can leave more unused bytes than such a small shard has in use. `accidents` keeps the limit.
             klamm_sweep_max_percent: 100,
             klamm_reorder_after_ms: if seed % 4 >= 2 { 400 } else { 0 },
             klamm_write_interval_ms: if seed % 3 == 2 { 4 } else { 0 },
-            max_incremental_fetch_session_cache_slots: *dice.pick(&[1000, 1000, 1]),
+            max_incremental_fetch_session_cache_slots: *rng.pick(&[1000, 1000, 1]),
             group_min_session_timeout_ms: 100,
-            group_initial_rebalance_delay_ms: *dice.pick(&[0, 0, 100]),
+            group_initial_rebalance_delay_ms: *rng.pick(&[0, 0, 100]),
             ..Config::default()
         };
-        let entropy = Arc::new(SimEntropy(Mutex::new(Dice::new(seed, &format!("entropy {number}")))));
+        let entropy = Arc::new(SimEntropy(Mutex::new(Rng::new(seed, &format!("entropy {number}")))));
         let resets = Arc::new(AtomicBool::new(false));
-        let net = SimNet::new(Dice::new(seed, &format!("broker's net {number}")), log.clone());
+        let net = SimNet::new(Rng::new(seed, &format!("broker's net {number}")), log.clone());
         let net = net.resetting(Arc::clone(&resets));
         let name = format!("broker{number}");
         Self { name, config, time, log, disk, control, remote: None, entropy, net, resets, releases: None }

@@ -61,5 +61,5 @@ pub use group_protocol::GroupProtocol;
 pub use log::{Log, Time};
 pub use outcome::{Counts, LAST_RESTART, Outcome};
 pub use promises::NOT_CONVERGED;
-pub use rng::Dice;
+pub use rng::Rng;
 pub use run::{run, run_group, run_registry, run_share_groups};

@@ -7,7 +7,7 @@ use klamm_node::Env;
 use parking_lot::Mutex;
 
 use crate::{
-    Dice, Log, Time,
+    Log, Rng, Time,
     disk::SimDisk,
     env::{SimClock, SimEntropy, SimNet},
     guide,
@@ -17,9 +17,9 @@ use crate::{
 pub(crate) fn client(seed: u64, brokers: usize, time: &Time, log: &Log) -> Client {
     let env = Env {
         clock: Arc::new(SimClock(time.clone())),
-        entropy: Arc::new(SimEntropy(Mutex::new(Dice::new(seed, "client")))),
-        disk: SimDisk::new("client", Dice::new(seed, "client"), log.clone()).mount(),
-        net: Arc::new(SimNet::new(Dice::new(seed, "client's net"), log.clone())),
+        entropy: Arc::new(SimEntropy(Mutex::new(Rng::new(seed, "client")))),
+        disk: SimDisk::new("client", Rng::new(seed, "client"), log.clone()).mount(),
+        net: Arc::new(SimNet::new(Rng::new(seed, "client's net"), log.clone())),
     };
     let options = Options {
         bootstrap: (0..brokers).map(guide::address).collect(),

@@ -21,7 +21,7 @@ use tracing::{
     span,
 };
 
-use crate::Dice;
+use crate::Rng;
 
 /// A wall clock is never further off: producers' timestamps must stay acceptable.
 const SKEW_MS_MAX: u64 = 3_000_000;
@@ -42,8 +42,8 @@ impl Time {
     }
 
     /// The wall clock jumps to somewhere near the true time. Returns how far it is off, in milliseconds.
-    pub(crate) fn jump(&self, dice: &mut Dice) -> i64 {
-        let skew = dice.within(0..2 * SKEW_MS_MAX) as i64 - SKEW_MS_MAX as i64;
+    pub(crate) fn jump(&self, rng: &mut Rng) -> i64 {
+        let skew = rng.within(0..2 * SKEW_MS_MAX) as i64 - SKEW_MS_MAX as i64;
         self.1.store(skew, Ordering::Relaxed);
         skew
     }
@@ -79,7 +79,7 @@ struct Lines {
     tolerated: BTreeSet<String>,
     /// So are all errors.
     tolerates_all: bool,
-    /// Hosts whose broker loaded its groups again since somebody asked.
+    /// Hosts whose broker has reloaded its groups since the last check.
     reloaded: BTreeSet<String>,
     counts: BTreeMap<String, u64>,
 }
@@ -127,7 +127,7 @@ impl Log {
         lines.tolerates_all || lines.tolerated.contains(host)
     }
 
-    /// Whether the broker on this host loaded its groups again since it was asked last.
+    /// Whether the broker on this host has reloaded its groups since the last call.
     pub(crate) fn take_reloaded(&self, host: &str) -> bool {
         self.lines.lock().reloaded.remove(host)
     }
@@ -194,7 +194,7 @@ fn is_failed_get(line: &str) -> bool {
     line.contains("stored records can't be read") && line.contains("error=the store did not respond: shard-")
 }
 
-/// Puts what brokers log, from INFO on, into the log; an ERROR is a fault. The host whose code runs is told by turmoil's
+/// Puts what brokers log, from INFO on, into the log; an ERROR is a fault. The host whose code runs is identified by turmoil's
 /// spans.
 pub(crate) struct Tracing {
     log: Log,
@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_say_in_these_words_what_changes() {
+    fn replica_messages_match_the_source() {
         let (reconciler, log) = (
             include_str!("../../../crates/storage/store-raft/src/reconciler.rs"),
             include_str!("../../../crates/storage/store-raft/src/group_log.rs"),
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn the_broker_says_in_these_words_that_it_loads_its_groups_again() {
+    fn group_reload_message_matches_the_source() {
         let task = include_str!("../../../crates/server/broker/src/groups/task.rs");
         assert!(
             task.contains(&format!("tracing::warn!(\"{GROUPS_RELOADED};")),
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn the_broker_says_in_these_words_that_a_topic_has_moved() {
+    fn topic_move_message_matches_the_source() {
         let mover = include_str!("../../../crates/server/broker/src/cluster/mover.rs");
         assert!(mover.contains(&format!("\"{MOVED}\");")), "not in mover.rs any more");
     }

@@ -168,7 +168,7 @@ fn main() -> ExitCode {
         (Some(Command::Accidents(seeds)), _) => seeds.run(World::Accidents),
         (Some(Command::Partial(seeds)), _) => seeds.run(World::Partial),
         (Some(Command::Days { seed, hours }), _) => {
-            days(seed, hours).map(|told| println!("{told}\ntest result: ok. 1 passed; 0 failed"))
+            days(seed, hours).map(|text| println!("{text}\ntest result: ok. 1 passed; 0 failed"))
         }
         (Some(Command::Rot { seeds }), _) => rotten(seeds),
         (None, Some(What { seed: Some(seed), .. })) => one(seed, cli.log, cli.minutes),
@@ -200,11 +200,11 @@ fn rotten(seeds: Range<u64>) -> Result<(), String> {
 }
 
 fn one(seed: u64, whole_log: bool, minutes: Option<u64>) -> Result<(), String> {
-    tell(seed, run(seed, minutes), whole_log, "sim")
+    report(seed, run(seed, minutes), whole_log, "sim")
 }
 
 /// Says how a seed went, which `again` runs again.
-fn tell(seed: u64, outcome: Outcome, whole_log: bool, again: &str) -> Result<(), String> {
+fn report(seed: u64, outcome: Outcome, whole_log: bool, again: &str) -> Result<(), String> {
     let is_unsure = outcome.is_unsure();
     let Outcome { problems, log, counts } = outcome;
     if whole_log {
@@ -223,7 +223,7 @@ fn tell(seed: u64, outcome: Outcome, whole_log: bool, again: &str) -> Result<(),
     let all: Vec<String> = all.iter().map(|(kind, times)| format!("{kind}={times}")).collect();
     println!("{}{}", many::COUNTS, all.join(";"));
     let Some(first) = problems.first() else { return Ok(()) };
-    // Problems that differ in numbers only are told once.
+    // Problems that differ in numbers only are reported once.
     let shape = |problem: &str| problem.replace(|letter: char| letter.is_ascii_digit(), "");
     let mut shapes: BTreeMap<String, usize> = BTreeMap::new();
     problems.iter().for_each(|problem| *shapes.entry(shape(problem)).or_default() += 1);

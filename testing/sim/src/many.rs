@@ -61,7 +61,7 @@ impl Sum {
         let crash = |kind: &str| ["kill", "power cut", "broker ended by itself"].contains(&kind);
         let crashes: u64 = self.0.iter().filter(|(kind, _)| crash(kind)).map(|(_, times)| times).sum();
         let apart = [OPERATIONS, READ, "stop in good order", LAST_RESTART, SEALED, MERGED, CHECKPOINTS];
-        // Which step a crash was at is told, and not counted again.
+        // Which step a crash was at is reported, and not counted again.
         let again =
             |kind: &str| kind.starts_with("broker crashes: ") || kind.starts_with(klamm_sim::objects::DONE);
         let fault = |kind: &str| !kind.starts_with(WORK) && !apart.contains(&kind) && !again(kind);
@@ -93,10 +93,10 @@ pub(crate) fn spread(seeds: Range<u64>, jobs: Option<usize>, more: &[&str]) -> R
         }
         let Some((seed, child)) = running.pop_front() else { break };
         let output = end(seed, child)?;
-        let told = String::from_utf8_lossy(&output.stdout);
-        sum.add(&told);
+        let text = String::from_utf8_lossy(&output.stdout);
+        sum.add(&text);
         if !output.status.success() {
-            print!("{told}");
+            print!("{text}");
             for (_, mut child) in running {
                 // Its outcome does not matter any more.
                 let _ = child.kill();

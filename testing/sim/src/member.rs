@@ -16,7 +16,7 @@ use klamm_protocol::ErrorCode;
 use self::cooperative::Holding;
 pub(crate) use self::sharing::Kind;
 use crate::{
-    Dice, Log,
+    Log, Rng,
     client::{Client, Lost},
     env::SimNet,
     guide::Guide,
@@ -41,7 +41,7 @@ pub(crate) struct Member {
     model: Shared,
     net: SimNet,
     log: Log,
-    dice: Dice,
+    rng: Rng,
     id: String,
     generation: i32,
     kind: Kind,
@@ -82,7 +82,7 @@ pub(crate) struct Place {
 }
 
 impl Member {
-    pub(crate) fn new(place: Place, model: Shared, net: SimNet, log: Log, dice: Dice) -> Self {
+    pub(crate) fn new(place: Place, model: Shared, net: SimNet, log: Log, rng: Rng) -> Self {
         let Place { name, way, group, is_static, consumer, kind } = place;
         let instance = is_static.then(|| name.clone());
         Self {
@@ -94,7 +94,7 @@ impl Member {
             model,
             net,
             log,
-            dice,
+            rng,
             id: String::new(),
             generation: -1,
             kind,
@@ -116,7 +116,7 @@ impl Member {
                 None => match self.connect().await {
                     Ok(client) => client,
                     Err(_) => {
-                        tokio::time::sleep(Duration::from_millis(self.dice.within(1..100))).await;
+                        tokio::time::sleep(Duration::from_millis(self.rng.within(1..100))).await;
                         continue;
                     }
                 },
@@ -135,11 +135,11 @@ impl Member {
                 Err(End::Died) => {
                     self.id.clear();
                     self.holding = Holding::default();
-                    let pause = self.dice.within(1..1500);
+                    let pause = self.rng.within(1..1500);
                     tokio::time::sleep(Duration::from_millis(pause)).await;
                 }
             }
-            tokio::time::sleep(Duration::from_millis(self.dice.within(1..20))).await;
+            tokio::time::sleep(Duration::from_millis(self.rng.within(1..20))).await;
         }
     }
 
@@ -152,7 +152,7 @@ impl Member {
 
     /// A step of a rebalance: the member may die at it, or the broker.
     fn at(&mut self, step: &'static str) -> Result<(), End> {
-        match self.dice.within(0..400) {
+        match self.rng.within(0..400) {
             0..6 => {
                 self.log.note(&self.name, format_args!("dies: {step}"));
                 self.log.count(&format!("member dies: {step}"), 1);
@@ -172,17 +172,17 @@ impl Member {
         let parts = self.sync(client, joined).await?;
         let mut positions = self.committed(client, &parts).await?;
         for part in &parts {
-            self.model.borrow_mut().tell(Event::Seek { consumer: self.consumer, part: *part });
+            self.model.borrow_mut().record(Event::Seek { consumer: self.consumer, part: *part });
         }
-        if self.dice.one_in(4) {
+        if self.rng.one_in(4) {
             self.commit_late(client, &positions).await?;
         }
         let mut committed = positions.clone();
-        for _ in 0..self.dice.within(3..60) {
+        for _ in 0..self.rng.within(3..60) {
             if self.model.borrow().phase != Phase::Producing {
                 break;
             }
-            tokio::time::sleep(Duration::from_millis(self.dice.within(1..120))).await;
+            tokio::time::sleep(Duration::from_millis(self.rng.within(1..120))).await;
             match self.heartbeat(client).await? {
                 ErrorCode::NONE => {}
                 // Commits before it rejoins, as clients do.
@@ -193,11 +193,11 @@ impl Member {
                 error => return Err(self.refused("a heartbeat", error)),
             }
             self.read(client, &mut positions).await?;
-            if self.dice.one_in(3) {
+            if self.rng.one_in(3) {
                 self.commit(client, &mut committed, &positions).await?;
             }
         }
-        if self.dice.one_in(2) && self.instance.is_none() {
+        if self.rng.one_in(2) && self.instance.is_none() {
             self.leave(client).await?;
         }
         Ok(())
@@ -238,8 +238,8 @@ impl Member {
         End::Again
     }
 
-    fn tell(&self, event: Event) {
-        self.model.borrow_mut().tell(event);
+    fn record(&self, event: Event) {
+        self.model.borrow_mut().record(event);
     }
 }
 

@@ -11,17 +11,17 @@ use klamm_protocol::Uuid;
 
 use crate::client::Lost;
 
-/// Events that are told with a failure.
+/// Events that are reported with a failure.
 const RECENT: usize = 24;
 
 /// Where a topic is in its life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Life {
-    /// The answer to its creation is not there yet.
+    /// The response to its creation is not there yet.
     Creating,
-    /// It was created, and nothing else was asked.
+    /// It was created, and nothing else was requested.
     Live,
-    /// Its deletion was asked for.
+    /// Its deletion was requested.
     Deleting,
     /// Its deletion was acknowledged.
     Deleted,
@@ -31,7 +31,7 @@ pub(crate) enum Life {
 #[derive(Debug)]
 pub(crate) struct Topic {
     pub(crate) name: String,
-    /// Unknown when the answer to its creation was lost.
+    /// Unknown when the response to its creation was lost.
     pub(crate) id: Option<Uuid>,
     pub(crate) life: Life,
     pub(crate) parts: Vec<Part>,
@@ -105,8 +105,8 @@ impl Model {
         }))
     }
 
-    pub(crate) fn tell(&mut self, event: Event) {
-        self.checker.tell(&event);
+    pub(crate) fn record(&mut self, event: Event) {
+        self.checker.record(&event);
         match &event {
             Event::SendOk { values, .. } => self.operations += u64::from(values.count),
             Event::CommitOk { .. }
@@ -129,14 +129,14 @@ impl Model {
         self.recent.push_back(event);
     }
 
-    /// An answer that no correct broker gives.
+    /// A response that no correct broker gives.
     pub(crate) fn refuse(&mut self, what: String) {
-        self.tell(Event::Refused { what });
+        self.record(Event::Refused { what });
     }
 
-    /// A connection is of no use any more: the network's doing, but for an answer that is none.
+    /// Handles an unusable connection. The network is to blame, unless a response was malformed.
     pub(crate) fn lost(&mut self, who: &str, lost: &Lost) {
-        if let Lost::Answer(_) = lost {
+        if let Lost::BadResponse(_) = lost {
             self.refuse(format!("{who}: {lost}"));
         }
     }
@@ -189,9 +189,9 @@ impl Model {
 
     /// A partition is there from now on.
     pub(crate) fn begin_part(&mut self, topic: usize, part: Part) {
-        self.tell(Event::Plain { writer: plain(part) });
+        self.record(Event::Plain { writer: plain(part) });
         if !self.topics[topic].configs.is_empty() {
-            self.tell(Event::TrimInvoke { part, below: i64::MAX });
+            self.record(Event::TrimInvoke { part, below: i64::MAX });
         }
     }
 

@@ -15,7 +15,7 @@ use crate::{
 
 /// How the count of the restarts is called that are planned at the end of each run. They are no faults.
 pub const LAST_RESTART: &str = "last restart";
-/// How events begin that are told with problems.
+/// The prefix of the recent events that are reported with problems.
 const LATELY: &str = "lately: ";
 
 /// How a run went.
@@ -39,7 +39,7 @@ impl Outcome {
 }
 
 fn is_unsure(problem: &str) -> bool {
-    // A task that panicked is told beside the panic itself.
+    // A task that panicked is reported beside the panic itself.
     let begins = ["Ran for duration: ", "task "].iter().any(|word| problem.starts_with(word));
     begins || is_own(problem) || [NOT_CONVERGED, NOT_RESUMED].iter().any(|word| problem.contains(word))
 }
@@ -62,7 +62,7 @@ pub(crate) fn watched(log: Log, simulate: impl FnOnce() -> (Vec<String>, Counts)
     watch_panics();
     RUNNING.with(|running| running.replace(Some(log.clone())));
     let (problems, counts) = tracing::subscriber::with_default(Tracing::new(log.clone()), || {
-        // A panic outside any task (of turmoil) is told, too.
+        // A panic outside any task (of turmoil) is reported, too.
         panic::catch_unwind(AssertUnwindSafe(simulate)).unwrap_or_default()
     });
     RUNNING.with(|running| running.replace(None));
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_is_up_shows_no_bug() {
+    fn a_timeout_alone_shows_no_bug() {
         let late = format!("broker0: 60000 ms after the last fault {NOT_CONVERGED}");
         assert!(outcome(&[&late, "lately: {}"]).is_unsure());
         assert!(outcome(&["panicked at testing/sim/src/run.rs:1:1:\nno", "task 7 panicked"]).is_unsure());

@@ -1,4 +1,4 @@
-//! Panics while a run is under way: they are faults of it, and it is told whose they are.
+//! Panics during a run are faults of the run, and are attributed to the simulator or the broker.
 
 use std::{
     backtrace::Backtrace,
@@ -28,7 +28,7 @@ pub(crate) fn watch_panics() {
         panic::set_hook(Box::new(move |info| {
             let running = RUNNING.with(|running| running.borrow().clone());
             match running {
-                Some(log) => log.fault(told(info)),
+                Some(log) => log.fault(describe(info)),
                 None => usual(info),
             }
         }));
@@ -36,7 +36,7 @@ pub(crate) fn watch_panics() {
 }
 
 /// Returns the panic's message. For a library's panic, it also names the function of ours that called the library.
-fn told(info: &PanicHookInfo<'_>) -> String {
+fn describe(info: &PanicHookInfo<'_>) -> String {
     let is_ours = |file: &str| OURS.iter().any(|ours| file.starts_with(ours));
     if info.location().is_none_or(|at| is_ours(at.file())) {
         return info.to_string();
@@ -86,7 +86,7 @@ mod tests {
     use crate::Time;
 
     /// Returns a run's report of a panic.
-    fn said(panics: impl FnOnce() + UnwindSafe) -> String {
+    fn output(panics: impl FnOnce() + UnwindSafe) -> String {
         watch_panics();
         let log = Log::new(Time::default());
         RUNNING.with(|running| running.replace(Some(log.clone())));
@@ -96,15 +96,15 @@ mod tests {
     }
 
     #[test]
-    fn whoever_calls_a_library_is_told() {
-        let said = said(|| drop(bytes::Bytes::from_static(b"x").slice(0..2)));
-        assert!(said.contains("called by klamm_sim::"), "{said}");
-        assert!(is_own(&said));
+    fn a_panic_in_a_library_names_its_caller() {
+        let output = output(|| drop(bytes::Bytes::from_static(b"x").slice(0..2)));
+        assert!(output.contains("called by klamm_sim::"), "{output}");
+        assert!(is_own(&output));
     }
 
     #[test]
-    fn panics_are_told_apart() {
-        assert!(is_own(&said(|| panic!("here"))));
+    fn simulator_panics_are_distinguished_from_broker_panics() {
+        assert!(is_own(&output(|| panic!("here"))));
         let library = "panicked at /registry/bytes.rs:1:1:\nno\ncalled by ";
         assert!(is_own(&format!("{library}<klamm_sim::a::B as klamm_store::C>::d")));
         assert!(!is_own(&format!("{library}<klamm_shard::A<klamm_sim::b::C> as D>::e")));

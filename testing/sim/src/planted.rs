@@ -59,11 +59,11 @@ pub(crate) fn find(
         .filter(|(_, name)| only.is_none_or(|only| only == name))
         .collect();
     for (command, name) in &names {
-        let told = [command, &[name.as_str()][..]].concat().join(" ");
+        let text = [command, &[name.as_str()][..]].concat().join(" ");
         match catch(command, name, seeds_max, jobs)? {
-            Some((seeds, how)) => println!("{told}: caught after {seeds} seeds: {how}"),
+            Some((seeds, how)) => println!("{text}: caught after {seeds} seeds: {how}"),
             None => {
-                println!("{told}: not caught within {seeds_max} seeds");
+                println!("{text}: not caught within {seeds_max} seeds");
                 missed.push(name.as_str());
             }
         }
@@ -83,12 +83,12 @@ fn catch(command: &[&str], name: &str, seeds_max: u64, jobs: u64) -> Result<Opti
         for (seed, child) in children? {
             let output = end(seed, child)?;
             // Whoever is ended by a signal, or panics outside a run, has another status.
-            let told = String::from_utf8_lossy(&output.stderr);
+            let text = String::from_utf8_lossy(&output.stderr);
             let is_sure =
                 !String::from_utf8_lossy(&output.stdout).lines().any(|line| line.starts_with(UNSURE))
-                    || is_of_cluster(command) && told.contains(NOT_CONVERGED);
+                    || is_of_cluster(command) && text.contains(NOT_CONVERGED);
             if output.status.code() == Some(1) && is_sure && caught.is_none() {
-                let how = told.lines().next().unwrap_or_default().chars().take(160).collect();
+                let how = text.lines().next().unwrap_or_default().chars().take(160).collect();
                 caught = Some((seed, how));
             }
         }

@@ -1,6 +1,6 @@
-//! The idempotent producer, with acks=all and up to five requests in flight. It repeats unanswered requests
-//! like librdkafka: in order, with the same sequence numbers, until they are answered. Between batches, it
-//! creates and deletes topics and asks for new producer ids (`chores`).
+//! The idempotent producer, with acks=all and up to five requests in flight. It repeats outstanding requests
+//! like librdkafka: in order, with the same sequence numbers, until they get a response. Between batches, it
+//! creates and deletes topics and requests new producer ids (`chores`).
 
 mod chores;
 mod lane;
@@ -18,7 +18,7 @@ use klamm_protocol::{
 
 use self::{chores::Chore, lane::Lane};
 use crate::{
-    Dice, Log,
+    Log, Rng,
     batch::{Batch, Writer},
     client::{Client, Lost, passes},
     env::{SimNet, WALL_START_MS},
@@ -37,7 +37,7 @@ pub(crate) struct Producer {
     model: Shared,
     net: SimNet,
     log: Log,
-    dice: Dice,
+    rng: Rng,
     client: Option<Client>,
     writer: Option<(i64, i16)>,
     lanes: BTreeMap<Part, Lane>,
@@ -56,16 +56,16 @@ impl Producer {
         model: Shared,
         net: SimNet,
         log: Log,
-        mut dice: Dice,
+        mut rng: Rng,
     ) -> Self {
-        let bytes_left = dice.within(BYTES_MEAN / 4..BYTES_MEAN * 7 / 4);
+        let bytes_left = rng.within(BYTES_MEAN / 4..BYTES_MEAN * 7 / 4);
         Self {
             name,
             address,
             model,
             net,
             log,
-            dice,
+            rng,
             client: None,
             writer: None,
             lanes: BTreeMap::new(),
@@ -118,15 +118,15 @@ impl Producer {
         if self.chore.is_some() && self.is_idle() {
             return self.do_chore().await;
         }
-        while self.in_flight.len() < IN_FLIGHT_MAX && !self.dice.one_in(4) {
+        while self.in_flight.len() < IN_FLIGHT_MAX && !self.rng.one_in(4) {
             let batches = self.gather();
             if batches.is_empty() {
                 break;
             }
             self.send(batches).await?;
         }
-        if self.in_flight.is_empty() || self.dice.one_in(20) {
-            tokio::time::sleep(Duration::from_millis(self.dice.within(1..30))).await;
+        if self.in_flight.is_empty() || self.rng.one_in(20) {
+            tokio::time::sleep(Duration::from_millis(self.rng.within(1..30))).await;
         }
         if !self.in_flight.is_empty() { self.settle().await } else { Ok(()) }
     }
@@ -136,7 +136,7 @@ impl Producer {
         let (id, epoch) = self.writer.expect("the first chore");
         let mut batches = Vec::new();
         for (part, lane) in &mut self.lanes {
-            if lane.is_held() || !self.dice.one_in(2) {
+            if lane.is_held() || !self.rng.one_in(2) {
                 continue;
             }
             if let Some(batch) = lane.next_waiting() {
@@ -145,10 +145,10 @@ impl Producer {
                 let writer = Writer { id, epoch, sequence: lane.sequence() };
                 let time_ms = WALL_START_MS + i64::try_from(self.log.millis()).expect("runs are short");
                 let batch =
-                    Batch::make(*part, idempotent(*part), lane.sent(), writer, time_ms, &mut self.dice);
+                    Batch::make(*part, idempotent(*part), lane.sent(), writer, time_ms, &mut self.rng);
                 self.bytes_left = self.bytes_left.saturating_sub(batch.bytes.len() as u64);
                 lane.begin(&batch);
-                self.model.borrow_mut().tell(Event::SendInvoke(batch.values));
+                self.model.borrow_mut().record(Event::SendInvoke(batch.values));
                 batches.push(batch);
             }
         }
@@ -165,7 +165,7 @@ impl Producer {
             });
         }
         let by_name =
-            self.dice.one_in(2) || topics.keys().any(|topic| self.model.borrow().topics[*topic].id.is_none());
+            self.rng.one_in(2) || topics.keys().any(|topic| self.model.borrow().topics[*topic].id.is_none());
         let topic_data = topics.into_iter().map(|(topic, partition_data)| {
             let topic = &self.model.borrow().topics[topic];
             match topic.id.filter(|_| !by_name) {
@@ -183,14 +183,14 @@ impl Producer {
         };
         // From here on it may arrive, even if sending fails.
         self.in_flight.push_back(batches);
-        let version = if by_name { *self.dice.pick(&[7, 9, 12]) } else { 13 };
+        let version = if by_name { *self.rng.pick(&[7, 9, 12]) } else { 13 };
         self.client.as_mut().expect("connected").send(version, &request).await
     }
 
-    /// Takes the answer to the oldest request.
+    /// Takes the response to the oldest request.
     async fn settle(&mut self) -> Result<(), Lost> {
-        let answer = self.client.as_mut().expect("connected").receive().await?;
-        let response = answer.decode::<ProduceRequest<'_>>()?;
+        let reply = self.client.as_mut().expect("connected").receive().await?;
+        let response = reply.decode::<ProduceRequest<'_>>()?;
         let mut results = BTreeMap::new();
         for topic in &response.responses {
             for partition in &topic.partition_responses {
@@ -205,20 +205,20 @@ impl Producer {
             let by_id = topic.id.and_then(|id| results.get(&(String::new(), id, lane.index)));
             let by_name = results.get(&(topic.name.clone(), Uuid::ZERO, lane.index));
             let Some((error, offset)) = by_id.or(by_name).copied() else {
-                return Err(Lost::Answer(format!("nothing about {:?}", batch.values.part)));
+                return Err(Lost::BadResponse(format!("nothing about {:?}", batch.values.part)));
             };
             match error {
                 ErrorCode::NONE => {
                     lane.acked(&batch, offset);
                     model.acked += 1;
-                    model.tell(Event::SendOk { values: batch.values, offset });
+                    model.record(Event::SendOk { values: batch.values, offset });
                 }
                 error if passes(error) => lane.failed(batch),
                 // A batch that follows a refused one is refused too.
                 ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if lane.is_held() => lane.failed(batch),
                 ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if lane.is_overtaken(&batch) => {
                     self.log.count("work: first batches of a producer overtaken, as in Kafka", 1);
-                    model.tell(Event::SendFail(batch.values));
+                    model.record(Event::SendFail(batch.values));
                     lane.given_up();
                 }
                 error => {
@@ -230,11 +230,14 @@ impl Producer {
         Ok(())
     }
 
-    /// The connection is gone: all that was not answered waits again, in order.
+    /// The connection is gone: requeues all outstanding batches, in order.
     fn lost(&mut self) {
         self.client = None;
         for batch in self.in_flight.drain(..).flatten() {
-            self.lanes.get_mut(&batch.values.part).expect("lanes live while batches do").unanswered(batch);
+            self.lanes
+                .get_mut(&batch.values.part)
+                .expect("lanes live while batches do")
+                .on_no_response(batch);
         }
     }
 }

@@ -114,7 +114,7 @@ mod tests {
     };
 
     fn late(look: &Look, what: &str) -> bool {
-        matches!(look, Look::Broken(said) if said.contains(what))
+        matches!(look, Look::Broken(output) if output.contains(what))
     }
 
     #[test]
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn time_counts_from_the_end_of_what_hinders() {
+    fn the_deadline_starts_when_the_fault_ends() {
         let mut promises = Promises::default();
         assert_eq!(promises.look(Now { millis: 9_000, is_hindered: true, ..PRODUCING }), Look::Fine);
         assert_eq!(promises.look(Now { millis: 29_000, is_hindered: true, ..PRODUCING }), Look::Fine);

@@ -4,8 +4,8 @@
 //! At the end, one reader reads all partitions from the start to the high watermark. It also compares the
 //! topics, their storage classes and the committed offsets of the groups with the expected ones.
 
-mod asking;
 mod commits;
+mod fetch_shape;
 mod places;
 mod session;
 
@@ -15,11 +15,11 @@ use klamm_checker::{Event, Part, Poll, Value};
 use klamm_protocol::{ErrorCode, FetchRequest, MetadataRequest, fetch::PartitionData};
 
 use self::{
-    asking::Manner,
+    fetch_shape::Manner,
     session::{Key, LeftOut, Plan, Prank, Session},
 };
 use crate::{
-    Dice, Log,
+    Log, Rng,
     batch::values,
     client::{Client, Lost},
     env::SimNet,
@@ -28,7 +28,7 @@ use crate::{
 
 /// The checker's number of the last read.
 const LAST: u32 = 1;
-/// The first version of Fetch whose answers name the log start.
+/// The first version of Fetch whose responses name the log start.
 const LOG_START_SINCE: i16 = 5;
 /// How often a session's client does something odd, and how often a reader begins to use a session, or goes without.
 const PRANK_ONE_IN: u64 = 40;
@@ -42,7 +42,7 @@ pub(crate) struct Reader {
     model: Shared,
     net: SimNet,
     log: Log,
-    dice: Dice,
+    rng: Rng,
     client: Option<Client>,
     positions: BTreeMap<Part, Position>,
     /// The checker's number of it.
@@ -67,10 +67,10 @@ struct Wanted {
     topic: usize,
     index: i32,
     part: Part,
-    asked: i64,
+    requested: i64,
 }
 
-/// A fetch: what it asks for, how, and in which session.
+/// A fetch: what it requests, how, and in which session.
 struct Fetch {
     wanted: Vec<Wanted>,
     manner: Manner,
@@ -79,21 +79,14 @@ struct Fetch {
 
 impl Reader {
     /// The reader that reads everything in the end.
-    pub(crate) fn new(
-        name: String,
-        address: String,
-        model: Shared,
-        net: SimNet,
-        log: Log,
-        dice: Dice,
-    ) -> Self {
+    pub(crate) fn new(name: String, address: String, model: Shared, net: SimNet, log: Log, rng: Rng) -> Self {
         Self {
             name,
             address,
             model,
             net,
             log,
-            dice,
+            rng,
             client: None,
             positions: BTreeMap::new(),
             consumer: 0,
@@ -123,7 +116,7 @@ impl Reader {
                     self.log.note(&self.name, format_args!("lost its connection: {lost}"));
                     self.model.borrow_mut().lost(&self.name, &lost);
                     self.client = None;
-                    let careful = self.dice.one_in(2);
+                    let careful = self.rng.one_in(2);
                     if let Some((session, _)) = &mut self.session {
                         session.reconnected(careful);
                     }
@@ -156,27 +149,27 @@ impl Reader {
         let begun = self.model.borrow().checker.events();
         let (fetch, request) = self.plan(wanted);
         let client = self.client.as_mut().expect("connected");
-        let answer = client.ask(fetch.manner.version, &request).await?;
-        let response = answer.decode::<FetchRequest<'_>>()?;
+        let reply = client.call(fetch.manner.version, &request).await?;
+        let response = reply.decode::<FetchRequest<'_>>()?;
         if !self.begins_well(&fetch, response.error_code, response.session_id) {
             return Ok(false);
         }
-        let mut told = BTreeMap::<Key, &PartitionData<'_>>::new();
+        let mut result = BTreeMap::<Key, &PartitionData<'_>>::new();
         for topic in &response.responses {
             for partition in &topic.partitions {
                 let key = (topic.topic.to_string(), topic.topic_id, partition.partition_index);
-                told.insert(key, partition);
+                result.insert(key, partition);
             }
         }
         let mut begin_again = Vec::new();
         for wanted in &fetch.wanted {
-            let Wanted { topic, index, part, asked } = *wanted;
+            let Wanted { topic, index, part, requested } = *wanted;
             let (key, name, life) = {
                 let topic = &self.model.borrow().topics[topic];
                 (fetch.manner.key(topic, index), topic.name.clone(), topic.life)
             };
-            let partition = told.get(&key).copied();
-            self.note_told(&key, partition);
+            let partition = result.get(&key).copied();
+            self.note_partition(&key, partition);
             if life != Life::Live {
                 continue;
             }
@@ -187,39 +180,39 @@ impl Reader {
             match partition.error_code {
                 ErrorCode::NONE => {}
                 ErrorCode::NOT_LEADER_OR_FOLLOWER => continue,
-                // The remote store did not answer; a disk always does.
+                // The remote store did not respond; a disk always does.
                 ErrorCode::KAFKA_STORAGE_ERROR if self.model.borrow().has_remote => continue,
                 // Its beginning went meanwhile.
                 ErrorCode::OFFSET_OUT_OF_RANGE => {
-                    begin_again.push((name, index, part, asked));
+                    begin_again.push((name, index, part, requested));
                     continue;
                 }
                 error => {
-                    self.refuse(format!("{part:?}: a fetch from {asked} on: {error:?}"));
+                    self.refuse(format!("{part:?}: a fetch from {requested} on: {error:?}"));
                     continue;
                 }
             }
-            let records = partition.records.as_ref().map(|records| records.in_frame(answer.frame()));
-            match values(&records.unwrap_or_default(), part, asked) {
+            let records = partition.records.as_ref().map(|records| records.in_frame(reply.frame()));
+            match values(&records.unwrap_or_default(), part, requested) {
                 Ok(records) => {
                     let log_start =
-                        Some(partition.log_start_offset).filter(|_| fetch.manner.tells_log_start());
+                        Some(partition.log_start_offset).filter(|_| fetch.manner.reports_log_start());
                     self.polled(wanted, begun, (partition.high_watermark, log_start), records);
                 }
                 Err(what) => self.refuse(format!("{part:?}: {what}")),
             }
         }
-        drop(told);
-        for (name, index, part, asked) in begin_again {
-            self.seek_to_start(name, index, part, asked).await?;
+        drop(result);
+        for (name, index, part, requested) in begin_again {
+            self.seek_to_start(name, index, part, requested).await?;
         }
         Ok(false)
     }
 
-    /// Whether an answer's head is as it should be, and partitions follow.
+    /// Whether a response's head is as it should be, and partitions follow.
     fn begins_well(&mut self, fetch: &Fetch, error: ErrorCode, id: i32) -> bool {
         let result = match (&fetch.plan, &mut self.session) {
-            (Some(plan), Some((session, _))) => session.answered(plan, error, id),
+            (Some(plan), Some((session, _))) => session.on_response(plan, error, id),
             _ if error == ErrorCode::NONE => Ok(true),
             _ => Err(format!("a fetch: {error:?}")),
         };
@@ -238,15 +231,15 @@ impl Reader {
         })
     }
 
-    /// Notes in the session what the broker told of a partition.
-    fn note_told(&mut self, key: &Key, partition: Option<&PartitionData<'_>>) {
+    /// Notes in the session what the broker reported of a partition.
+    fn note_partition(&mut self, key: &Key, partition: Option<&PartitionData<'_>>) {
         if let (Some(partition), Some((session, _))) = (partition, &mut self.session) {
             let marks = (partition.high_watermark, partition.log_start_offset);
-            session.told(key, partition.error_code.is_ok().then_some(marks));
+            session.reported(key, partition.error_code.is_ok().then_some(marks));
         }
     }
 
-    /// A partition that the answer leaves out is as it was: what that says is checked, too.
+    /// A partition that the response leaves out is as it was: what that says is checked, too.
     fn left_out(&mut self, fetch: &Fetch, wanted: &Wanted, key: &Key, begun: u64) {
         let left_out = match (&fetch.plan, &self.session) {
             (Some(plan), Some((session, _))) => session.left_out(plan, key),
@@ -262,7 +255,7 @@ impl Reader {
         }
     }
 
-    /// A partition's part of an answer.
+    /// A partition's part of a response.
     fn polled(
         &mut self,
         wanted: &Wanted,
@@ -270,16 +263,16 @@ impl Reader {
         (high_watermark, log_start): (i64, Option<i64>),
         records: Vec<(i64, Value)>,
     ) {
-        let Wanted { part, asked, .. } = *wanted;
+        let Wanted { part, requested, .. } = *wanted;
         let position = self.positions.get_mut(&part).expect("wanted");
-        position.next = records.last().map_or(asked, |(offset, _)| offset + 1);
+        position.next = records.last().map_or(requested, |(offset, _)| offset + 1);
         position.done = self.last && position.next >= high_watermark;
-        self.model.borrow_mut().tell(Event::Poll(Poll {
+        self.model.borrow_mut().record(Event::Poll(Poll {
             part,
             consumer: self.number(),
             last: self.last,
             begun: Some(begun),
-            asked: Some(asked),
+            asked: Some(requested),
             high_watermark: Some(high_watermark),
             log_start,
             records,
@@ -292,20 +285,26 @@ impl Reader {
     }
 
     /// Goes on at the log start, which must lie above where it was.
-    async fn seek_to_start(&mut self, name: String, index: i32, part: Part, asked: i64) -> Result<(), Lost> {
+    async fn seek_to_start(
+        &mut self,
+        name: String,
+        index: i32,
+        part: Part,
+        requested: i64,
+    ) -> Result<(), Lost> {
         let client = self.client.as_mut().expect("connected");
-        let told = client.log_start(&name, index).await?;
+        let result = client.log_start(&name, index).await?;
         if self.model.borrow().find(part).is_none() {
             return Ok(());
         }
-        match told {
-            Ok(log_start) if log_start > asked => {
+        match result {
+            Ok(log_start) if log_start > requested => {
                 self.positions.entry(part).or_default().next = log_start;
                 let consumer = self.number();
                 let mut model = self.model.borrow_mut();
-                model.tell(Event::Seek { consumer, part });
-                // Old fetches do not tell where a log starts; without this what lies before it would count as unread.
-                model.tell(Event::Poll(Poll {
+                model.record(Event::Seek { consumer, part });
+                // Old fetches do not report where a log starts; without this what lies before it would count as unread.
+                model.record(Event::Poll(Poll {
                     part,
                     consumer,
                     last: self.last,
@@ -317,7 +316,7 @@ impl Reader {
                 }));
             }
             Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) => {}
-            told => self.refuse(format!("{part:?}: {asked} is out of range, it starts at {told:?}")),
+            result => self.refuse(format!("{part:?}: {requested} is out of range, it starts at {result:?}")),
         }
         Ok(())
     }
@@ -334,27 +333,27 @@ impl Reader {
         for topic in model.live() {
             for (index, part) in (0..).zip(&model.topics[topic].parts) {
                 let position = self.positions.entry(*part).or_default();
-                if !self.last && position.next > 0 && self.dice.one_in(60) {
-                    position.next = self.dice.within(0..position.next as u64) as i64;
+                if !self.last && position.next > 0 && self.rng.one_in(60) {
+                    position.next = self.rng.within(0..position.next as u64) as i64;
                     seeks.push(*part);
                 }
                 if !position.done {
-                    wanted.push(Wanted { topic, index, part: *part, asked: position.next });
+                    wanted.push(Wanted { topic, index, part: *part, requested: position.next });
                 }
             }
         }
         drop(model);
         let mut model = self.model.borrow_mut();
-        seeks.into_iter().for_each(|part| model.tell(Event::Seek { consumer: self.consumer, part }));
+        seeks.into_iter().for_each(|part| model.record(Event::Seek { consumer: self.consumer, part }));
         wanted
     }
 
     /// The broker's topics must be those that were acknowledged.
     async fn compare_topics(&mut self) -> Result<(), Lost> {
         let request = MetadataRequest { topics: None, ..Default::default() };
-        let answer = self.client.as_mut().expect("connected").ask(12, &request).await?;
-        let response = answer.decode::<MetadataRequest<'_>>()?;
-        let told: BTreeSet<(String, usize)> = response
+        let reply = self.client.as_mut().expect("connected").call(12, &request).await?;
+        let response = reply.decode::<MetadataRequest<'_>>()?;
+        let result: BTreeSet<(String, usize)> = response
             .topics
             .iter()
             .filter(|topic| !topic.is_internal)
@@ -366,8 +365,8 @@ impl Reader {
             let others = model.others.iter().map(|(name, count)| (name.clone(), count.unwrap_or(0)));
             live.map(|topic| (topic.name.clone(), topic.parts.len())).chain(others).collect()
         };
-        if told != expected {
-            self.refuse(format!("topics and their partitions are {told:?}, not {expected:?}"));
+        if result != expected {
+            self.refuse(format!("topics and their partitions are {result:?}, not {expected:?}"));
         }
         Ok(())
     }

@@ -145,7 +145,7 @@ async fn write(caller: &mut Caller, ledger: &Ledger, round: usize) -> Result<Rou
     let common = format!("common_{}", caller.guide.log.millis() / COMMON_MS);
     let second = register(caller, ledger, &subject, &common).await?;
     register(caller, ledger, COMMON_SUBJECT, &common).await?;
-    let fate = *caller.guide.dice.pick(fates);
+    let fate = *caller.guide.rng.pick(fates);
     // An earlier attempt may have deleted it. The reads show whether it is gone.
     if fate != Fate::Kept {
         caller.call("DELETE", &format!("/subjects/{subject}/versions/1"), "", &[200, 404]).await?;

@@ -12,14 +12,14 @@ use std::{collections::BTreeSet, sync::Arc};
 use klamm_model::{FormatLevel, highest_format_level_used};
 use parking_lot::Mutex;
 
-use crate::{Dice, Log};
+use crate::{Log, Rng};
 
 /// The releases of a run. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Releases(Arc<Mutex<State>>);
 
 struct State {
-    dice: Dice,
+    rng: Rng,
     log: Log,
     /// From then on, all starts run the new release.
     calm_at: u64,
@@ -34,9 +34,9 @@ struct State {
 }
 
 impl Releases {
-    pub(crate) fn new(dice: Dice, log: Log, calm_at: u64) -> Self {
+    pub(crate) fn new(rng: Rng, log: Log, calm_at: u64) -> Self {
         let (old, served) = Default::default();
-        Self(Arc::new(Mutex::new(State { dice, log, calm_at, old, served, raises: 0, is_raised: false })))
+        Self(Arc::new(Mutex::new(State { rng, log, calm_at, old, served, raises: 0, is_raised: false })))
     }
 
     /// Chooses the release for a start of a broker; true for the old one.
@@ -45,9 +45,9 @@ impl Releases {
         let now = state.log.millis();
         // Upgrades and rollbacks are mixed at first. Then upgrades prevail, so that runs come to a raise.
         let is_old = match now {
-            0 => !state.dice.one_in(4),
-            _ if now < state.calm_at / 3 => state.dice.one_in(2),
-            _ if now < state.calm_at => state.dice.one_in(if state.is_raised { 3 } else { 8 }),
+            0 => !state.rng.one_in(4),
+            _ if now < state.calm_at / 3 => state.rng.one_in(2),
+            _ if now < state.calm_at => state.rng.one_in(if state.is_raised { 3 } else { 8 }),
             _ => false,
         };
         state.log.note(host, format_args!("runs the {} release", if is_old { "old" } else { "new" }));
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn both_invariants_can_fail() {
-        let releases = Releases::new(Dice::new(0, "releases"), Log::new(Time::default()), 0);
+        let releases = Releases::new(Rng::new(0, "releases"), Log::new(Time::default()), 0);
         let violation = |used| releases.0.lock().violation(FormatLevel(used)).unwrap_or_default();
         releases.raise_requested();
         releases.raise_decided(false);

@@ -1,4 +1,4 @@
-//! Seeded randomness. Every part of a run has dice of its own, so that a throw more in one part moves no other.
+//! Seeded randomness. Every part of a run has its own generator, so that an extra draw in one part does not affect the others.
 
 use std::ops::Range;
 
@@ -7,23 +7,23 @@ use rand_chacha::{
     rand_core::{Rng as _, SeedableRng as _},
 };
 
-/// A source of decisions: the same seed and name give the same throws.
+/// A source of decisions: the same seed and name give the same numbers.
 #[derive(Debug, Clone)]
-pub struct Dice(ChaCha8Rng);
+pub struct Rng(ChaCha8Rng);
 
-impl Dice {
-    /// The dice of one part of a run.
+impl Rng {
+    /// The generator of one part of a run.
     pub fn new(seed: u64, part: &str) -> Self {
         Self(ChaCha8Rng::seed_from_u64(twox_hash::XxHash3_64::oneshot_with_seed(seed, part.as_bytes())))
     }
 
     /// A number in a range that is not empty.
     pub fn within(&mut self, range: Range<u64>) -> u64 {
-        assert!(!range.is_empty(), "a throw has an outcome");
+        assert!(!range.is_empty(), "the range is not empty");
         range.start + self.0.next_u64() % (range.end - range.start)
     }
 
-    /// True once in so many throws.
+    /// True once in `times` draws.
     pub fn one_in(&mut self, times: u64) -> bool {
         self.within(0..times) == 0
     }
@@ -44,14 +44,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_are_apart_and_seeds_repeat() {
-        let throws = |seed, part| {
-            let mut dice = Dice::new(seed, part);
-            (0..8).map(|_| dice.within(3..1000)).collect::<Vec<_>>()
+    fn streams_are_independent_and_reproducible() {
+        let draws = |seed, part| {
+            let mut rng = Rng::new(seed, part);
+            (0..8).map(|_| rng.within(3..1000)).collect::<Vec<_>>()
         };
-        assert_eq!(throws(1, "disk"), throws(1, "disk"));
-        assert_ne!(throws(1, "disk"), throws(2, "disk"));
-        assert_ne!(throws(1, "disk"), throws(1, "net"));
-        assert!(throws(7, "x").iter().all(|throw| (3..1000).contains(throw)));
+        assert_eq!(draws(1, "disk"), draws(1, "disk"));
+        assert_ne!(draws(1, "disk"), draws(2, "disk"));
+        assert_ne!(draws(1, "disk"), draws(1, "net"));
+        assert!(draws(7, "x").iter().all(|draw| (3..1000).contains(draw)));
     }
 }

@@ -8,7 +8,7 @@ use std::{
 use klamm_checker::Event;
 
 use crate::{
-    Dice, GroupProtocol, Log, Time,
+    GroupProtocol, Log, Rng, Time,
     chaos::{Chaos, Target},
     disk::SimDisk,
     env::{SimNet, WALL_START_MS},
@@ -37,7 +37,7 @@ const LONG_SPELL_MS: Range<u64> = 60_000..90_000;
 /// The step of the simulation.
 const TICK: Duration = Duration::from_millis(1);
 
-/// Runs a seed; for so many minutes of virtual time, if told.
+/// Runs a seed, for `minutes` of virtual time if that is given.
 pub fn run(seed: u64, minutes: Option<u64>) -> Outcome {
     run_with(seed, Options { minutes, scenario: Scenario::Usual })
 }
@@ -80,7 +80,7 @@ fn run_with(seed: u64, options: Options) -> Outcome {
 }
 
 /// A network on virtual time.
-pub(crate) fn network<'a>(seed: u64, dice: &mut Dice, duration: Duration) -> turmoil::Sim<'a> {
+pub(crate) fn network<'a>(seed: u64, rng: &mut Rng, duration: Duration) -> turmoil::Sim<'a> {
     turmoil::Builder::new()
         .rng_seed(seed)
         .epoch(UNIX_EPOCH + Duration::from_millis(WALL_START_MS as u64))
@@ -88,19 +88,19 @@ pub(crate) fn network<'a>(seed: u64, dice: &mut Dice, duration: Duration) -> tur
         .tick_duration(TICK)
         .tcp_capacity(4096)
         .min_message_latency(Duration::ZERO)
-        .max_message_latency(Duration::from_millis(*dice.pick(&[1, 4, 20])))
+        .max_message_latency(Duration::from_millis(*rng.pick(&[1, 4, 20])))
         .enable_random_order()
         .build()
 }
 
 fn simulate(seed: u64, options: Options, time: &Time, log: &Log) -> (Vec<String>, Counts) {
     let Options { minutes, scenario } = options;
-    let mut dice = Dice::new(seed, "run");
-    let mut sim = network(seed, &mut dice, DURATION_MAX + Duration::from_secs(60 * minutes.unwrap_or(0)));
+    let mut rng = Rng::new(seed, "run");
+    let mut sim = network(seed, &mut rng, DURATION_MAX + Duration::from_secs(60 * minutes.unwrap_or(0)));
     // Brokers that know nothing of each other share a process, as embedded ones do.
-    let brokers = if dice.one_in(6) && scenario == Scenario::Usual { 2 } else { 1 };
+    let brokers = if rng.one_in(6) && scenario == Scenario::Usual { 2 } else { 1 };
     // The run of two would go on long after the other one's clients are done.
-    let long_spell_ms = (brokers == 1 && dice.one_in(LONG_SPELLS)).then(|| dice.within(LONG_SPELL_MS));
+    let long_spell_ms = (brokers == 1 && rng.one_in(LONG_SPELLS)).then(|| rng.within(LONG_SPELL_MS));
     let mut worlds: Vec<World> = (0..brokers)
         .map(|number| World::new(seed, number, options, long_spell_ms, time, log, &mut sim))
         .collect();
@@ -165,11 +165,11 @@ impl World {
         let Options { minutes, scenario } = options;
         let broker = format!("broker{number}");
         let address = format!("{broker}:9092");
-        let dice = |part: &str| Dice::new(seed, &format!("{part} {number}"));
-        let mut shape = dice("shape");
-        let disk = SimDisk::new(&format!("disk{number}"), dice("disk"), log.clone()).of(&broker);
+        let rng = |part: &str| Rng::new(seed, &format!("{part} {number}"));
+        let mut shape = rng("shape");
+        let disk = SimDisk::new(&format!("disk{number}"), rng("disk"), log.clone()).of(&broker);
         let control = Control::default();
-        let remote = dice("stores").one_in(REMOTES).then(|| RemoteStore::new(seed, number, log.clone()));
+        let remote = rng("stores").one_in(REMOTES).then(|| RemoteStore::new(seed, number, log.clone()));
         let mut host = Host::new(seed, number, time.clone(), log.clone(), disk.clone(), control.clone())
             .with_remote(remote.clone());
         match scenario {
@@ -189,8 +189,8 @@ impl World {
         let mut client = |part: &str| {
             let name = format!("{part}{number}");
             clients.push(name.clone());
-            let net = SimNet::new(dice(&format!("{part}'s net")), log.clone());
-            (name, address.clone(), model.clone(), net, log.clone(), dice(part))
+            let net = SimNet::new(rng(&format!("{part}'s net")), log.clone());
+            (name, address.clone(), model.clone(), net, log.clone(), rng(part))
         };
         let (name, address, shared, net, noted, throws) = client("producer");
         let producer_name = name.clone();
@@ -222,8 +222,8 @@ impl World {
             });
         }
         if shape.one_in(2) {
-            let (name, address, model, net, log, dice) = client("plain");
-            let plain = Plain { name: name.clone(), address, model, net, log, dice };
+            let (name, address, model, net, log, rng) = client("plain");
+            let plain = Plain { name: name.clone(), address, model, net, log, rng };
             sim.client(name, async move {
                 plain.run().await;
                 Ok(())
@@ -244,24 +244,24 @@ impl World {
             });
         }
         if let Scenario::Group(protocol) = scenario {
-            let (name, _, model, net, log, dice) = client("consumers");
-            let guide = Guide { name: name.clone(), brokers: 1, net, log, dice, found: None, streak: 0 };
+            let (name, _, model, net, log, rng) = client("consumers");
+            let guide = Guide { name: name.clone(), brokers: 1, net, log, rng, found: None, streak: 0 };
             sim.client(name, async move {
                 protocol.run(guide, model).await;
                 Ok(())
             });
         }
         if scenario == Scenario::ShareGroups {
-            let (name, _, model, net, log, dice) = client("workers");
-            let guide = Guide { name: name.clone(), brokers: 1, net, log, dice, found: None, streak: 0 };
+            let (name, _, model, net, log, rng) = client("workers");
+            let guide = Guide { name: name.clone(), brokers: 1, net, log, rng, found: None, streak: 0 };
             sim.client(name, async move {
                 share_group::run(guide, model).await;
                 Ok(())
             });
         }
         if scenario == Scenario::Registry {
-            let (name, _, model, net, log, dice) = client("registrars");
-            let guide = Guide { name: name.clone(), brokers: 1, net, log, dice, found: None, streak: 0 };
+            let (name, _, model, net, log, rng) = client("registrars");
+            let guide = Guide { name: name.clone(), brokers: 1, net, log, rng, found: None, streak: 0 };
             sim.client(name, async move {
                 registry::run(guide, model).await;
                 Ok(())
@@ -271,7 +271,7 @@ impl World {
         let (host, model_of_it) = (broker.clone(), model.clone());
         let target =
             Target { broker: host, clients, disk, control, model: model_of_it, time, resets, long_spell_ms };
-        let chaos = Chaos::new(format!("chaos{number}"), dice("chaos"), log.clone(), target, minutes);
+        let chaos = Chaos::new(format!("chaos{number}"), rng("chaos"), log.clone(), target, minutes);
         let promises = Promises::default();
         Self { broker, producer: producer_name, model, chaos, remote, promises, log: log.clone() }
     }
@@ -298,7 +298,7 @@ impl World {
         }
         if self.log.take_reloaded(&self.broker) {
             self.log.count("work: groups loaded again by a broker that goes on", 1);
-            self.model.borrow_mut().tell(Event::Reloaded { what: "its shard was lost".to_owned() });
+            self.model.borrow_mut().record(Event::Reloaded { what: "its shard was lost".to_owned() });
         }
         self.chaos.step(sim);
         self.remote.iter().for_each(|remote| remote.step(self.log.millis()));

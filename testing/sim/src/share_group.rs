@@ -49,7 +49,7 @@ pub(crate) fn configure(config: &mut Config) {
 
 /// Runs the queue until it is empty after the last restart, or its time is up.
 pub(crate) async fn run(mut guide: Guide, model: Shared) {
-    let shape = Shape::choose(&mut guide.dice);
+    let shape = Shape::choose(&mut guide.rng);
     guide.log.note(&guide.name, format_args!("{shape:?}"));
     setup::create(&mut guide, &model, shape).await;
     let topic_id = guide.topic_id(TOPIC).await;
@@ -59,9 +59,9 @@ pub(crate) async fn run(mut guide: Guide, model: Shared) {
         Queue { model, shape, topic_id, parts, ends, is_full: Cell::new(false), is_over: Cell::new(false) };
     for part in &queue.parts {
         let (deliveries_max, has_dead_letters) = (shape.deliveries_max, shape.has_dead_letters);
-        queue.tell(ShareEvent::Queue { part: *part, deliveries_max, has_dead_letters });
+        queue.record(ShareEvent::Queue { part: *part, deliveries_max, has_dead_letters });
     }
-    let count = guide.dice.within(2..6);
+    let count = guide.rng.within(2..6);
     let members: Vec<_> =
         (0..count).map(|number| member::run(&queue, guide.another(format!("worker{number}")))).collect();
     let producers = Box::pin(producer::run(&queue, guide.another("filler".to_owned())));
@@ -118,14 +118,14 @@ impl Queue {
         let topic = DescribeShareGroupOffsetsRequestTopic { topic_name: TOPIC.into(), partitions };
         let group =
             DescribeShareGroupOffsetsRequestGroup { group_id: GROUP.into(), topics: Some(vec![topic]) };
-        let answer = client.ask(0, &DescribeShareGroupOffsetsRequest { groups: vec![group] }).await?;
-        let response = answer.decode::<DescribeShareGroupOffsetsRequest<'_>>()?;
-        let [group] = &response.groups[..] else { return Err(Lost::Answer("not one group".to_owned())) };
+        let reply = client.call(0, &DescribeShareGroupOffsetsRequest { groups: vec![group] }).await?;
+        let response = reply.decode::<DescribeShareGroupOffsetsRequest<'_>>()?;
+        let [group] = &response.groups[..] else { return Err(Lost::BadResponse("not one group".to_owned())) };
         self.expect_retriable("describing offsets", group.error_code);
         let mut starts = Vec::new();
         for partition in group.topics.iter().flat_map(|topic| &topic.partitions) {
             let offset = partition.start_offset.max(0);
-            self.tell(ShareEvent::StartOffset { part: self.part(partition.partition_index), offset });
+            self.record(ShareEvent::StartOffset { part: self.part(partition.partition_index), offset });
             starts.push(offset);
         }
         Ok(starts)
@@ -137,7 +137,7 @@ impl Queue {
             let mut ends = self.ends.borrow_mut();
             ends[index as usize] = ends[index as usize].max(*last + 1);
         }
-        self.tell(ShareEvent::Produced { part: self.part(index), records });
+        self.record(ShareEvent::Produced { part: self.part(index), records });
     }
 
     fn part(&self, index: i32) -> Part {
@@ -155,8 +155,8 @@ impl Queue {
         }
     }
 
-    fn tell(&self, event: ShareEvent) {
-        self.model.borrow_mut().tell(Event::Share(event));
+    fn record(&self, event: ShareEvent) {
+        self.model.borrow_mut().record(Event::Share(event));
     }
 
     fn refuse(&self, what: String) {

@@ -19,7 +19,7 @@ use object_store::{ObjectStore, ObjectStoreExt as _, PutPayload, path::Path};
 use tokio::time::timeout;
 
 use crate::{
-    Dice, Log,
+    Log, Rng,
     objects::{Objects, Way, pace},
 };
 
@@ -51,16 +51,16 @@ pub(crate) struct RemoteStore {
 
 impl RemoteStore {
     pub(crate) fn new(seed: u64, number: usize, log: Log) -> Self {
-        let mut dice = Dice::new(seed, &format!("remote store {number}"));
+        let mut rng = Rng::new(seed, &format!("remote store {number}"));
         let both = [format!("{DISK},{REMOTE}"), format!("{REMOTE},{DISK}")];
-        let meta = *dice.pick(&[DISK, DISK, REMOTE]);
-        let index = *dice.pick(&[DISK, REMOTE]);
+        let meta = *rng.pick(&[DISK, DISK, REMOTE]);
+        let index = *rng.pick(&[DISK, REMOTE]);
         Self {
             objects: Objects::mild(seed, number, log),
-            pace: pace(&mut dice),
-            deadline: Duration::from_millis(*dice.pick(&[500, 1000])),
-            sends_again: dice.one_in(2),
-            places: [meta.to_owned(), index.to_owned(), dice.pick(&both).clone()],
+            pace: pace(&mut rng),
+            deadline: Duration::from_millis(*rng.pick(&[500, 1000])),
+            sends_again: rng.one_in(2),
+            places: [meta.to_owned(), index.to_owned(), rng.pick(&both).clone()],
             lives: Arc::default(),
             way: Way::default(),
         }
@@ -96,7 +96,7 @@ impl RemoteStore {
         self.objects.step(now);
     }
 
-    /// Whether it answers little or nothing now.
+    /// Whether it sends few or no responses now.
     pub(crate) fn is_out(&self) -> bool {
         self.objects.is_out()
     }

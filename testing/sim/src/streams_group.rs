@@ -25,7 +25,7 @@ use crate::{group_base::GroupBase, guide::Guide, model::Shared};
 
 const GROUP: &str = "streams";
 
-/// Asks for one standby replica, and shortens all delays so that a run has many rebalances.
+/// Requests one standby replica, and shortens all delays so that a run has many rebalances.
 pub(crate) fn configure(config: &mut Config) {
     config.group_streams_num_standby_replicas = 1;
     config.group_streams_min_session_timeout_ms = 1000;
@@ -65,9 +65,9 @@ pub(crate) async fn run(mut guide: Guide, model: Shared) {
     let base = GroupBase::new(GROUP, model, &mut guide).await;
     base.create(&mut guide).await;
     let group = Group {
-        application: Application::choose(&mut guide.dice, base.topic.clone(), base.parts.len() as i32),
+        application: Application::choose(&mut guide.rng, base.topic.clone(), base.parts.len() as i32),
         base,
-        process_sizes: guide.dice.pick(&[vec![2, 2], vec![1, 3], vec![2, 2, 2], vec![1, 2, 3]]).clone(),
+        process_sizes: guide.rng.pick(&[vec![2, 2], vec![1, 3], vec![2, 2, 2], vec![1, 2, 3]]).clone(),
         active_epochs: RefCell::default(),
         steady: RefCell::default(),
         is_over: Cell::new(false),

@@ -74,7 +74,7 @@ pub struct HttpMock {
 }
 
 impl HttpMock {
-    /// A server that asks `decide` about each request, one at a time.
+    /// A server that calls `decide` for each request, one at a time.
     ///
     /// # Panics
     /// When there is no port for it.

@@ -35,8 +35,8 @@ impl Issuer {
 
     /// A token with these claims (JSON).
     pub fn token(&self, claims: &str) -> String {
-        let said = format!("{}.{}", encode(r#"{"alg":"ES256","kid":"one","typ":"JWT"}"#), encode(claims));
-        let signature = self.key.sign(&self.random, said.as_bytes()).expect("it signs");
-        format!("{said}.{}", encode(signature))
+        let output = format!("{}.{}", encode(r#"{"alg":"ES256","kid":"one","typ":"JWT"}"#), encode(claims));
+        let signature = self.key.sign(&self.random, output.as_bytes()).expect("it signs");
+        format!("{output}.{}", encode(signature))
     }
 }

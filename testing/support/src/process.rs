@@ -30,7 +30,7 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// A child process that was told to serve; it is killed with its value.
+/// A child process that runs a server. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
@@ -43,10 +43,10 @@ impl Process {
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
         let stdout = BufReader::new(child.stdout.take().expect("piped"));
         let address = Arc::<OnceLock<String>>::default();
-        let told = Arc::clone(&address);
+        let shared = Arc::clone(&address);
         thread::spawn(move || {
             let lines = stdout.lines().map_while(Result::ok);
-            lines.filter_map(|line| address_in(&line)).for_each(|address| drop(told.set(address)));
+            lines.filter_map(|line| address_in(&line)).for_each(|address| drop(shared.set(address)));
         });
         Ok(Self { child, address })
     }
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_told() {
+    fn reports_the_address() {
         let mut process = shell("echo first; echo 'Klamm is ready on 127.0.0.1:1 (more)'; exec sleep 60");
         assert_eq!(process.ready(LIMIT).unwrap(), "127.0.0.1:1");
         assert!(process.ended().is_none());
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_and_a_silence_are_told() {
+    fn reports_an_exit_and_a_timeout() {
         assert!(shell("exit 3").ready(LIMIT).unwrap_err().contains("exit status: 3"));
         let why = shell("exec sleep 60").ready(Duration::from_millis(20)).unwrap_err();
         assert!(why.contains("not ready after 20ms"), "{why}");

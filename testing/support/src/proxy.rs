@@ -1,4 +1,4 @@
-//! A TCP proxy that loses answers. The server gets the request and does what it says; the client sees its connection end.
+//! A TCP proxy that loses responses. The server gets the request and does what it says; the client sees its connection end.
 
 use std::{
     io::{self, Read as _, Write as _},
@@ -10,7 +10,7 @@ use std::{
     thread,
 };
 
-/// Which answers are lost: those to requests with these bytes in them, so many times.
+/// Which responses are lost: those to requests with these bytes in them, so many times.
 type Lost = Arc<Mutex<(Vec<u8>, u32)>>;
 
 /// A proxy in front of a server on this machine. It serves until the process ends.
@@ -55,13 +55,13 @@ impl Proxy {
         self.port
     }
 
-    /// Loses the answers to the next requests that have these bytes in them, together in one packet: the connection ends when
-    /// the answer comes.
+    /// Loses the responses to the next requests that have these bytes in them, together in one packet: the connection ends when
+    /// the response comes.
     pub fn lose_answers(&self, request: impl AsRef<[u8]>, times: u32) {
         *self.lost.lock().unwrap_or_else(PoisonError::into_inner) = (request.as_ref().to_vec(), times);
     }
 
-    /// How many answers are still to be lost.
+    /// How many responses are still to be lost.
     pub fn left(&self) -> u32 {
         self.lost.lock().unwrap_or_else(PoisonError::into_inner).1
     }
@@ -127,22 +127,22 @@ mod tests {
         (port, heard)
     }
 
-    fn ask(port: u16, request: &[u8]) -> Vec<u8> {
+    fn call(port: u16, request: &[u8]) -> Vec<u8> {
         let mut client = TcpStream::connect(("127.0.0.1", port)).unwrap();
         client.write_all(request).unwrap();
-        let mut answer = vec![0; request.len()];
-        client.read_exact(&mut answer).map(|()| answer).unwrap_or_default()
+        let mut response = vec![0; request.len()];
+        client.read_exact(&mut response).map(|()| response).unwrap_or_default()
     }
 
     #[test]
-    fn the_request_arrives_and_its_answer_is_lost() {
+    fn the_request_arrives_and_its_response_is_lost() {
         let (server, heard) = echo();
         let proxy = Proxy::new(server);
         proxy.lose_answers("b", 2);
-        assert_eq!(ask(proxy.port(), b"a"), b"a");
-        assert_eq!((ask(proxy.port(), b"abc"), proxy.left()), (vec![], 1));
-        assert_eq!((ask(proxy.port(), b"b"), proxy.left()), (vec![], 0));
-        assert_eq!(ask(proxy.port(), b"b"), b"b");
+        assert_eq!(call(proxy.port(), b"a"), b"a");
+        assert_eq!((call(proxy.port(), b"abc"), proxy.left()), (vec![], 1));
+        assert_eq!((call(proxy.port(), b"b"), proxy.left()), (vec![], 0));
+        assert_eq!(call(proxy.port(), b"b"), b"b");
         assert_eq!(*heard.lock().unwrap(), b"aabcbb");
     }
 }

@@ -57,7 +57,7 @@ trait Program: fmt::Debug + Send + Sync {
     /// The command that becomes the server.
     fn serve(&self, data: &Path, port: u16) -> Result<Command, String>;
     /// A command that succeeds when the server has loaded its data.
-    fn ask(&self, port: u16, is_secure: bool) -> Command;
+    fn probe(&self, port: u16, is_secure: bool) -> Command;
     /// The arguments that make it use TLS.
     fn secure(&self, port: u16, certificate: &Path, key: &Path) -> Result<Vec<String>, String>;
     fn url(&self, port: u16, is_secure: bool) -> String;
@@ -91,7 +91,7 @@ impl Server {
         )
     }
 
-    /// Redis, which syncs each write before it answers, unless its settings say otherwise. They are such as `--appendonly=no`.
+    /// Redis, which syncs each write before it responds, unless its settings say otherwise. They are such as `--appendonly=no`.
     pub fn redis(settings: &[&str]) -> Result<Self, String> {
         Self::redis_in(folder(), settings)
     }
@@ -129,15 +129,15 @@ impl Server {
 
     fn try_start(&mut self) -> Result<(), String> {
         let log = self.folder.file("log");
-        let said = |file: &Path| File::options().create(true).append(true).open(file);
-        let said = said(&log).map_err(|error| format!("{}: {error}", log.display()))?;
+        let output = |file: &Path| File::options().create(true).append(true).open(file);
+        let output = output(&log).map_err(|error| format!("{}: {error}", log.display()))?;
         let mut serve = self.program.serve(&self.folder.file("data"), self.port)?;
         let mut process =
-            Process::spawn(serve.args(&self.arguments).stderr(said)).map_err(|e| e.to_string())?;
+            Process::spawn(serve.args(&self.arguments).stderr(output)).map_err(|e| e.to_string())?;
         let ready = watch(START_MAX, || {
             // A process for each probe would take as much CPU time as the server's start.
             let listens = TcpStream::connect(("127.0.0.1", self.port)).is_ok();
-            if listens && run(&mut self.program.ask(self.port, self.is_secure)).is_ok() {
+            if listens && run(&mut self.program.probe(self.port, self.is_secure)).is_ok() {
                 return Some(true);
             }
             process.ended().map(|_| false)
@@ -158,7 +158,7 @@ impl Server {
         signal_all(&children, Signal::KILL);
     }
 
-    /// Stops all its processes where they are: no call is answered until it is killed.
+    /// Freezes all its processes: no call gets a response until it is killed.
     pub fn freeze(&self) {
         let Some(process) = &self.process else { return };
         process.freeze().expect("it runs");

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_is_new_and_goes() {
+    fn each_directory_is_new_and_removed_on_drop() {
         let next = NEXT.load(Ordering::Relaxed);
         let left = env::temp_dir().join(format!("klamm-test-{}-{next}", process::id()));
         fs::create_dir(&left).unwrap();

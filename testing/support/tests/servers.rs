@@ -1,4 +1,4 @@
-//! The databases start, keep what they were told when they are killed, and go.
+//! The databases start, keep their data when they are killed, and are cleaned up.
 
 use std::process::Command;
 

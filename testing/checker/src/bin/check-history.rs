@@ -9,7 +9,7 @@ fn is_clean() -> Result<bool, Box<dyn Error>> {
     let text = std::fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
     let mut checker = Checker::default();
     for event in jsonl::parse(&text) {
-        checker.tell(&event?);
+        checker.record(&event?);
     }
     let events = checker.events();
     let anomalies = checker.finish();

@@ -67,7 +67,7 @@ impl Partition {
         }
     }
 
-    /// High watermark and log start as the answer tells them.
+    /// The high watermark and the log start of the response.
     fn marks(&mut self, at: u64, poll: &Poll, found: &mut Vec<Anomaly>) {
         let part = self.part;
         if let Some(high_watermark) = poll.high_watermark {

@@ -1,4 +1,4 @@
-//! Our own client against a broker: commands in, answers out (see testing/conformance/README.md).
+//! Our own client against a broker: commands in, responses out (see testing/conformance/README.md).
 #![allow(clippy::disallowed_methods, reason = "a program beside the broker")]
 
 mod members;
@@ -79,7 +79,7 @@ impl Default for Command {
     }
 }
 
-/// Why there is no answer.
+/// Why there is no response.
 enum No {
     Failed(Error),
     Unsupported(&'static str),
@@ -91,7 +91,7 @@ impl From<Error> for No {
     }
 }
 
-type Answer = Result<Value, No>;
+type Response = Result<Value, No>;
 
 /// The client, and what commands left behind.
 struct Peer {
@@ -101,7 +101,7 @@ struct Peer {
 }
 
 impl Peer {
-    async fn act(&mut self, command: Command) -> Answer {
+    async fn act(&mut self, command: Command) -> Response {
         match &*command.r#do {
             "produce" => records::produce(&self.client, &command).await,
             "consume" => records::consume(&self.client, &command).await,
@@ -138,7 +138,7 @@ impl Peer {
         }
     }
 
-    async fn metadata(&self) -> Answer {
+    async fn metadata(&self) -> Response {
         let topics = self.client.topics().await?;
         let topic = |topic: klamm_client::Topic| {
             let partitions: Vec<_> =
@@ -168,12 +168,13 @@ fn options(bootstrap: String) -> Options {
         env::var("KLAMM_CONFORMANCE_CLIENT_ID").unwrap_or_else(|_| "klamm-conformance".to_owned());
     let options = Options { bootstrap: vec![bootstrap], client_id, ..Options::default() };
     let Ok(text) = env::var("KLAMM_CONFORMANCE_LOGIN") else { return options };
-    let told: Value = serde_json::from_str(&text).expect("JSON");
-    let read = |name: &str| told[name].as_str().map(|path| fs::read(path).expect(name)).unwrap_or_default();
+    let response: Value = serde_json::from_str(&text).expect("JSON");
+    let read =
+        |name: &str| response[name].as_str().map(|path| fs::read(path).expect(name)).unwrap_or_default();
     let (ca, certificates, key) = (read("ca"), read("certificate"), read("key"));
     let identity = (!key.is_empty()).then_some(Identity { certificates: &certificates, key: &key });
     let tls = Connector::new(Trust::Only(&ca), identity).expect("certificates");
-    let text = |name: &str| told[name].as_str().map(str::to_owned);
+    let text = |name: &str| response[name].as_str().map(str::to_owned);
     let login = text("user").map(|user| Login {
         user,
         password: text("password").expect("a password"),
@@ -183,21 +184,21 @@ fn options(bootstrap: String) -> Options {
 }
 
 async fn carry_out(peer: &mut Peer, line: &str) {
-    let answered = match serde_json::from_str::<Command>(line) {
+    let responded = match serde_json::from_str::<Command>(line) {
         Ok(command) => peer.act(command).await,
         Err(error) => Err(Error::Other(format!("{line}: {error}")).into()),
     };
-    let answer = match answered {
-        Ok(mut answer) => {
-            answer["ok"] = true.into();
-            answer
+    let response = match responded {
+        Ok(mut response) => {
+            response["ok"] = true.into();
+            response
         }
         Err(No::Unsupported(what)) => json!({"ok": false, "unsupported": what}),
         Err(No::Failed(error)) => {
             json!({"ok": false, "error": error.to_string(), "code": error.code().map(|code| code.0)})
         }
     };
-    println!("{answer}");
+    println!("{response}");
 }
 
 #[tokio::main]

@@ -6,10 +6,10 @@ use klamm_client::{At, Client, Error, GroupConsumer, GroupEvent, GroupOptions, I
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{Answer, Command, No};
+use crate::{Command, No, Response};
 
-/// Commands to a member, and where their answers go.
-pub(crate) struct Member(mpsc::Sender<(Command, oneshot::Sender<Answer>)>);
+/// Commands to a member, and where their responses go.
+pub(crate) struct Member(mpsc::Sender<(Command, oneshot::Sender<Response>)>);
 
 /// The events and the assignment that a member observed.
 #[derive(Default)]
@@ -48,7 +48,11 @@ impl Seen {
     }
 }
 
-pub(crate) async fn act(client: &Client, members: &mut BTreeMap<String, Member>, command: Command) -> Answer {
+pub(crate) async fn act(
+    client: &Client,
+    members: &mut BTreeMap<String, Member>,
+    command: Command,
+) -> Response {
     if command.r#do == "join" {
         if command.protocol != "classic" {
             return Err(No::Unsupported("the consumer protocol"));
@@ -67,12 +71,16 @@ pub(crate) async fn act(client: &Client, members: &mut BTreeMap<String, Member>,
     let name = command.member.clone();
     let gone = || Error::Other(format!("there is no member {name}"));
     let member = members.get(&name).ok_or_else(gone)?;
-    let (told, answer) = oneshot::channel();
-    member.0.send((command, told)).await.map_err(|_| gone())?;
-    answer.await.map_err(|_| gone())?
+    let (responder, response) = oneshot::channel();
+    member.0.send((command, responder)).await.map_err(|_| gone())?;
+    response.await.map_err(|_| gone())?
 }
 
-async fn read(client: Client, join: Command, mut queue: mpsc::Receiver<(Command, oneshot::Sender<Answer>)>) {
+async fn read(
+    client: Client,
+    join: Command,
+    mut queue: mpsc::Receiver<(Command, oneshot::Sender<Response>)>,
+) {
     let options = GroupOptions {
         group: join.group.unwrap_or_default(),
         topics: vec![join.topic.clone()],
@@ -96,16 +104,16 @@ async fn read(client: Client, join: Command, mut queue: mpsc::Receiver<(Command,
                 continue;
             }
         };
-        let Some((command, told)) = command else { return };
+        let Some((command, responder)) = command else { return };
         let leaves = command.r#do == "leave";
-        let _ = told.send(obey(&mut consumer, &seen, &command).await);
+        let _ = responder.send(obey(&mut consumer, &seen, &command).await);
         if leaves {
             return;
         }
     }
 }
 
-async fn obey(consumer: &mut GroupConsumer, seen: &Seen, command: &Command) -> Answer {
+async fn obey(consumer: &mut GroupConsumer, seen: &Seen, command: &Command) -> Response {
     let of = |partition: i32| TopicPartition::new(&seen.topic, partition);
     let named = || -> Vec<_> {
         let numbers = command.partitions.as_array().into_iter().flatten();

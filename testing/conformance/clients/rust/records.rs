@@ -13,28 +13,28 @@ use klamm_client::{
 use klamm_conformance::{Read, Record as Sample};
 use serde_json::json;
 
-use crate::{Answer, Command, at};
+use crate::{Command, Response, at};
 
 const WAIT: Duration = Duration::from_secs(60);
 
 /// The results of produced records: the offset of each by its index, and the first error.
 #[derive(Default)]
-struct Fates {
+struct SendResults {
     offsets: BTreeMap<u64, i64>,
     error: Option<Error>,
 }
 
-type Told = Arc<Mutex<Fates>>;
+type SharedResults = Arc<Mutex<SendResults>>;
 
 /// A producer with a transactional id.
 pub(crate) struct Transactional {
     producer: Producer,
-    told: Told,
+    results: SharedResults,
 }
 
-async fn start(client: &Client, options: ProducerOptions) -> Result<(Producer, Told), Error> {
-    let told = Told::default();
-    let notes = Arc::clone(&told);
+async fn start(client: &Client, options: ProducerOptions) -> Result<(Producer, SharedResults), Error> {
+    let results = SharedResults::default();
+    let notes = Arc::clone(&results);
     let note = move |delivery: Delivery<'_>| {
         let mut notes = notes.lock().unwrap();
         match delivery.outcome {
@@ -47,7 +47,7 @@ async fn start(client: &Client, options: ProducerOptions) -> Result<(Producer, T
             Err(error) => _ = notes.error.get_or_insert_with(|| error.clone()),
         }
     };
-    Ok((Producer::start(client.clone(), options, note).await?, told))
+    Ok((Producer::start(client.clone(), options, note).await?, results))
 }
 
 async fn send(producer: &mut Producer, command: &Command) -> Result<(), Error> {
@@ -65,7 +65,7 @@ async fn send(producer: &mut Producer, command: &Command) -> Result<(), Error> {
     producer.flush().await
 }
 
-pub(crate) async fn produce(client: &Client, command: &Command) -> Answer {
+pub(crate) async fn produce(client: &Client, command: &Command) -> Response {
     let acks = match &*command.acks {
         "0" => Acks::None,
         "1" => Acks::Leader,
@@ -75,13 +75,13 @@ pub(crate) async fn produce(client: &Client, command: &Command) -> Answer {
     let idempotent = command.idempotence;
     let options =
         ProducerOptions { acks, compression: Compression::of(codec), idempotent, ..Default::default() };
-    let (mut producer, told) = start(client, options).await?;
+    let (mut producer, results) = start(client, options).await?;
     send(&mut producer, command).await?;
     producer.finish().await?;
-    let told = std::mem::take(&mut *told.lock().unwrap());
-    match told.error {
+    let results = std::mem::take(&mut *results.lock().unwrap());
+    match results.error {
         Some(error) => Err(error.into()),
-        None => Ok(json!({"offsets": told.offsets.values().collect::<Vec<_>>()})),
+        None => Ok(json!({"offsets": results.offsets.values().collect::<Vec<_>>()})),
     }
 }
 
@@ -89,16 +89,16 @@ pub(crate) async fn transact(
     client: &Client,
     producers: &mut BTreeMap<String, Transactional>,
     command: &Command,
-) -> Answer {
+) -> Response {
     if !producers.contains_key(&command.member) {
         let id = Some(command.transactional_id.clone());
-        let (producer, told) =
+        let (producer, results) =
             start(client, ProducerOptions { transactional_id: id, ..Default::default() }).await?;
-        producers.insert(command.member.clone(), Transactional { producer, told });
+        producers.insert(command.member.clone(), Transactional { producer, results });
     }
-    let Transactional { producer, told } = producers.get_mut(&command.member).expect("it was put there");
+    let Transactional { producer, results } = producers.get_mut(&command.member).expect("it was put there");
     send(producer, command).await?;
-    if let Some(error) = told.lock().unwrap().error.take() {
+    if let Some(error) = results.lock().unwrap().error.take() {
         return Err(error.into());
     }
     if let Some(group) = &command.group {
@@ -115,7 +115,7 @@ pub(crate) async fn transact(
     Ok(json!({}))
 }
 
-pub(crate) async fn consume(client: &Client, command: &Command) -> Answer {
+pub(crate) async fn consume(client: &Client, command: &Command) -> Response {
     let of = TopicPartition::new(&command.topic, command.partition);
     client.topic(&command.topic, false).await?;
     let start = match command.start.as_i64() {
@@ -150,7 +150,7 @@ pub(crate) async fn consume(client: &Client, command: &Command) -> Answer {
 }
 
 /// How long a record takes to a reader that waits for it.
-pub(crate) async fn wake(client: &Client, command: &Command) -> Answer {
+pub(crate) async fn wake(client: &Client, command: &Command) -> Response {
     let of = TopicPartition::new(&command.topic, 0);
     client.topic(&command.topic, true).await?;
     let mut fetcher = Fetcher::new(client.apart(), Isolation::default(), BTreeMap::from([(of.clone(), 0)]));

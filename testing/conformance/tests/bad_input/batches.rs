@@ -78,14 +78,14 @@ fn nothing_bad_is_appended() {
         ("nothing", (EITHER, vec![])),
     ];
     for (what, (codes, bad)) in cases {
-        let answer = raw.produce(&topic, 0, bad);
-        assert!(codes.contains(&answer.error_code), "{what}: {answer:?}");
-        assert_eq!(answer.base_offset, -1, "{what}");
+        let response = raw.produce(&topic, 0, bad);
+        assert!(codes.contains(&response.error_code), "{what}: {response:?}");
+        assert_eq!(response.base_offset, -1, "{what}");
         assert_eq!(raw.end(&topic, 0), 3, "{what}: appended");
     }
     let mut null = to_produce(&topic, 0, vec![]);
     null.topic_data[0].partition_data[0].records = None;
-    assert!(raw.ask(9, &null).responses[0].partition_responses[0].error_code.is_err(), "null");
+    assert!(raw.call(9, &null).responses[0].partition_responses[0].error_code.is_err(), "null");
     assert_eq!(records(&raw.fetch(&topic, 0, 0)).len(), 3);
     attacked.survived(4 * MIB);
 }
@@ -134,7 +134,7 @@ fn bad_compressed_batches_are_refused_and_good_ones_keep_their_order() {
 }
 
 #[test]
-fn a_producer_of_our_own_making_writes_nothing_odd() {
+fn forged_producer_fields_are_refused() {
     let attacked = Attacked::start(&[]);
     let mut raw = attacked.connect();
     for (producer, expected) in [
@@ -155,8 +155,8 @@ fn a_producer_of_our_own_making_writes_nothing_odd() {
             transactional_id: Some(id.into()),
             ..to_produce(&attacked.name, 0, transactional.clone())
         };
-        let answer = raw.ask(9, &request);
-        assert!(answer.responses[0].partition_responses[0].error_code.is_err(), "{id:?}: {answer:?}");
+        let response = raw.call(9, &request);
+        assert!(response.responses[0].partition_responses[0].error_code.is_err(), "{id:?}: {response:?}");
     }
     assert_eq!(raw.end(&attacked.name, 0), 1);
     attacked.survived(2 * MIB);

@@ -24,8 +24,8 @@ fn a_bomb_is_not_inflated() {
     let bomb = bomb(INFLATED_BYTES);
     assert!(bomb.len() < 1 << 20, "{} bytes", bomb.len());
     for i in 0..20 {
-        let answer = raw.produce(&topic, 0, bomb.clone());
-        assert_eq!((answer.error_code, answer.base_offset), (ErrorCode::NONE, i), "taken as it is");
+        let response = raw.produce(&topic, 0, bomb.clone());
+        assert_eq!((response.error_code, response.base_offset), (ErrorCode::NONE, i), "taken as it is");
     }
     let fetched = raw.fetch(&topic, 0, 3);
     assert!(fetched.error_code.is_ok() && fetched.records.expect("records").len() >= bomb.len());

@@ -1,4 +1,4 @@
-//! Too many connections, and peers that ask and take no answers.
+//! Too many connections, and clients that send requests without reading the responses.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -16,17 +16,17 @@ fn connections_above_the_limit_are_closed() {
         let server = Server::start(&["-c", limit]);
         let mut crowd: Vec<_> = (0..60).map(|_| Raw::connect(server.addr())).collect();
         let served =
-            crowd.iter_mut().filter_map(|raw| raw.try_ask(0, &ApiVersionsRequest::default())).count();
+            crowd.iter_mut().filter_map(|raw| raw.try_call(0, &ApiVersionsRequest::default())).count();
         assert_eq!(served, 20, "{limit}");
         drop(crowd);
         wait_until(&format!("{limit}: a new connection is served"), || {
-            Raw::connect(server.addr()).try_ask(0, &ApiVersionsRequest::default()).is_some()
+            Raw::connect(server.addr()).try_call(0, &ApiVersionsRequest::default()).is_some()
         });
     }
 }
 
 #[test]
-fn a_peer_that_takes_no_answers_is_not_heaped_up_for() {
+fn unread_responses_use_bounded_memory() {
     let attacked = Attacked::start(&[]);
     let mut raw = attacked.connect();
     raw.create(&unique("wide"), 2000, &[]);

@@ -27,7 +27,7 @@ fn a_length_that_is_not_positive_or_above_the_limit_closes() {
 }
 
 #[test]
-fn a_claim_is_not_believed_before_bytes_come() {
+fn a_length_prefix_alone_allocates_no_frame() {
     let attacked = Attacked::start(&[]);
     let claims: Vec<_> = (0..300)
         .map(|_| {
@@ -43,7 +43,7 @@ fn a_claim_is_not_believed_before_bytes_come() {
 }
 
 #[test]
-fn counts_above_what_the_frame_holds_close() {
+fn counts_beyond_the_frame_close_the_connection() {
     let attacked = Attacked::start(&[]);
     let huge = [0xff, 0xff, 0xff, 0xff, 0x07]; // As an unsigned varint: 2^31 - 1.
     let classic = i32::MAX.to_be_bytes();
@@ -95,15 +95,15 @@ fn a_follower_needs_to_be_a_broker() {
     let mut raw = attacked.connect();
     let mut request = to_fetch(&attacked.name, 0, 0);
     request.replica_id = 2;
-    assert_eq!(raw.ask(12, &request).error_code, ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
-    let old = raw.ask(4, &request);
+    assert_eq!(raw.call(12, &request).error_code, ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    let old = raw.call(4, &request);
     let code = old.responses[0].partitions[0].error_code;
     assert_eq!(code, ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "v4 has partitions' codes only");
     let mut request = to_fetch(&attacked.name, 0, 0);
     request.replica_state.replica_id = 2;
-    let answer = raw.ask(17, &request);
-    assert_eq!(answer.error_code, ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
-    assert!(answer.responses.is_empty(), "no records for it");
+    let response = raw.call(17, &request);
+    assert_eq!(response.error_code, ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    assert!(response.responses.is_empty(), "no records for it");
     attacked.survived(2 * MIB);
 }
 

@@ -1,4 +1,4 @@
-//! Requests with bytes changed, cut and added, from fixed seeds: an answer or a closed connection, never more.
+//! Requests with bytes changed, cut and added, from fixed seeds: a response or a closed connection, never more.
 
 use std::time::{Duration, Instant};
 
@@ -66,7 +66,7 @@ fn changed_requests() {
     frames.push(frame(1, &to_join_streams_group("streams-by-fuzz", [name.clone()])));
 
     let mut random = Random(0x6b6c_616d_6d00);
-    let (mut answered, mut closed, mut silent) = (0, 0, 0);
+    let (mut responded, mut closed, mut silent) = (0, 0, 0);
     for frame in &frames {
         for _ in 0..CHANGES_OF_EACH {
             let mut raw = attacked.connect();
@@ -74,14 +74,14 @@ fn changed_requests() {
             raw.end_sending();
             let began = Instant::now();
             match raw.frame() {
-                Some(_) => answered += 1,
+                Some(_) => responded += 1,
                 None if began.elapsed() > Duration::from_secs(8) => silent += 1,
                 None => closed += 1,
             }
         }
     }
-    println!("{answered} answered, {closed} closed, {silent} late");
-    assert!(answered > 100 && closed > 100, "{answered} answered, {closed} closed");
+    println!("{responded} answered, {closed} closed, {silent} late");
+    assert!(responded > 100 && closed > 100, "{responded} answered, {closed} closed");
     assert_eq!(silent, 0, "an end of the connection ends the wait");
     // Some changed frames are good batches; what was there before is still there.
     attacked.survived(16 * MIB);

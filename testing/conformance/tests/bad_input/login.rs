@@ -21,17 +21,17 @@ fn start() -> Server {
 }
 
 fn choose(raw: &mut Raw, mechanism: &str) -> ErrorCode {
-    raw.ask(1, &SaslHandshakeRequest { mechanism: mechanism.into() }).error_code
+    raw.call(1, &SaslHandshakeRequest { mechanism: mechanism.into() }).error_code
 }
 
-/// The answer to a token: its code and its own token.
+/// The response to a token: its code and its own token.
 fn say(raw: &mut Raw, token: &[u8]) -> (ErrorCode, Vec<u8>) {
-    let told = raw.ask(2, &SaslAuthenticateRequest { auth_bytes: token.into() });
-    (told.error_code, told.auth_bytes.into_owned())
+    let response = raw.call(2, &SaslAuthenticateRequest { auth_bytes: token.into() });
+    (response.error_code, response.auth_bytes.into_owned())
 }
 
 #[test]
-fn nothing_is_answered_before_a_login() {
+fn only_api_versions_is_served_before_a_login() {
     let server = start();
     let mut raw = Raw::connect(server.addr());
     let known = ApiVersionsRequest {
@@ -39,17 +39,17 @@ fn nothing_is_answered_before_a_login() {
         client_software_version: "1".into(),
         ..Default::default()
     };
-    assert!(raw.ask(4, &known).error_code.is_ok());
-    assert!(raw.try_ask(9, &MetadataRequest::default()).is_none(), "the connection is closed");
+    assert!(raw.call(4, &known).error_code.is_ok());
+    assert!(raw.try_call(9, &MetadataRequest::default()).is_none(), "the connection is closed");
 
     let mut raw = Raw::connect(server.addr());
     assert_eq!(choose(&mut raw, "PLAIN"), ErrorCode::NONE);
-    assert!(raw.try_ask(9, &MetadataRequest::default()).is_none(), "in the middle of a login, too");
+    assert!(raw.try_call(9, &MetadataRequest::default()).is_none(), "in the middle of a login, too");
 
     let mut raw = Raw::connect(server.addr());
     assert_eq!(choose(&mut raw, "PLAIN"), ErrorCode::NONE);
     assert_eq!(say(&mut raw, b"\0admin\0secret").0, ErrorCode::NONE);
-    assert!(raw.ask(9, &MetadataRequest::default()).topics.is_empty());
+    assert!(raw.call(9, &MetadataRequest::default()).topics.is_empty());
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn bad_logins_are_refused_and_take_time() {
 }
 
 #[test]
-fn scram_tells_nothing_of_users() {
+fn scram_does_not_reveal_which_users_exist() {
     let server = start();
     let log_in = |user: &str, password: &str, change: fn(Vec<u8>) -> Vec<u8>| {
         let mut raw = Raw::connect(server.addr());
@@ -118,7 +118,7 @@ fn a_missing_credential_fits_no_password() {
         salted_password: vec![7; 64].into(),
     };
     let request = AlterUserScramCredentialsRequest { upsertions: vec![alice], ..Default::default() };
-    assert_eq!(admin.ask(0, &request).results[0].error_code, ErrorCode::NONE);
+    assert_eq!(admin.call(0, &request).results[0].error_code, ErrorCode::NONE);
     for user in ["alice", "nobody"] {
         let mut raw = Raw::connect(server.addr());
         assert_eq!(choose(&mut raw, "SCRAM-SHA-256"), ErrorCode::NONE);
@@ -130,7 +130,7 @@ fn a_missing_credential_fits_no_password() {
 }
 
 #[test]
-fn large_requests_come_after_the_login() {
+fn large_requests_need_a_login() {
     let server = start();
     let announce = |raw: &mut Raw| raw.write(&(1_i32 << 20).to_be_bytes());
     let mut raw = Raw::connect(server.addr());
@@ -176,14 +176,14 @@ fn a_login_ends_unless_it_is_renewed() {
     );
     let log_in = |raw: &mut Raw| {
         assert_eq!(choose(raw, "PLAIN"), ErrorCode::NONE);
-        let told = raw.ask(2, &SaslAuthenticateRequest { auth_bytes: (&b"\0admin\0secret"[..]).into() });
-        assert_eq!(told.session_lifetime_ms, 3000);
+        let response = raw.call(2, &SaslAuthenticateRequest { auth_bytes: (&b"\0admin\0secret"[..]).into() });
+        assert_eq!(response.session_lifetime_ms, 3000);
     };
     let mut both = [Raw::connect(server.addr()), Raw::connect(server.addr())];
     both.iter_mut().for_each(log_in);
     std::thread::sleep(Duration::from_millis(3100));
     log_in(&mut both[0]);
-    assert_eq!(both.map(|mut raw| raw.try_ask(9, &MetadataRequest::default()).is_some()), [true, false]);
+    assert_eq!(both.map(|mut raw| raw.try_call(9, &MetadataRequest::default()).is_some()), [true, false]);
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn control_characters_are_escaped() {
     let mut server = Server::start(&["-c", "klamm.log=trace"]);
     let mut raw = Raw::connect(server.addr());
     raw.client_id = FORGED.into();
-    raw.ask(
+    raw.call(
         3,
         &ApiVersionsRequest {
             client_software_name: FORGED.into(),
@@ -22,14 +22,14 @@ fn control_characters_are_escaped() {
         },
     );
     let topic = MetadataRequestTopic { name: Some(FORGED.into()), ..Default::default() };
-    raw.ask(9, &MetadataRequest { topics: Some(vec![topic]), ..Default::default() });
+    raw.call(9, &MetadataRequest { topics: Some(vec![topic]), ..Default::default() });
     let topic = CreatableTopic {
         name: FORGED.into(),
         num_partitions: 1,
         replication_factor: 1,
         ..Default::default()
     };
-    raw.ask(7, &CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() });
+    raw.call(7, &CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() });
     raw.produce(FORGED, 0, batch(&[FORGED]));
     raw.fetch(FORGED, 0, 0);
     let mut bad = to_produce(FORGED, 0, batch(&[FORGED]));

@@ -1,4 +1,4 @@
-//! Bad input against the running `klamm`: each gets the answer of the table in `reliability.md`, the server serves on,
+//! Bad input against the running `klamm`: each gets the response of the table in `reliability.md`, the server serves on,
 //! and its memory stays bounded.
 #![allow(clippy::disallowed_methods)] // Drives real processes and files from outside; nothing here is simulated.
 

@@ -1,4 +1,4 @@
-//! Names that a request repeats: Kafka answers each time, and a thousand bytes would ask for a gigabyte. Few are answered,
+//! Names that a request repeats: Kafka responds to each, so a thousand bytes could request a gigabyte. Few get a response,
 //! many are closed.
 
 use klamm_conformance::{Raw, batch_of, to_join_streams_group, unique};
@@ -21,19 +21,19 @@ use klamm_protocol::{
 use crate::share_member::{ACCEPT, GROUP, ShareMember, reset};
 use crate::{Attacked, MIB};
 
-/// Asks with a name `count` times, after it was asked twice. `R` by version.
+/// Sends a request that repeats a name twice, and then one that repeats it `count` times. `R` by version.
 fn check<R: Request>(
     attacked: &Attacked,
     version: i16,
     request: impl Fn(usize) -> R,
-    answers: fn(&R::Response<'_>) -> usize,
+    responses: fn(&R::Response<'_>) -> usize,
     count: usize,
 ) {
-    let few = attacked.connect().ask(version, &request(2));
-    assert_eq!(answers(&few), 2, "{} tells what is named twice twice", R::API);
+    let few = attacked.connect().call(version, &request(2));
+    assert_eq!(responses(&few), 2, "{} tells what is named twice twice", R::API);
     let before = attacked.server.peak_bytes();
     assert!(
-        attacked.connect().try_ask(version, &request(count)).is_none(),
+        attacked.connect().try_call(version, &request(count)).is_none(),
         "{} v{version}: very many",
         R::API
     );
@@ -55,7 +55,7 @@ fn configurations() {
         include_synonyms: true,
         include_documentation: true,
     };
-    check(&attacked, 4, request, |answer| answer.results.len(), 20_000);
+    check(&attacked, 4, request, |response| response.results.len(), 20_000);
     attacked.survived(16 * MIB);
 }
 
@@ -70,7 +70,7 @@ fn producers() {
     }
     let of = |count| TopicRequest { name: topic.clone().into(), partition_indexes: vec![0; count] };
     let request = |count| DescribeProducersRequest { topics: vec![of(count)] };
-    check(&attacked, 0, request, |answer| answer.topics[0].partitions.len(), 50_000);
+    check(&attacked, 0, request, |response| response.topics[0].partitions.len(), 50_000);
     attacked.survived(16 * MIB);
 }
 
@@ -87,7 +87,7 @@ fn group(raw: &mut Raw, bytes: usize) -> String {
         protocols,
         ..Default::default()
     };
-    let joined = raw.ask(2, &join);
+    let joined = raw.call(2, &join);
     assert!(joined.error_code.is_ok(), "{joined:?}");
     let assignment = Blob::Owned(vec![2; bytes]);
     let assignments = vec![SyncGroupRequestAssignment { member_id: joined.member_id.clone(), assignment }];
@@ -98,7 +98,7 @@ fn group(raw: &mut Raw, bytes: usize) -> String {
         assignments,
         ..Default::default()
     };
-    assert!(raw.ask(2, &sync).error_code.is_ok());
+    assert!(raw.call(2, &sync).error_code.is_ok());
     group
 }
 
@@ -108,7 +108,7 @@ fn groups() {
     let group = group(&mut attacked.connect(), 100_000);
     let request =
         |count| DescribeGroupsRequest { groups: vec![group.clone().into(); count], ..Default::default() };
-    check(&attacked, 5, request, |answer| answer.groups.len(), 5000);
+    check(&attacked, 5, request, |response| response.groups.len(), 5000);
     attacked.survived(16 * MIB);
 }
 
@@ -124,12 +124,12 @@ fn consumer_groups() {
         topic_partitions: Some(vec![]),
         ..Default::default()
     };
-    assert!(attacked.connect().ask(1, &join).error_code.is_ok());
+    assert!(attacked.connect().call(1, &join).error_code.is_ok());
     let request = |count| ConsumerGroupDescribeRequest {
         group_ids: vec![group.clone().into(); count],
         ..Default::default()
     };
-    check(&attacked, 1, request, |answer| answer.groups.len(), 5000);
+    check(&attacked, 1, request, |response| response.groups.len(), 5000);
     attacked.survived(16 * MIB);
 }
 
@@ -154,11 +154,17 @@ fn offsets() {
         topics,
         ..Default::default()
     };
-    assert!(raw.ask(8, &commit).topics[0].partitions[0].error_code.is_ok());
+    assert!(raw.call(8, &commit).topics[0].partitions[0].error_code.is_ok());
     let of =
         |topics| OffsetFetchRequestGroup { group_id: group.clone().into(), topics, ..Default::default() };
     let whole = |count| OffsetFetchRequest { groups: vec![of(None); count], ..Default::default() };
-    check(&attacked, 8, whole, |answer| answer.groups.iter().map(|group| group.topics.len()).sum(), 20_000);
+    check(
+        &attacked,
+        8,
+        whole,
+        |response| response.groups.iter().map(|group| group.topics.len()).sum(),
+        20_000,
+    );
     let named = |count| {
         let partition_indexes = vec![0; count];
         let topics = vec![OffsetFetchRequestTopics {
@@ -168,7 +174,7 @@ fn offsets() {
         }];
         OffsetFetchRequest { groups: vec![of(Some(topics))], ..Default::default() }
     };
-    check(&attacked, 8, named, |answer| answer.groups[0].topics[0].partitions.len(), 50_000);
+    check(&attacked, 8, named, |response| response.groups[0].topics[0].partitions.len(), 50_000);
     attacked.survived(16 * MIB);
 }
 
@@ -176,10 +182,10 @@ fn offsets() {
 fn streams_groups() {
     let attacked = Attacked::start(&[]);
     let join = to_join_streams_group(GROUP, (0..500).map(|i: i32| format!("{i:0>200}")));
-    assert!(attacked.connect().ask(1, &join).error_code.is_ok());
+    assert!(attacked.connect().call(1, &join).error_code.is_ok());
     let request =
         |count| StreamsGroupDescribeRequest { group_ids: vec![GROUP.into(); count], ..Default::default() };
-    check(&attacked, 1, request, |answer| answer.groups.len(), 5000);
+    check(&attacked, 1, request, |response| response.groups.len(), 5000);
     attacked.survived(16 * MIB);
 }
 
@@ -192,10 +198,10 @@ fn share_groups() {
         subscribed_topic_names: Some((0..500).map(|i: i32| format!("{i:0>200}").into()).collect()),
         ..Default::default()
     };
-    assert!(attacked.connect().ask(1, &join).error_code.is_ok());
+    assert!(attacked.connect().call(1, &join).error_code.is_ok());
     let request =
         |count| ShareGroupDescribeRequest { group_ids: vec![GROUP.into(); count], ..Default::default() };
-    check(&attacked, 1, request, |answer| answer.groups.len(), 5000);
+    check(&attacked, 1, request, |response| response.groups.len(), 5000);
     attacked.survived(16 * MIB);
 }
 
@@ -204,10 +210,16 @@ fn share_offsets() {
     let attacked = Attacked::start(&[]);
     let (topic, mut raw) = (unique("offsets"), attacked.connect());
     raw.create(&topic, 500, &[]);
-    assert!(raw.ask(0, &reset(&topic, 0..500)).error_code.is_ok());
+    assert!(raw.call(0, &reset(&topic, 0..500)).error_code.is_ok());
     let of = |topics| DescribeShareGroupOffsetsRequestGroup { group_id: GROUP.into(), topics };
     let whole = |count| DescribeShareGroupOffsetsRequest { groups: vec![of(None); count] };
-    check(&attacked, 1, whole, |answer| answer.groups.iter().map(|group| group.topics.len()).sum(), 20_000);
+    check(
+        &attacked,
+        1,
+        whole,
+        |response| response.groups.iter().map(|group| group.topics.len()).sum(),
+        20_000,
+    );
     let named = |count| {
         let topics = vec![DescribeShareGroupOffsetsRequestTopic {
             topic_name: topic.clone().into(),
@@ -215,7 +227,7 @@ fn share_offsets() {
         }];
         DescribeShareGroupOffsetsRequest { groups: vec![of(Some(topics))] }
     };
-    check(&attacked, 1, named, |answer| answer.groups[0].topics[0].partitions.len(), 50_000);
+    check(&attacked, 1, named, |response| response.groups[0].topics[0].partitions.len(), 50_000);
     attacked.survived(16 * MIB);
 }
 
@@ -227,11 +239,11 @@ fn share_acknowledgements() {
     let partitions = vec![(0, vec![(0, 0, vec![ACCEPT])]); 30_000];
     let before = attacked.server.peak_bytes();
     let request = member.acknowledge(partitions.clone());
-    let response = member.raw.ask(2, &request);
+    let response = member.raw.call(2, &request);
     let codes: Vec<_> = response.responses[0].partitions.iter().map(|one| one.error_code).collect();
     assert_eq!(codes, [ErrorCode::INVALID_RECORD_STATE]);
     let request = member.fetch(partitions);
-    let response = member.raw.ask(2, &request);
+    let response = member.raw.call(2, &request);
     let codes: Vec<_> =
         response.responses[0].partitions.iter().map(|one| one.acknowledge_error_code).collect();
     assert_eq!(codes, [ErrorCode::INVALID_RECORD_STATE]);

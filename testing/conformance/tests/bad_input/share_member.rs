@@ -42,12 +42,12 @@ pub(crate) struct ShareMember {
 impl ShareMember {
     pub(crate) fn start(attacked: &Attacked) -> Self {
         let mut raw = attacked.connect();
-        assert!(raw.ask(0, &reset(&attacked.name, 0..1)).error_code.is_ok());
+        assert!(raw.call(0, &reset(&attacked.name, 0..1)).error_code.is_ok());
         let topic_id = raw.topic_id(&attacked.name);
         let mut member = Self { raw, topic_id, next_epoch: 0 };
         let request =
             ShareFetchRequest { max_wait_ms: 20_000, max_records: 1, ..member.fetch(vec![(0, vec![])]) };
-        let response = member.raw.ask(2, &request);
+        let response = member.raw.call(2, &request);
         assert_eq!(response.responses[0].partitions[0].acquired_records.len(), 1, "{response:?}");
         member
     }

@@ -1,4 +1,4 @@
-//! Requests that ask for far more memory than they are large.
+//! Requests that need far more memory than their own size.
 
 use bytes::Bytes;
 use klamm_conformance::{Raw, batch, to_produce, unique};
@@ -36,8 +36,8 @@ fn batches_inflate_within_bounds() {
     let request = to_all(&topic, PARTITIONS, &zeros(1_000_000));
     let sent: Vec<_> = (0..20).map(|_| raw.send(9, &request)).collect();
     for sent in sent {
-        let answer = raw.receive::<ProduceRequest<'_>>(sent);
-        let codes = answer.responses[0].partition_responses.iter().map(|partition| partition.error_code);
+        let response = raw.receive::<ProduceRequest<'_>>(sent);
+        let codes = response.responses[0].partition_responses.iter().map(|partition| partition.error_code);
         let (taken, refused): (Vec<_>, Vec<_>) = codes.partition(|code| code.is_ok());
         assert_eq!(taken.len(), (INFLATED_BYTES_MAX / 1_000_000) as usize, "as much as a request may hold");
         assert!(refused.iter().all(|code| *code == ErrorCode::MESSAGE_TOO_LARGE), "{refused:?}");
@@ -89,7 +89,7 @@ fn small_batches_do_not_keep_large_frames() {
 }
 
 #[test]
-fn nor_those_beside_a_refused_batch() {
+fn batches_beside_a_refused_one_do_not_pin_the_frame() {
     let large = batch(&["x".repeat(1_000_000)]);
     check_pins("memory", |topic| {
         let mut request = to_produce(topic, 0, small());

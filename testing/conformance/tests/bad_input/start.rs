@@ -8,14 +8,14 @@ use klamm_conformance::{Server, TempDir, run_klamm};
 /// Starts it, and expects a refusal whose text has these parts.
 fn refused(arguments: &[&str], variables: &[(&str, &str)], parts: &[&str]) {
     let finished = run_klamm(arguments, variables);
-    let said = &finished.stderr;
-    assert_eq!(finished.status.code(), Some(1), "{arguments:?} {variables:?}: {said}");
-    assert!(said.starts_with("klamm: "), "{arguments:?}: {said}");
+    let output = &finished.stderr;
+    assert_eq!(finished.status.code(), Some(1), "{arguments:?} {variables:?}: {output}");
+    assert!(output.starts_with("klamm: "), "{arguments:?}: {output}");
     assert!(finished.stdout.is_empty(), "{arguments:?}: nothing on standard output");
     for part in parts {
-        assert!(said.contains(part), "{arguments:?} {variables:?}: no {part:?} in: {said}");
+        assert!(output.contains(part), "{arguments:?} {variables:?}: no {part:?} in: {output}");
     }
-    assert!(!said.contains("panicked") && !said.contains("backtrace"), "{said}");
+    assert!(!output.contains("panicked") && !output.contains("backtrace"), "{output}");
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn unknown_keys_are_named_and_the_nearest_suggested() {
 }
 
 #[test]
-fn bad_values_say_what_is_expected() {
+fn invalid_settings_are_refused_with_a_hint() {
     let dir = TempDir::new();
     let data = dir.file("data");
     let data = data.to_str().expect("text");

@@ -24,13 +24,13 @@ fn signals_end_it_with_success_while_clients_wait() {
         let took = began.elapsed();
         assert!(took < Duration::from_secs(15), "{signal:?}: it took {took:?}");
         println!("{signal:?}: {took:?}");
-        let mut answered = 1;
+        let mut responded = 1;
         while let Some(_frame) = raw.frame() {
-            answered += 1;
+            responded += 1;
         }
         server.restart();
         let mut raw = Raw::connect(server.addr());
-        assert!(raw.end(&topic, 0) >= answered, "{signal:?}: what was acknowledged is there");
+        assert!(raw.end(&topic, 0) >= responded, "{signal:?}: what was acknowledged is there");
         assert_eq!(raw.fetch(&topic, 0, 0).error_code, ErrorCode::NONE);
         assert_eq!(records(&raw.fetch(&topic, 0, 0))[0], (0, "x".to_owned()));
     }

@@ -10,7 +10,7 @@ use klamm_testing::wait_for;
 use crate::{Attacked, MIB};
 
 #[test]
-fn a_dribbled_frame_is_closed_after_ten_seconds() {
+fn an_incomplete_frame_times_out_after_ten_seconds() {
     let attacked = Attacked::start(&[]);
     let began = Instant::now();
     let metadata = [0, 0, 0, 30, 0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff];
@@ -49,7 +49,7 @@ fn a_dribbled_frame_is_closed_after_ten_seconds() {
         scope.spawn(move || {
             // One that was served before is treated alike, from the frame's first byte on.
             let mut raw = attacked.connect();
-            raw.ask(0, &ApiVersionsRequest::default());
+            raw.call(0, &ApiVersionsRequest::default());
             raw.write(&metadata);
             assert!(raw.is_closed_within(Duration::from_secs(25)), "after a good request");
         });
@@ -77,22 +77,22 @@ fn an_idle_connection_is_closed_and_a_waiting_one_is_not() {
     let attacked = Attacked::start(&["-c", "connections.max.idle.ms=5000"]);
     let began = Instant::now();
     let mut idle = attacked.connect();
-    idle.ask(0, &ApiVersionsRequest::default());
+    idle.call(0, &ApiVersionsRequest::default());
     let mut waits = attacked.connect();
     let request = FetchRequest { max_wait_ms: 8000, ..to_fetch(&attacked.name, 0, 1) };
     let sent = waits.send(12, &request);
     assert!(idle.is_closed_within(Duration::from_secs(30)), "idle");
     assert!(began.elapsed() > Duration::from_millis(4800), "{:?}", began.elapsed());
-    let answer = waits.receive::<FetchRequest<'_>>(sent);
+    let response = waits.receive::<FetchRequest<'_>>(sent);
     assert!(
-        answer.error_code.is_ok() && began.elapsed() > Duration::from_millis(7500),
+        response.error_code.is_ok() && began.elapsed() > Duration::from_millis(7500),
         "it waited to the end"
     );
     attacked.survived(2 * MIB);
 }
 
 #[test]
-fn a_peer_that_goes_away_while_it_waits_is_forgotten() {
+fn a_disconnect_during_a_long_poll_frees_the_connection_slot() {
     let attacked = Attacked::start(&["-c", "max.connections=30"]);
     for _ in 0..5 {
         let mut crowd = crowd(&attacked);
@@ -111,6 +111,6 @@ fn a_peer_that_goes_away_while_it_waits_is_forgotten() {
 fn crowd(attacked: &Attacked) -> Vec<Raw> {
     wait_for("closed connections are no longer counted", || {
         let mut crowd: Vec<Raw> = (0..25).map(|_| attacked.connect()).collect();
-        crowd.iter_mut().all(|raw| raw.try_ask(0, &ApiVersionsRequest::default()).is_some()).then_some(crowd)
+        crowd.iter_mut().all(|raw| raw.try_call(0, &ApiVersionsRequest::default()).is_some()).then_some(crowd)
     })
 }

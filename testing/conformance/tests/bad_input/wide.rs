@@ -1,4 +1,4 @@
-//! Requests of very many small parts: an answer or a closed connection, and memory in proportion to the frame.
+//! Requests of very many small parts: a response or a closed connection, and memory in proportion to the frame.
 
 use klamm_conformance::{Raw, to_join_streams_group, unique};
 use klamm_protocol::create_topics::CreatableTopic;
@@ -32,10 +32,10 @@ fn check<R: Request>(version: i16, request: R) {
     let frame = encode_request_frame(version, 1, None, &request).expect("a frame").concat();
     let mut raw = attacked.connect();
     raw.write(&frame);
-    let answer = raw.frame().map(|answer| answer.len());
+    let response = raw.frame().map(|response| response.len());
     let grew = attacked.server.peak_bytes() - before;
     let frame = frame.len() as u64;
-    println!("{} v{version}: {frame} bytes, answer {answer:?}, {} MiB", R::API, grew / MIB);
+    println!("{} v{version}: {frame} bytes, answer {response:?}, {} MiB", R::API, grew / MIB);
     assert!(grew <= FRAMES_MAX * frame + SLACK_BYTES, "{grew} bytes of memory for a frame of {frame}");
     attacked.survived(FRAMES_MAX * frame);
 }
@@ -55,35 +55,35 @@ fn fetches() {
 }
 
 #[test]
-fn fetches_of_what_is_not_there() {
+fn fetches_of_unknown_partitions() {
     let attacked = Attacked::start(&[]);
     let mut raw = attacked.connect();
-    let few = raw.ask(4, &fetch("nowhere", 10_000));
+    let few = raw.call(4, &fetch("nowhere", 10_000));
     assert_eq!(few.responses[0].partitions.len(), 10_000, "each is told");
-    assert!(raw.try_ask(4, &fetch("nowhere", 10_001)).is_none(), "too many are not");
+    assert!(raw.try_call(4, &fetch("nowhere", 10_001)).is_none(), "too many are not");
     // A request may name existing partitions beside the unknown ones.
     let mut both = fetch("nowhere", 10_000);
     both.topics.extend(fetch(&attacked.name, 1).topics);
-    assert!(attacked.connect().ask(4, &both).responses.iter().any(|topic| topic.topic == attacked.name));
+    assert!(attacked.connect().call(4, &both).responses.iter().any(|topic| topic.topic == attacked.name));
     attacked.survived(24 * MIB);
 }
 
 /// Each takes more than its name, once: there are no more of them than this broker has.
 #[test]
-fn fetches_of_what_is_there() {
+fn fetches_of_existing_partitions() {
     const PARTITIONS: i32 = 100_000;
     let mut attacked = Attacked::start(&[]);
     let topic = unique("wide");
     attacked.connect().create(&topic, PARTITIONS, &[]);
     attacked.server.restart();
     let mut raw = attacked.connect();
-    raw.ask(4, &fetch(&topic, 100));
+    raw.call(4, &fetch(&topic, 100));
     attacked.server.forget_peak();
     let before = attacked.server.rss_bytes();
     let request = FetchRequest { max_wait_ms: 100, ..fetch(&topic, PARTITIONS) };
     let frame = encode_request_frame(4, 1, None, &request).expect("a frame").concat().len() as u64;
-    let answer = raw.ask(4, &request);
-    assert!(answer.responses[0].partitions.iter().all(|partition| partition.error_code.is_ok()));
+    let response = raw.call(4, &request);
+    assert!(response.responses[0].partitions.iter().all(|partition| partition.error_code.is_ok()));
     let grew = attacked.server.peak_bytes() - before;
     println!("{PARTITIONS} partitions: {frame} bytes, {} MiB", grew / MIB);
     assert!(grew <= THERE_FRAMES_MAX * frame, "{grew} bytes of memory for a frame of {frame}");
@@ -105,7 +105,7 @@ fn wide_fetches_keep_their_limits() {
         for partition in &mut request.topics[0].partitions {
             partition.partition_max_bytes = partition_max_bytes;
         }
-        let response = raw.ask(4, &request).responses.remove(0);
+        let response = raw.call(4, &request).responses.remove(0);
         let filled = response.partitions.iter().filter(|one| !klamm_conformance::records(one).is_empty());
         assert_eq!(filled.map(|one| one.partition_index).collect::<Vec<_>>(), written[..count]);
     }
@@ -198,7 +198,7 @@ fn share_offsets() {
 }
 
 /// The bound of [`check`], for a request that needs its connection and gets a response.
-fn ask_bounded<R: Request>(
+fn call_bounded<R: Request>(
     attacked: &Attacked,
     raw: &mut Raw,
     version: i16,
@@ -206,7 +206,7 @@ fn ask_bounded<R: Request>(
 ) -> R::Response<'static> {
     let frame = encode_request_frame(version, 1, None, request).expect("a frame").concat().len() as u64;
     let before = attacked.server.peak_bytes();
-    let response = raw.ask(version, request);
+    let response = raw.call(version, request);
     let grew = attacked.server.peak_bytes().saturating_sub(before);
     assert!(grew <= FRAMES_MAX * frame + SLACK_BYTES, "{grew} bytes of memory for a frame of {frame}");
     response
@@ -232,10 +232,10 @@ fn share_acknowledgements() {
     let mut member = ShareMember::start(&attacked);
     for (what, batches) in cases {
         let request = member.acknowledge(vec![(0, batches.clone())]);
-        let response = ask_bounded(&attacked, &mut member.raw, 2, &request);
+        let response = call_bounded(&attacked, &mut member.raw, 2, &request);
         assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::INVALID_REQUEST, "{what}");
         let request = member.fetch(vec![(0, batches)]);
-        let response = ask_bounded(&attacked, &mut member.raw, 2, &request);
+        let response = call_bounded(&attacked, &mut member.raw, 2, &request);
         assert_eq!(
             response.responses[0].partitions[0].acknowledge_error_code,
             ErrorCode::INVALID_REQUEST,
@@ -253,10 +253,10 @@ fn share_sessions_of_unknown_partitions() {
         (1..=count).map(|index| (index, vec![(0, 0, vec![ACCEPT])])).collect()
     };
     let few = member.acknowledge(unknown(10_000));
-    assert_eq!(member.raw.ask(2, &few).responses[0].partitions.len(), 10_000, "each gets an error");
+    assert_eq!(member.raw.call(2, &few).responses[0].partitions.len(), 10_000, "each gets an error");
     // On other connections, so that the session stays.
-    assert!(attacked.connect().try_ask(2, &member.acknowledge(unknown(10_001))).is_none());
-    assert!(attacked.connect().try_ask(2, &member.fetch(unknown(10_001))).is_none());
+    assert!(attacked.connect().try_call(2, &member.acknowledge(unknown(10_001))).is_none());
+    assert!(attacked.connect().try_call(2, &member.fetch(unknown(10_001))).is_none());
     attacked.survived(24 * MIB);
 }
 
@@ -266,9 +266,9 @@ fn sessions() {
     let attacked = Attacked::start(&[]);
     let mut raw = attacked.connect();
     let begun = |raw: &mut Raw, count| {
-        let answer = raw.ask(12, &FetchRequest { session_epoch: 0, ..fetch(&unique("nowhere"), count) });
-        assert_eq!(answer.error_code, ErrorCode::NONE);
-        answer.session_id != 0
+        let response = raw.call(12, &FetchRequest { session_epoch: 0, ..fetch(&unique("nowhere"), count) });
+        assert_eq!(response.error_code, ErrorCode::NONE);
+        response.session_id != 0
     };
     let wide = (0..100).filter(|_| begun(&mut raw, 10_000)).count();
     assert!((1..=50).contains(&wide), "{wide} sessions of 10,000 partitions");

@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(400);
 
 #[test]
 #[ignore = "needs clients: ./test main"]
-fn answers_are_as_described() {
+fn responses_match_the_openapi_document() {
     let setup = klamm_testing::in_repository("testing/conformance/setup");
     let _ = Command::new(setup).arg("schemathesis").status();
     let schemathesis = match installed("schemathesis", "bin/schemathesis") {
@@ -37,7 +37,7 @@ fn answers_are_as_described() {
     command.current_dir(folder.path());
     command.args(["run", &format!("http://127.0.0.1:{http}/api/v1/openapi.json")]);
     command.args(["--max-examples", "20", "--seed", "1", "--generation-deterministic", "--no-color"]);
-    // Names have rules that a schema does not tell.
+    // Names have rules that the schema does not express.
     command.args(["--exclude-checks", "positive_data_acceptance"]);
     // The broker connects to the addresses and the URL in this body, and generated ones could be anybody's.
     command.args(["--exclude-name", "PUT /api/v1/mirrors/{name}"]);
@@ -47,7 +47,7 @@ fn answers_are_as_described() {
 
 #[test]
 #[ignore = "needs clients: ./test main"]
-fn users_may_what_the_lists_allow() {
+fn http_requests_obey_acls() {
     let http = free_port();
     let sasl = "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT";
     let first = "sasl.first.user=admin:secret";
@@ -59,13 +59,13 @@ fn users_may_what_the_lists_allow() {
         let done = run_klamm(&words, &[]);
         assert!(done.status.success(), "{line}: {}", done.stderr);
     }
-    // The status, and the codes in the answer.
+    // The status, and the codes in the response.
     let check = |call: &[&str], path: &str, expected: &str| {
         let mut curl = Command::new("curl");
         curl.args(["-sS", "-w", " %{http_code}"]).args(call);
         curl.arg(format!("http://127.0.0.1:{http}{path}"));
-        let told = String::from_utf8(run(curl, vec![], LIMIT).expect_success("curl")).unwrap();
-        assert!(told.ends_with(expected), "{call:?} {path}: {told}");
+        let response = String::from_utf8(run(curl, vec![], LIMIT).expect_success("curl")).unwrap();
+        assert!(response.ends_with(expected), "{call:?} {path}: {response}");
     };
     let alice = ["-u", "alice:wonderland"];
     check(&[], "/livez", "ok\n 200");
@@ -111,11 +111,11 @@ fn running_brokers_are_configured_over_tls() {
         curl(&["--json", &format!(r#"{{"name":"{topic}"}}"#)], "/api/v1/topics").matches(r#""end":0"#).count()
     };
     assert_eq!(partitions("first"), 1);
-    // The file changes: the broker reads it when asked.
+    // The file changes: the broker reloads it on request.
     write("num.partitions = 3\n");
-    let told = curl(&["-X", "POST"], "/api/v1/reload");
+    let response = curl(&["-X", "POST"], "/api/v1/reload");
     while partitions(&unique("reloaded")) != 3 {
-        assert!(!told.contains("error"), "{told}");
+        assert!(!response.contains("error"), "{response}");
         thread::sleep(Duration::from_millis(50));
     }
     // Values that clients set override the file.
@@ -126,8 +126,8 @@ fn running_brokers_are_configured_over_tls() {
     }
     // Units count, and topics follow.
     curl(&["-X", "PATCH", "--json", r#"{"log.retention.ms":"30d"}"#], "/api/v1/configs");
-    let told = || run_klamm(&["topic", "describe", "first", "--defaults", "-b", broker.addr()], &[]);
-    while !String::from_utf8_lossy(&told().stdout).contains("2592000000") {
+    let response = || run_klamm(&["topic", "describe", "first", "--defaults", "-b", broker.addr()], &[]);
+    while !String::from_utf8_lossy(&response().stdout).contains("2592000000") {
         thread::sleep(Duration::from_millis(50));
     }
 }

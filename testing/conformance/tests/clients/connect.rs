@@ -48,7 +48,7 @@ fn properties(broker: &str, port: u16) -> String {
     lines.join("\n")
 }
 
-/// Tells the worker to have a connector; `None` if it does not serve yet.
+/// Creates the connector in the worker. Returns `None` if the worker does not serve yet.
 fn put_connector(port: u16) -> Option<String> {
     let config = json!({
         "connector.class": "conformance.Numbers", "tasks.max": "1", "topic": "made", "exactly.once.support": "required",
@@ -61,9 +61,9 @@ fn put_connector(port: u16) -> Option<String> {
     );
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     stream.write_all(request.as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    Some(answer).filter(|answer| answer.starts_with("HTTP/1.1 20"))
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    Some(response).filter(|response| response.starts_with("HTTP/1.1 20"))
 }
 
 /// Works around a race in the Java producer, which can send EndTxn ahead of the transaction's batches
@@ -77,19 +77,19 @@ fn use_transaction_version_1(broker: &str) {
         ..Default::default()
     };
     let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-    assert_eq!(Raw::connect(broker).ask(1, &request).error_code, ErrorCode::NONE);
+    assert_eq!(Raw::connect(broker).call(1, &request).error_code, ErrorCode::NONE);
 }
 
 #[test]
 #[ignore = "needs clients: ./test main"]
-fn a_source_goes_on() {
+fn a_source_connector_resumes_after_kills() {
     let broker = Broker::start_with(&["-c", "group.initial.rebalance.delay.ms=0"]);
     // An external broker is shared with other tests, so its features stay as they are.
     if matches!(broker, Broker::Klamm(_)) {
         use_transaction_version_1(broker.addr());
     }
     let mut client = Client::start(Tool::Confluent, broker.addr());
-    client.tell(json!({"do": "create", "topic": "made"}));
+    client.call(json!({"do": "create", "topic": "made"}));
     let dir = TempDir::new();
     let port = free_port();
     let file = dir.file("worker.properties");

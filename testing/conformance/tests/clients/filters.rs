@@ -1,4 +1,4 @@
-//! Every client gets only the records that it asks for in its client id, and gets on where none are.
+//! Every client gets only the records that it requests in its client id, and gets on where none are.
 
 use std::{thread, time::Duration};
 

@@ -15,9 +15,9 @@ fn the_python_example_runs() {
     let broker = Server::start(&["--grpc", &address]);
     let mut example = Command::new(klamm_testing::in_repository("testing/conformance/client"));
     example.args(["grpc", &address]);
-    let told = String::from_utf8(run(example, vec![], LIMIT).expect_success("the example")).unwrap();
-    let last = told.lines().last();
-    assert!(told.lines().count() == 6 && last == Some("read order 4 by alice"), "{told}");
+    let reported = String::from_utf8(run(example, vec![], LIMIT).expect_success("the example")).unwrap();
+    let last = reported.lines().last();
+    assert!(reported.lines().count() == 6 && last == Some("read order 4 by alice"), "{reported}");
     let klamm = |words: &[&str]| run_klamm(&[words, &["-b", broker.addr()]].concat(), &[]);
     let read = klamm(&["consume", "orders", "--from-beginning", "-e"]);
     assert_eq!(read.stdout, b"order 0\norder 1\norder 2\norder 3\norder 4\n");
@@ -32,19 +32,19 @@ fn the_python_example_runs() {
 fn the_other_examples_run() {
     let address = free_address();
     let _broker = Server::start(&["--grpc", &address]);
-    let told = |language: &str| {
+    let reported = |language: &str| {
         let mut example = Command::new(klamm_testing::in_repository("testing/conformance/client"));
         example.args([language, &address]);
         String::from_utf8(run(example, vec![], LIMIT).expect_success(language)).unwrap()
     };
-    assert_eq!(told("grpc-go"), "read parcel 0 at 0\nread parcel 2 at 2\n");
+    assert_eq!(reported("grpc-go"), "read parcel 0 at 0\nread parcel 2 at 2\n");
     let readings = "the cellar has 18 degrees\nthe cellar has 19 degrees\nthe cellar has 21 degrees\n";
-    assert_eq!(told("grpc-typescript"), format!("written at 0\nwritten at 1\nwritten at 2\n{readings}"));
+    assert_eq!(reported("grpc-typescript"), format!("written at 0\nwritten at 1\nwritten at 2\n{readings}"));
 }
 
 #[test]
 #[ignore = "needs clients: ./test main"]
-fn mistakes_are_told() {
+fn client_mistakes_are_reported() {
     let address = free_address();
     let broker = Server::start_measured(&["--grpc", &address]);
     let here = klamm_testing::in_repository("testing/conformance");

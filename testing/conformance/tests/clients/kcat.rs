@@ -45,8 +45,8 @@ fn metadata_and_offsets() {
     assert_eq!(listed["topics"][0]["partitions"].as_array().map(Vec::len), Some(1), "{listed}");
     assert_eq!(listed["brokers"][0]["name"], broker.addr(), "{listed}");
     let query = |at: &str| {
-        let asked = format!("{topic}:0:{at}");
-        String::from_utf8(Tool::Kcat.run(&["-b", broker.addr(), "-Q", "-t", &asked], vec![])).expect("text")
+        let request = format!("{topic}:0:{at}");
+        String::from_utf8(Tool::Kcat.run(&["-b", broker.addr(), "-Q", "-t", &request], vec![])).expect("text")
     };
     assert_eq!(query("-2"), format!("{topic} [0] offset 0\n"));
     assert_eq!(query("-1"), format!("{topic} [0] offset 3\n"));
@@ -54,7 +54,7 @@ fn metadata_and_offsets() {
 
 #[test]
 #[ignore = "needs clients: ./test main"]
-fn a_group_goes_on_where_it_stopped() {
+fn a_group_resumes_from_its_committed_offset() {
     let broker = Broker::start_with(&["-c", "group.initial.rebalance.delay.ms=0"]);
     let (topic, group) = (unique("grouped"), unique("group"));
     let write = |lines: &str| {

@@ -1,4 +1,4 @@
-//! A Prometheus server scrapes a broker, and answers every query of the dashboard and of the alerts.
+//! A Prometheus server scrapes a broker, and has data for every query of the dashboard and of the alerts.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -41,7 +41,7 @@ fn metrics(text: &str) -> BTreeSet<String> {
 
 #[test]
 #[ignore = "needs clients: ./test main"]
-fn dashboards_and_alerts_are_answered() {
+fn dashboard_and_alert_queries_return_data() {
     let root = klamm_testing::in_repository("");
     let installed = Command::new(root.join("testing/conformance/setup")).arg("prometheus").status();
     if !installed.is_ok_and(|status| status.success()) {
@@ -74,7 +74,7 @@ fn dashboards_and_alerts_are_answered() {
     let panels = dashboard["panels"].as_array().expect("panels");
     let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().expect("targets"));
     let queries: Vec<_> = targets.map(|target| target["expr"].as_str().expect("a query")).collect();
-    // Until each has an answer: rates need several scrapes, and something to happen meanwhile.
+    // Repeat until each query has data: rates need several scrapes, and traffic between them.
     let deadline = Instant::now() + LIMIT;
     fs::write(folder.file("records"), "record\n".repeat(100)).unwrap();
     let mut records = 0;
@@ -83,13 +83,13 @@ fn dashboards_and_alerts_are_answered() {
         klamm(&["consume", "watched", "-o", &records.to_string(), "-e"]);
         records += 100;
         klamm(&["group", "reset", "watchers", "--topic", "watched", "--to", "latest", "--execute"]);
-        let answers = queries.iter().map(|text| (text, query(prometheus, text)));
-        let is_answer = |answer: &Option<Value>| {
-            answer
-                .as_ref()
-                .is_some_and(|answer| answer["data"]["result"].as_array().is_some_and(|all| !all.is_empty()))
+        let responses = queries.iter().map(|text| (text, query(prometheus, text)));
+        let has_data = |response: &Option<Value>| {
+            response.as_ref().is_some_and(|response| {
+                response["data"]["result"].as_array().is_some_and(|all| !all.is_empty())
+            })
         };
-        let missing: Vec<_> = answers.filter(|(_, answer)| !is_answer(answer)).collect();
+        let missing: Vec<_> = responses.filter(|(_, response)| !has_data(response)).collect();
         if missing.is_empty() {
             break;
         }
@@ -104,47 +104,47 @@ fn dashboards_and_alerts_are_answered() {
     assert!(rules.contains("KlammIsDown") && !rules.contains("\"health\":\"err\""), "{rules}");
 
     // Whatever the pages name is there.
-    let (_, told) = get(http, "/metrics").expect("it answers");
+    let (_, reported) = get(http, "/metrics").expect("it answers");
     for way in ["produced", "fetched"] {
         assert!(
-            told.contains(&format!("klamm_topic_{way}_records_total{{topic=\"watched\"}} {records}\n")),
-            "{told}"
+            reported.contains(&format!("klamm_topic_{way}_records_total{{topic=\"watched\"}} {records}\n")),
+            "{reported}"
         );
     }
     for page in ["deploy/grafana/klamm.json", "deploy/grafana/alerts.yml", "docs/operate/monitoring.md"] {
         let text = fs::read_to_string(root.join(page)).unwrap();
         for name in metrics(&text).into_iter().filter(|name| name != "kafka_exporter" && name != "kafka_") {
             let family = name.trim_end_matches("_total"); // a family without members yet
-            assert!(told.contains(family), "{page} names {name}, and the broker does not");
+            assert!(reported.contains(family), "{page} names {name}, and the broker does not");
         }
     }
 }
 
 #[test]
 #[ignore = "needs clients: ./test main"]
-fn clients_tell_their_metrics() {
+fn clients_push_their_metrics() {
     let http = free_port();
     let broker = Server::start(&["-c", &format!("http=127.0.0.1:{http}")]);
-    let asked = [
+    let request = [
         "interval.ms=100",
         "metrics=org.apache.kafka.producer.record",
         "match=client_software_name=apache.*",
     ];
     let words = ["config", "set", "--client-metrics", "all", "-b", broker.addr()];
-    let done = run_klamm(&[&words[..], &asked].concat(), &[]);
+    let done = run_klamm(&[&words[..], &request].concat(), &[]);
     assert!(done.status.success(), "{}", done.stderr);
     let mut client = Client::start(Tool::Java, broker.addr());
     let deadline = Instant::now() + LIMIT;
     loop {
         client.produce("told", &Record::rich(10, "told"), json!({"acks": "all"}));
         let (_, text) = get(http, "/metrics").expect("it answers");
-        let told = |line: &str| {
+        let reported = |line: &str| {
             line.starts_with("klamm_client_metric{")
                 && line.contains("org.apache.kafka.producer.record.send.total")
                 && line.ends_with(" 10.0")
         };
         // Earlier pushes have fewer; the last one comes when the producer closes.
-        if text.lines().any(told) {
+        if text.lines().any(reported) {
             return;
         }
         assert!(Instant::now() < deadline, "{text}");
@@ -165,7 +165,7 @@ fn a_bad_certificate_is_counted_and_a_good_one_taken() {
         format!("-cssl.key.location={}", file(&old, "broker.key")),
     ];
     let broker = Server::start_on("SSL://127.0.0.1:0", &configs.each_ref().map(String::as_str));
-    let believes = |folder| {
+    let trusts = |folder| {
         run_klamm(&["topic", "list", "-b", broker.addr(), "--tls-ca", &file(folder, "ca.pem")], &[])
             .status
             .success()
@@ -176,13 +176,14 @@ fn a_bad_certificate_is_counted_and_a_good_one_taken() {
         eventually(|| if broker.whole_log().contains(logged) { Ok(()) } else { Err(broker.log()) });
     };
     replace("broker.pem", "the certificate stays as it was");
-    let (_, told) = get(http, "/metrics").expect("it answers");
+    let (_, reported) = get(http, "/metrics").expect("it answers");
     assert!(
-        told.lines()
+        reported
+            .lines()
             .any(|line| line.starts_with("klamm_certificate_reload_errors_total") && line.ends_with(" 1")),
-        "{told}"
+        "{reported}"
     );
-    assert!(believes(&old));
+    assert!(trusts(&old));
     replace("broker.key", "new connections get the new certificate");
-    assert!(believes(&new) && !believes(&old));
+    assert!(trusts(&new) && !trusts(&old));
 }

@@ -50,7 +50,7 @@ fn check(tool: Tool) {
         done.store(true, Ordering::Relaxed);
     });
     println!("{tool:?}: {} moves", moves.into_inner());
-    // The last move has to end first. Its end is a change of leader, and kafkajs's admin client does not ask for offsets again after one.
+    // The last move has to end first. Its end is a change of leader, and kafkajs's admin client does not request offsets again after one.
     run_klamm(&["topic", "move", &topic, "--class", "disk", "-b", server.addr()], &[]).expect_success("move");
     let read = client.consume(&topic, "earliest", records.len());
     for (got, want) in read.iter().zip(offsets_from(0, &records)) {
@@ -71,6 +71,6 @@ fn set_class(raw: &mut Raw, topic: &str, class: &'static str) {
         configs: vec![config],
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let answer = raw.ask(1, &request);
-    assert!(answer.responses[0].error_code.is_ok(), "{answer:?}");
+    let response = raw.call(1, &request);
+    assert!(response.responses[0].error_code.is_ok(), "{response:?}");
 }

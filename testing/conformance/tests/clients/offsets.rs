@@ -10,7 +10,7 @@ with_each_client!(check);
 fn check(tool: Tool) {
     let (_broker, mut client) = pair(tool);
     let topic = unique("offsets");
-    client.tell(json!({"do": "create", "topic": topic}));
+    client.call(json!({"do": "create", "topic": topic}));
     assert_eq!(client.offset_at(&topic, "earliest"), 0, "of an empty topic");
     assert_eq!(client.offset_at(&topic, "latest"), 0, "of an empty topic");
 

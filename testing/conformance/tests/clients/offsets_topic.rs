@@ -10,14 +10,14 @@ const KEY: &[u8] = b"\0\x01\0\x07billing\0\x06orders\0\0\0\0";
 
 /// Joins a group, and waits until the member has read a record.
 fn join(client: &mut Client, group: &str, topic: &str, protocol: &str) {
-    client.tell(json!({"do": "join", "member": group, "group": group, "topic": topic, "protocol": protocol}));
+    client.call(json!({"do": "join", "member": group, "group": group, "topic": topic, "protocol": protocol}));
     wait_until(&format!("{group} reads a record of {topic}"), || {
-        !client.tell(json!({"do": "state", "member": group}))["records"][0].is_null()
+        !client.call(json!({"do": "state", "member": group}))["records"][0].is_null()
     });
 }
 
 fn commit(client: &mut Client, group: &str, offset: i64) {
-    client.tell(json!({"do": "commit", "member": group, "offsets": [[0, offset, ""]]}));
+    client.call(json!({"do": "commit", "member": group, "offsets": [[0, offset, ""]]}));
 }
 
 /// A broker whose group `billing` has a member, and has committed offset 1 of `orders`.
@@ -47,7 +47,7 @@ fn librdkafka_follows_commits_across_a_restart() {
     commit(&mut client, "billing", 2);
     commit(&mut client, "billing", 3);
     assert_eq!(commits(&mut client, end, 2), [Some(2), Some(3)]);
-    client.tell(json!({"do": "leave", "member": "billing"}));
+    client.call(json!({"do": "leave", "member": "billing"}));
 
     let end = client.offset_at(OFFSETS, "latest");
     server.kill9();
@@ -55,7 +55,7 @@ fn librdkafka_follows_commits_across_a_restart() {
     assert_eq!(commits(&mut client, end, 2), [Some(3)]);
 
     let end = client.offset_at(OFFSETS, "latest");
-    client.tell(json!({"do": "delete", "topic": "orders"}));
+    client.call(json!({"do": "delete", "topic": "orders"}));
     assert_eq!(commits(&mut client, end, 1), [None]);
 }
 
@@ -67,7 +67,7 @@ fn groups_of_both_protocols_subscribe_and_commit() {
         join(&mut client, protocol, OFFSETS, protocol);
         let end = client.offset_at(OFFSETS, "latest");
         commit(&mut client, protocol, end);
-        let committed = client.tell(json!({"do": "committed", "group": protocol, "topic": OFFSETS}));
+        let committed = client.call(json!({"do": "committed", "group": protocol, "topic": OFFSETS}));
         assert_eq!(committed["offsets"][0][1], end, "{protocol}");
     }
 }

@@ -37,7 +37,7 @@ fn in_rack(topic: &str, broker: usize, offset: i64) -> FetchRequest<'_> {
 }
 
 fn fetch(raw: &mut Raw, request: &FetchRequest<'_>) -> PartitionData<'static> {
-    raw.ask(12, request).responses.remove(0).partitions.remove(0)
+    raw.call(12, request).responses.remove(0).partitions.remove(0)
 }
 
 fn id(broker: usize) -> i32 {
@@ -128,7 +128,7 @@ impl Cluster {
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
         wait_for("the topic", || {
-            let error = raw.ask(7, &request).topics[0].error_code;
+            let error = raw.call(7, &request).topics[0].error_code;
             [ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS].contains(&error).then_some(())
         });
     }
@@ -236,12 +236,12 @@ fn a_follower_serves_what_the_leader_serves(cluster: &Cluster) {
 
     // An incremental response has the redirect, although nothing else has changed.
     let begin = FetchRequest { session_epoch: 0, ..to_fetch(TOPIC, 0, 16) };
-    let (session_id, mut session_epoch) = (at_leader.ask(12, &begin).session_id, 0);
+    let (session_id, mut session_epoch) = (at_leader.call(12, &begin).session_id, 0);
     let redirect = wait_for("a redirect in a session", || {
         session_epoch += 1;
         let request =
             FetchRequest { session_id, session_epoch, topics: Vec::new(), ..in_rack(TOPIC, follower, 0) };
-        at_leader.ask(12, &request).responses.pop()?.partitions.pop()
+        at_leader.call(12, &request).responses.pop()?.partitions.pop()
     });
     assert_eq!((redirect.error_code, redirect.preferred_read_replica), (ErrorCode::NONE, id(follower)));
 
@@ -255,7 +255,7 @@ fn a_follower_serves_what_the_leader_serves(cluster: &Cluster) {
     let delete =
         DeleteTopicsRequest { topic_names: vec![TOPIC.into()], timeout_ms: 10_000, ..Default::default() };
     wait_for("a response to the deletion", || {
-        let error = at_leader.ask(5, &delete).responses[0].error_code;
+        let error = at_leader.call(5, &delete).responses[0].error_code;
         [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION].contains(&error).then_some(())
     });
     wait_for("the deletion", || {
@@ -353,7 +353,7 @@ fn a_follower_applies_acls() {
     };
     let request = CreateAclsRequest { creations: vec![write_only] };
     wait_for("the ACL", || {
-        cluster.connect(leader).ask(3, &request).results[0].error_code.is_ok().then_some(())
+        cluster.connect(leader).call(3, &request).results[0].error_code.is_ok().then_some(())
     });
     for broker in [follower, leader] {
         let refusal = wait_for("a refusal", || {

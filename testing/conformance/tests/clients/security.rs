@@ -84,20 +84,21 @@ impl Secure {
     /// With a token that alice made for it.
     fn by_delegation(&self) -> Value {
         let mut raw = Raw::connect(&self.addresses[2]);
-        raw.ask(1, &SaslHandshakeRequest { mechanism: "PLAIN".into() });
-        let known = raw.ask(2, &SaslAuthenticateRequest { auth_bytes: (&b"\0alice\0wonderland"[..]).into() });
+        raw.call(1, &SaslHandshakeRequest { mechanism: "PLAIN".into() });
+        let known =
+            raw.call(2, &SaslAuthenticateRequest { auth_bytes: (&b"\0alice\0wonderland"[..]).into() });
         assert_eq!(known.error_code, ErrorCode::NONE);
-        let made = raw.ask(3, &CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() });
+        let made = raw.call(3, &CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() });
         assert_eq!((made.error_code, &*made.principal_name), (ErrorCode::NONE, "alice"));
         let renewed = RenewDelegationTokenRequest { hmac: made.hmac.clone(), renew_period_ms: 3_600_000 };
-        assert!(raw.ask(2, &renewed).expiry_timestamp_ms < made.expiry_timestamp_ms);
-        let told = raw.ask(3, &DescribeDelegationTokenRequest { owners: None });
-        assert!(told.tokens.iter().any(|token| token.hmac == made.hmac));
-        let gone = raw.ask(3, &CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() });
+        assert!(raw.call(2, &renewed).expiry_timestamp_ms < made.expiry_timestamp_ms);
+        let response = raw.call(3, &DescribeDelegationTokenRequest { owners: None });
+        assert!(response.tokens.iter().any(|token| token.hmac == made.hmac));
+        let gone = raw.call(3, &CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() });
         let ended =
-            raw.ask(2, &ExpireDelegationTokenRequest { hmac: gone.hmac.clone(), expiry_time_period_ms: -1 });
+            raw.call(2, &ExpireDelegationTokenRequest { hmac: gone.hmac.clone(), expiry_time_period_ms: -1 });
         assert_eq!(ended.error_code, ErrorCode::NONE);
-        let again = raw.ask(2, &ExpireDelegationTokenRequest { hmac: gone.hmac, expiry_time_period_ms: -1 });
+        let again = raw.call(2, &ExpireDelegationTokenRequest { hmac: gone.hmac, expiry_time_period_ms: -1 });
         assert_eq!(again.error_code, ErrorCode::DELEGATION_TOKEN_NOT_FOUND);
         let password = BASE64_STANDARD.encode(&*made.hmac);
         json!({"ca": self.file("ca.pem"), "mechanism": "SCRAM-SHA-256", "user": made.token_id, "password": password, "isToken": true})
@@ -142,18 +143,18 @@ fn check(tool: Tool) {
     // The others give up after the same refusal.
     if tool == Tool::Java {
         let mut stranger = Client::start_as(tool, by_login, &broker.by_password("PLAIN", "guessed"));
-        stranger.ask(json!({"do": "metadata"})).expect_err("the password is wrong");
+        stranger.try_call(json!({"do": "metadata"})).expect_err("the password is wrong");
     }
 }
 
 fn works(tool: Tool, address: &str, login: &Value) {
     let mut client = Client::start_as(tool, address, login);
     let (topic, records) = (unique("mine"), Record::text(20, "security"));
-    client.tell(json!({"do": "create", "topic": topic, "partitions": 1}));
+    client.call(json!({"do": "create", "topic": topic, "partitions": 1}));
     client.produce(&topic, &records, json!({"compression": "none", "acks": "all", "idempotence": true}));
     let read: Vec<Read> = client.consume(&topic, "earliest", records.len());
     assert_eq!(read, offsets_from(0, &records), "{tool:?} as {login}");
-    let refusal = client.ask(json!({"do": "create", "topic": unique("other"), "partitions": 1}));
+    let refusal = client.try_call(json!({"do": "create", "topic": unique("other"), "partitions": 1}));
     let refusal = refusal.expect_err("alice may not make it");
     assert_eq!(refusal.code, Some(DENIED), "{tool:?} as {login}: {}", refusal.error);
 }
@@ -188,7 +189,7 @@ fn kafkas_tools_log_in() {
         let done = klamm_conformance::run(command, vec![], Duration::from_secs(180));
         String::from_utf8_lossy(&done.stdout).into_owned() + &done.stderr
     };
-    let says = |said: String, wanted: &str| assert!(said.contains(wanted), "{said}");
+    let says = |output: String, wanted: &str| assert!(output.contains(wanted), "{output}");
     let admin = by_password("SCRAM-SHA-512", "scram.Scram", "admin", "secret");
     let by_certificate =
         (1, format!("SSL\nssl.keystore.type=PEM\nssl.keystore.location={}", broker.file("both.pem")));
@@ -224,14 +225,14 @@ fn expired_and_unsigned_tokens_are_refused() {
     let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", token(600).split('.').nth(1).unwrap());
     for (token, is_good) in [(token(600), true), (token(-600), false), (unsigned, false)] {
         let mut raw = Raw::connect(&broker.addresses[2]);
-        raw.ask(1, &SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() });
-        raw.ask(
+        raw.call(1, &SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() });
+        raw.call(
             2,
             &SaslAuthenticateRequest {
                 auth_bytes: format!("n,,\x01auth=Bearer {token}\x01\x01").into_bytes().into(),
             },
         );
-        assert_eq!(raw.try_ask(9, &MetadataRequest::default()).is_some(), is_good, "{token}");
+        assert_eq!(raw.try_call(9, &MetadataRequest::default()).is_some(), is_good, "{token}");
     }
 }
 
@@ -244,9 +245,9 @@ fn deleting_a_user_revokes_its_delegation_tokens() {
     let tokens_with_new_password = || {
         admin(&["user", "set", "alice", "--password", "new"]);
         let mut raw = Raw::connect(address);
-        raw.ask(1, &SaslHandshakeRequest { mechanism: "PLAIN".into() });
-        raw.ask(2, &SaslAuthenticateRequest { auth_bytes: (&b"\0alice\0new"[..]).into() });
-        raw.ask(3, &DescribeDelegationTokenRequest { owners: None }).tokens.len()
+        raw.call(1, &SaslHandshakeRequest { mechanism: "PLAIN".into() });
+        raw.call(2, &SaslAuthenticateRequest { auth_bytes: (&b"\0alice\0new"[..]).into() });
+        raw.call(3, &DescribeDelegationTokenRequest { owners: None }).tokens.len()
     };
     secure.by_delegation();
     assert_eq!(tokens_with_new_password(), 1);

@@ -44,7 +44,7 @@ fn set_policy(raw: &mut Raw, policy: &'static str) {
     let resource =
         AlterConfigsResource { resource_type: 2, resource_name: SOURCE.into(), configs: vec![config] };
     let response =
-        raw.ask(1, &IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
+        raw.call(1, &IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
     assert!(response.responses[0].error_code.is_ok(), "{response:?}");
 }
 
@@ -103,7 +103,7 @@ fn build(server: &Server, raw: &mut Raw) -> Vec<(&'static str, Vec<i64>)> {
         klamm(&["topic", "fork", &format!("{SOURCE}@{}", offsets.end), name]);
         let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: offsets.start }];
         let topics = vec![DeleteRecordsTopic { name: name.into(), partitions }];
-        let deleted = raw.ask(2, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
+        let deleted = raw.call(2, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
         assert_eq!(deleted.topics[0].partitions[0].low_watermark, offsets.start, "{name}");
         if moves {
             klamm(&["topic", "move", name, "--class", "memory"]);

@@ -35,7 +35,7 @@ fn words_are_counted_once() {
     let broker = Broker::start_with(&["-c", "group.initial.rebalance.delay.ms=0"]);
     let mut client = Client::start(Tool::Confluent, broker.addr());
     for topic in ["lines", "counts"] {
-        client.tell(json!({"do": "create", "topic": topic}));
+        client.call(json!({"do": "create", "topic": topic}));
     }
     let mut written = 0;
     let mut write = |client: &mut Client, times: usize| {

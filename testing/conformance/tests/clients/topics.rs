@@ -15,11 +15,11 @@ with_each_client!(check);
 fn check(tool: Tool) {
     let (broker, mut client) = pair(tool);
     let topic = unique("topics");
-    client.tell(
+    client.call(
         json!({"do": "create", "topic": topic, "partitions": 3, "configs": {"retention.ms": "3600000"}}),
     );
     let partitions = await_topic(&mut client, &topic, |found| found.is_some()).expect("created");
-    let metadata = client.tell(json!({"do": "metadata"}));
+    let metadata = client.call(json!({"do": "metadata"}));
 
     let brokers = metadata["brokers"].as_array().expect("brokers");
     assert_eq!(brokers.len(), 1, "{metadata}");
@@ -34,7 +34,7 @@ fn check(tool: Tool) {
 
     refuses(&mut client, json!({"do": "create", "topic": topic, "partitions": 1}), TOPIC_ALREADY_EXISTS);
     refuses(&mut client, json!({"do": "create", "topic": "no/slash"}), INVALID_TOPIC);
-    client.tell(json!({"do": "delete", "topic": topic}));
+    client.call(json!({"do": "delete", "topic": topic}));
     await_topic(&mut client, &topic, |found| found.is_none());
     refuses(&mut client, json!({"do": "delete", "topic": topic}), UNKNOWN_TOPIC);
 }
@@ -55,16 +55,16 @@ fn kafka_topics() {
 }
 
 fn refuses(client: &mut Client, command: Value, code: i64) {
-    match client.ask(command.clone()) {
-        Ok(answer) => panic!("{command} was accepted: {answer}"),
+    match client.try_call(command.clone()) {
+        Ok(response) => panic!("{command} was accepted: {response}"),
         Err(refusal) => assert_eq!(refusal.code, Some(code), "{command}: {}", refusal.error),
     }
 }
 
-/// Asks for metadata until `topic` is as wanted: Kafka's metadata follow a change a little later.
+/// Polls the metadata until `wanted` accepts the topic. Kafka's metadata follow a change a little later.
 fn await_topic(client: &mut Client, topic: &str, wanted: impl Fn(Option<&Value>) -> bool) -> Option<Value> {
     eventually(|| {
-        let metadata = client.tell(json!({"do": "metadata"}));
+        let metadata = client.call(json!({"do": "metadata"}));
         let found = metadata["topics"].get(topic);
         if wanted(found) { Ok(found.cloned()) } else { Err(format!("{topic} in {metadata}")) }
     })

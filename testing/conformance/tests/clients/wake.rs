@@ -1,4 +1,4 @@
-//! A fetch that waits at the end is answered when a record arrives, not when its 10 s are over.
+//! A fetch that waits at the end returns when a record arrives, not when its 10 s are over.
 
 use klamm_conformance::{Tool, unique};
 use serde_json::json;
@@ -11,8 +11,8 @@ with_each_client!(check);
 
 fn check(tool: Tool) {
     let (_broker, mut client) = pair(tool);
-    let answer = client.tell(json!({"do": "wake", "topic": unique("wake")}));
-    let ms = answer["ms"].as_i64().expect("milliseconds");
+    let response = client.call(json!({"do": "wake", "topic": unique("wake")}));
+    let ms = response["ms"].as_i64().expect("milliseconds");
     println!("{tool:?}: {ms} ms from send to receipt");
     assert!((0..MS_MAX).contains(&ms), "{ms} ms from send to receipt");
 }

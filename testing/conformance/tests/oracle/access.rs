@@ -1,5 +1,5 @@
-//! The table of authorization: each API is asked by users who may do one thing each, of Apache Kafka with its `StandardAuthorizer` and of
-//! Klamm. What is compared is what was denied, what was left out, and what the users are told that they may do.
+//! The table of authorization: users who may do one thing each call every API, of Apache Kafka with its `StandardAuthorizer` and of
+//! Klamm. The comparison covers denials, omitted resources, and the authorized operations in the responses.
 
 use std::fs;
 use std::process::Command;
@@ -11,7 +11,7 @@ use klamm_security::{CLUSTER, Operation, ResourceType};
 use klamm_testing::eventually;
 use serde_json::{Value, json};
 
-use crate::run::{Answers, Run};
+use crate::run::{Responses, Run};
 
 /// A user who may do one thing; None for one who may do nothing.
 pub(crate) type Grant = Option<(ResourceType, Operation)>;
@@ -106,9 +106,9 @@ pub(crate) fn klamm() -> Server {
     server
 }
 
-/// Asks everything as every user.
-pub(crate) fn ask(address: &str, suffix: &str, answers: Answers) {
-    let mut run = Run::logged_in(address, suffix, answers, "admin");
+/// Sends every request as every user.
+pub(crate) fn call(address: &str, suffix: &str, responses: Responses) {
+    let mut run = Run::logged_in(address, suffix, responses, "admin");
     let topic = run.topic("secret", 1);
     run.append(&topic, 0, &["a"]);
     let rules: Vec<_> = grants()
@@ -131,10 +131,10 @@ pub(crate) fn ask(address: &str, suffix: &str, answers: Answers) {
     let any = json!({"resourceTypeFilter": 1, "resourceNameFilter": null, "patternTypeFilter": 1,
         "principalFilter": null, "hostFilter": null, "operation": 1, "permissionType": 1});
     eventually(|| {
-        let told = run.prepare("DescribeAcls", 3, any.clone());
-        let known = told["resources"].as_array().expect("resources");
+        let reported = run.prepare("DescribeAcls", 3, any.clone());
+        let known = reported["resources"].as_array().expect("resources");
         let count: usize = known.iter().map(|one| one["acls"].as_array().map_or(0, Vec::len)).sum();
-        if count == rules.len() { Ok(()) } else { Err(told) }
+        if count == rules.len() { Ok(()) } else { Err(reported) }
     });
     // Kafka makes a topic for the offsets of groups, and one for transactions, when somebody needs them first.
     let id = run.name("secret");
@@ -145,8 +145,8 @@ pub(crate) fn ask(address: &str, suffix: &str, answers: Answers) {
     run.prepare("InitProducerId", 4, json!({"transactionalId": id, "transactionTimeoutMs": 60000}));
     let start = json!([{"topicName": topic, "partitions": [{"partitionIndex": 0, "startOffset": 0}]}]);
     let create = json!({"groupId": run.name("secret-share"), "topics": start});
-    run.until("AlterShareGroupOffsets", 0, create, |answer| {
-        answer["responses"][0]["partitions"][0]["errorCode"] == "NONE"
+    run.until("AlterShareGroupOffsets", 0, create, |response| {
+        response["responses"][0]["partitions"][0]["errorCode"] == "NONE"
     });
     for grant in grants() {
         // Again for each user, so that no session expires.
@@ -156,8 +156,8 @@ pub(crate) fn ask(address: &str, suffix: &str, answers: Answers) {
         let name = user(grant);
         run.log_in(&name);
         for (api, version, request) in requests(&run, &topic) {
-            let answer = run.prepare(api, version, request.clone());
-            run.keep(format!("{api} v{version}: {name}"), request, api, verdict(answer));
+            let response = run.prepare(api, version, request.clone());
+            run.keep(format!("{api} v{version}: {name}"), request, api, verdict(response));
         }
     }
 }
@@ -166,16 +166,16 @@ pub(crate) fn ask(address: &str, suffix: &str, answers: Answers) {
 fn join_consumer_group(run: &mut Run, group: &str, topics: &[&str]) {
     let request = json!({"groupId": run.name(group), "memberId": "m", "memberEpoch": 0, "rebalanceTimeoutMs": 60000,
         "subscribedTopicNames": topics, "topicPartitions": []});
-    run.until("ConsumerGroupHeartbeat", 1, request, |answer| {
-        answer["assignment"]["topicPartitions"]
+    run.until("ConsumerGroupHeartbeat", 1, request, |response| {
+        response["assignment"]["topicPartitions"]
             .as_array()
             .is_some_and(|assigned| assigned.len() == topics.len())
     });
 }
 
 /// Reduces a response to the parts that show authorization: its codes, the remaining items of its lists, and the bits of operations.
-fn verdict(answer: Value) -> Value {
-    match answer {
+fn verdict(response: Value) -> Value {
+    match response {
         Value::Object(fields) => {
             let kept = fields.into_iter().filter_map(|(name, value)| match &value {
                 _ if name == "records" => None,

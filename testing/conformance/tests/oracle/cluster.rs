@@ -16,7 +16,7 @@ pub(crate) use brokers::Brokers;
 use serde_json::json;
 use survey::{Role, Survey};
 
-use crate::run::Answers;
+use crate::run::Responses;
 use crate::schema::Api;
 
 /// The prefix of this suite's entries in `docs/reference/differences.md`.
@@ -27,8 +27,8 @@ const WITHOUT_ROWS: [&str; 4] =
     ["SaslHandshake", "SaslAuthenticate", "GetTelemetrySubscriptions", "PushTelemetry"];
 
 /// Sends all rows to one cluster.
-pub(crate) fn ask(brokers: Brokers, suffix: &str, answers: Answers) {
-    let mut survey = Survey::new(brokers, suffix, answers);
+pub(crate) fn call(brokers: Brokers, suffix: &str, responses: Responses) {
+    let mut survey = Survey::new(brokers, suffix, responses);
     survey.assign_roles("all up");
     all_rows(&mut survey);
 

@@ -5,14 +5,14 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::run::Answer;
+use crate::run::Response;
 
-/// A field that two answers do not agree on.
+/// A field that two responses do not agree on.
 #[derive(Debug)]
 pub(crate) struct Difference {
     /// The row.
     pub(crate) row: String,
-    /// Where in the answer, as `topics[0].errorCode`.
+    /// Where in the response, as `topics[0].errorCode`.
     pub(crate) field: String,
     /// Apache Kafka's, as JSON.
     pub(crate) kafka: String,
@@ -26,10 +26,10 @@ impl fmt::Display for Difference {
     }
 }
 
-/// All fields in which the answers to one row differ.
-pub(crate) fn differences(kafka: &Answer, klamm: &Answer) -> Vec<Difference> {
+/// All fields in which the responses to one row differ.
+pub(crate) fn differences(kafka: &Response, klamm: &Response) -> Vec<Difference> {
     let (mut found, row_name) = (vec![], kafka.row.clone());
-    walk(String::new(), Some(&kafka.answer), Some(&klamm.answer), &mut |field, kafka, klamm| {
+    walk(String::new(), Some(&kafka.response), Some(&klamm.response), &mut |field, kafka, klamm| {
         let shown = |value: Option<&Value>| value.map_or("absent".into(), Value::to_string);
         let row = row_name.clone();
         found.push(Difference { row, field: field.into(), kafka: shown(kafka), klamm: shown(klamm) });
@@ -140,7 +140,7 @@ fn has_form(form: &str, text: &str) -> bool {
 }
 
 #[test]
-fn entries_have_the_form_that_the_page_tells() {
+fn entries_have_the_documented_form() {
     let entries = entries().unwrap_or_else(|what| panic!("{what}"));
     for entry in &entries {
         let area = entry.id.split('/').next().expect("a part");
@@ -162,9 +162,9 @@ fn a_star_stands_for_any_text() {
 
 #[test]
 fn every_field_that_differs_is_found() {
-    let answer = |answer| Answer { row: "r".into(), request: Value::Null, answer };
-    let kafka = answer(serde_json::json!({"a": [{"b": 1, "c": 2}], "d": null, "e": [1]}));
-    let klamm = answer(serde_json::json!({"a": [{"b": 1, "c": 3}], "e": [1, 2], "f": 0}));
+    let response = |response| Response { row: "r".into(), request: Value::Null, response };
+    let kafka = response(serde_json::json!({"a": [{"b": 1, "c": 2}], "d": null, "e": [1]}));
+    let klamm = response(serde_json::json!({"a": [{"b": 1, "c": 3}], "e": [1, 2], "f": 0}));
     let found: Vec<_> = differences(&kafka, &klamm).into_iter().map(|each| each.field).collect();
     assert_eq!(found, ["a[0].c", "d", "e", "f"]);
     assert!(differences(&kafka, &kafka).is_empty());

@@ -1,4 +1,4 @@
-//! The oracle's table: the same requests to Apache Kafka 4.4 and to Klamm, the decoded answers compared field by field.
+//! The oracle's table: the same requests to Apache Kafka 4.4 and to Klamm, the decoded responses compared field by field.
 //! `docs/reference/differences.md` must list each difference, and each listed one must occur. The areas need Apache Kafka:
 //! `testing/conformance/oracle/kafka with cargo test -p klamm-conformance --test oracle -- --include-ignored`. `./test cluster` runs the
 //! comparison of three brokers.
@@ -23,7 +23,7 @@ use std::{env, thread};
 use klamm_conformance::{Server, unique};
 
 use crate::compare::{Difference, differences, entries};
-use crate::run::{Answer, Answers, Run};
+use crate::run::{Response, Responses, Run};
 
 macro_rules! areas {
     ($($area:ident)*) => {
@@ -46,8 +46,8 @@ areas! { basics topics records groups consumer_groups share_groups offsets descr
 #[ignore = "needs Apache Kafka: testing/conformance/oracle/kafka with cargo test ... -- --include-ignored"]
 fn access() {
     let (kafka, klamm) = (access::Kafka::start(), access::klamm());
-    compare_answers("access", [kafka.address.as_str(), klamm.addr()], |address, suffix, answers| {
-        access::ask(address, suffix, answers);
+    compare_responses("access", [kafka.address.as_str(), klamm.addr()], |address, suffix, responses| {
+        access::call(address, suffix, responses);
     });
 }
 
@@ -57,27 +57,27 @@ fn access() {
 fn three_brokers() {
     // Kafka starts first, so that its JVMs do not starve Klamm's heartbeats.
     let (kafka, klamm) = (cluster::Brokers::kafka(), cluster::Brokers::klamm());
-    compare_answers(cluster::AREA, [kafka, klamm], cluster::ask);
+    compare_responses(cluster::AREA, [kafka, klamm], cluster::call);
 }
 
-/// Asks both all rows of an area.
+/// Sends all rows of an area to both brokers.
 fn agree(area: &str, rows: fn(&mut Run)) {
     let kafka =
         env::var("KLAMM_CONFORMANCE_BOOTSTRAP").expect("KLAMM_CONFORMANCE_BOOTSTRAP names Apache Kafka");
     let klamm = Server::start_like_oracle(&["-c", "node.id=1"]);
-    compare_answers(area, [kafka.as_str(), klamm.addr()], |address, suffix, answers| {
-        rows(&mut Run::new(address, suffix, answers));
+    compare_responses(area, [kafka.as_str(), klamm.addr()], |address, suffix, responses| {
+        rows(&mut Run::new(address, suffix, responses));
     });
 }
 
-/// Asks Kafka and Klamm at the same time, and compares what they say.
-fn compare_answers<T: Send>(area: &str, [kafka, klamm]: [T; 2], ask: impl Fn(T, &str, Answers) + Sync) {
+/// Sends the requests to Kafka and Klamm at the same time, and compares the responses.
+fn compare_responses<T: Send>(area: &str, [kafka, klamm]: [T; 2], call: impl Fn(T, &str, Responses) + Sync) {
     let suffix = unique("");
-    let (theirs, ours) = (Answers::default(), Answers::default());
+    let (theirs, ours) = (Responses::default(), Responses::default());
     let ends = thread::scope(|scope| {
-        let start = |(target, answers): (T, Answers)| {
-            let (suffix, ask) = (&suffix, &ask);
-            scope.spawn(move || ask(target, suffix, answers))
+        let start = |(target, responses): (T, Responses)| {
+            let (suffix, call) = (&suffix, &call);
+            scope.spawn(move || call(target, suffix, responses))
         };
         [(kafka, theirs.clone()), (klamm, ours.clone())].map(start).map(ScopedJoinHandle::join)
     });
@@ -96,7 +96,7 @@ fn compare_answers<T: Send>(area: &str, [kafka, klamm]: [T; 2], ask: impl Fn(T, 
 }
 
 /// How many fields differ as documented; or what is not documented, and what is but does not differ.
-fn judge(area: &str, theirs: &[Answer], ours: &[Answer]) -> Result<usize, String> {
+fn judge(area: &str, theirs: &[Response], ours: &[Response]) -> Result<usize, String> {
     let entries = entries()?.into_iter().filter(|entry| entry.id.split('/').next() == Some(area));
     let mut entries: Vec<_> = entries.map(|entry| (entry, false)).collect();
     let (mut complaints, mut known) = (vec![], 0);
@@ -119,7 +119,7 @@ fn judge(area: &str, theirs: &[Answer], ours: &[Answer]) -> Result<usize, String
         }
     }
     if theirs.len() != ours.len() {
-        let last = |of: &[Answer]| of.last().map_or(String::new(), |answer| answer.row.clone());
+        let last = |of: &[Response]| of.last().map_or(String::new(), |response| response.row.clone());
         let (kafka, klamm) = (last(theirs), last(ours));
         let counts = (theirs.len(), ours.len());
         complaints

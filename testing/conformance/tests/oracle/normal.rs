@@ -117,7 +117,7 @@ pub(crate) struct Known {
 }
 
 impl Known {
-    /// The answer of an API without what differs by nature.
+    /// The response of an API without what differs by nature.
     pub(crate) fn normal(&self, api: &str, field: &str, value: Value) -> Value {
         match value {
             // Where it names no leader, Kafka sends zeros, which is also the epoch of its new topics.

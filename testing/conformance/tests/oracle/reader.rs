@@ -34,7 +34,7 @@ impl<'a> Reader<'a> {
         let mut object = Map::new();
         let version = self.version;
         for field in of.fields.iter().filter(|field| has(field, version)) {
-            let value = if field.tag.is_none() { self.field(field)? } else { untold(field) };
+            let value = if field.tag.is_none() { self.field(field)? } else { omitted(field) };
             object.insert(field.name.clone(), value);
         }
         if self.flexible {
@@ -129,7 +129,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Returns the value of a tagged field that the response omits. A struct's defaults are not spelled out.
-fn untold(field: &Field) -> Value {
+fn omitted(field: &Field) -> Value {
     match (&field.default, &field.ty) {
         (Default::Number(number), _) => json!(number),
         (Default::Natural, Type::Array(_)) => json!([]),

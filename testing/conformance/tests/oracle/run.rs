@@ -1,4 +1,4 @@
-//! One broker, asked row after row.
+//! Sends the rows to one broker, and collects the responses.
 
 use std::ops::{RangeFull, RangeInclusive};
 use std::sync::{Arc, Mutex};
@@ -16,7 +16,7 @@ use crate::{reader, writer};
 /// The errors of a broker that has just started, until its coordinators are loaded.
 const NOT_READY: [&str; 3] = ["NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS"];
 const READY_LIMIT: Duration = Duration::from_secs(30);
-/// How long a broker says nothing until that is taken for its answer.
+/// How long a broker says nothing until that is taken for its response.
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// The versions of a row.
@@ -43,19 +43,19 @@ impl Versions for RangeFull {
     }
 }
 
-/// An answer, ready to be compared.
+/// A response, ready to be compared.
 #[derive(Debug, Clone)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     /// `API vN: what the row is about`.
     pub(crate) row: String,
     /// The request that was sent.
     pub(crate) request: Value,
-    /// The answer without what differs by nature; a text if there was none.
-    pub(crate) answer: Value,
+    /// The response without what differs by nature; a text if there was none.
+    pub(crate) response: Value,
 }
 
-/// The answers of a run, in order. Shared, so that they outlive a run that fails.
-pub(crate) type Answers = Arc<Mutex<Vec<Answer>>>;
+/// The responses of a run, in order. Shared, so that they outlive a run that fails.
+pub(crate) type Responses = Arc<Mutex<Vec<Response>>>;
 
 /// A connection of its own, for requests that wait for each other.
 pub(crate) struct Line {
@@ -67,21 +67,21 @@ pub(crate) struct Line {
 pub(crate) struct Run {
     address: String,
     line: Option<Line>,
-    answers: Answers,
+    responses: Responses,
     pub(crate) known: Known,
 }
 
 impl Run {
     /// A run against `address`; the names that it makes end in `suffix`.
-    pub(crate) fn new(address: &str, suffix: &str, answers: Answers) -> Run {
+    pub(crate) fn new(address: &str, suffix: &str, responses: Responses) -> Run {
         let port = address.rsplit(':').next().and_then(|port| port.parse().ok()).expect("HOST:PORT");
         let known = Known { port, suffix: suffix.into(), ..Default::default() };
-        Run { address: address.into(), line: Some(Line::to(address)), answers, known }
+        Run { address: address.into(), line: Some(Line::to(address)), responses, known }
     }
 
     /// A run of a user whose password is its name.
-    pub(crate) fn logged_in(address: &str, suffix: &str, answers: Answers, user: &str) -> Run {
-        let mut run = Run::new(address, suffix, answers);
+    pub(crate) fn logged_in(address: &str, suffix: &str, responses: Responses, user: &str) -> Run {
+        let mut run = Run::new(address, suffix, responses);
         run.log_in(user);
         run
     }
@@ -96,8 +96,8 @@ impl Run {
         assert_eq!(known["errorCode"], "NONE", "{user}: {known}");
     }
 
-    /// A row: asks in each version, and keeps the answers for comparison. Gives the last.
-    pub(crate) fn ask(
+    /// Runs a row: sends the request in each version, and keeps the responses for comparison. Returns the last.
+    pub(crate) fn call(
         &mut self,
         row: &str,
         api: &'static str,
@@ -114,13 +114,13 @@ impl Run {
         last
     }
 
-    /// [`Run::ask`] once, for state that rows need; not compared.
+    /// [`Run::call`] once, for state that rows need; not compared.
     pub(crate) fn prepare(&mut self, api: &'static str, version: i16, fields: Value) -> Value {
-        let (Ok(answer) | Err(answer)) = poll(READY_LIMIT, Duration::from_millis(50), || {
-            let answer = self.exchange(api, version, &fields);
-            if is_not_ready(&answer) { Err(answer) } else { Ok(answer) }
+        let (Ok(response) | Err(response)) = poll(READY_LIMIT, Duration::from_millis(50), || {
+            let response = self.exchange(api, version, &fields);
+            if is_not_ready(&response) { Err(response) } else { Ok(response) }
         });
-        answer
+        response
     }
 
     /// Sends a request and returns its response, even if a coordinator is not ready. It is not compared.
@@ -130,8 +130,8 @@ impl Run {
         line.receive(api, version)
     }
 
-    /// Sends a request that gets no answer.
-    pub(crate) fn tell(&mut self, api: &'static str, version: i16, fields: Value) {
+    /// Sends a request that gets no response.
+    pub(crate) fn send(&mut self, api: &'static str, version: i16, fields: Value) {
         self.line.as_mut().expect("one at a time").send(api, version, &fields);
     }
 
@@ -147,32 +147,32 @@ impl Run {
         mem::replace(&mut self.line, own).expect("the new connection")
     }
 
-    /// A row whose answer comes later: see [`Run::finish`].
+    /// A row whose response comes later: see [`Run::finish`].
     pub(crate) fn start(&self, line: &mut Line, row: &str, api: &'static str, version: i16, fields: Value) {
         assert!(line.waits.is_none(), "{row}: the row before has no answer yet");
         line.send(api, version, &fields);
         line.waits = Some((row.into(), api, version, fields));
     }
 
-    /// The answer of the row that was started on `line`.
+    /// The response of the row that was started on `line`.
     pub(crate) fn finish(&mut self, line: &mut Line) -> Value {
         let (row, api, version, request) = line.waits.take().expect("a row was started");
-        let mut answer = line.receive(api, version);
+        let mut response = line.receive(api, version);
         let deadline = Instant::now() + READY_LIMIT;
         // In a cluster, these errors are the proper response of a broker that is not the coordinator.
-        while self.known.brokers.is_empty() && is_not_ready(&answer) && Instant::now() < deadline {
+        while self.known.brokers.is_empty() && is_not_ready(&response) && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(50));
             line.send(api, version, &request);
-            answer = line.receive(api, version);
+            response = line.receive(api, version);
         }
-        if answer == "closed" {
+        if response == "closed" {
             *line = self.line();
         }
-        self.keep(format!("{api} v{version}: {row}"), request, api, answer.clone());
-        answer
+        self.keep(format!("{api} v{version}: {row}"), request, api, response.clone());
+        response
     }
 
-    /// The error of the row that was started on `line`, which may get no answer at all. The line is of no more use.
+    /// The error of the row that was started on `line`, which may get no response at all. The line is of no more use.
     pub(crate) fn finish_or_silence(&mut self, line: &mut Line) {
         let (row, api, version, request) = line.waits.take().expect("a row was started");
         let code = match line.raw.is_silent_for(SILENCE) {
@@ -193,13 +193,13 @@ impl Run {
         }
     }
 
-    /// Keeps an answer that was made up of others.
-    pub(crate) fn keep(&mut self, row: String, request: Value, api: &str, answer: Value) {
-        let answer = self.known.normal(api, "", answer);
-        self.answers.lock().expect("not poisoned").push(Answer { row, request, answer });
+    /// Keeps a response that was made up of others.
+    pub(crate) fn keep(&mut self, row: String, request: Value, api: &str, response: Value) {
+        let response = self.known.normal(api, "", response);
+        self.responses.lock().expect("not poisoned").push(Response { row, request, response });
     }
 
-    /// Asks until the answer is as it should be: Kafka's brokers see a change a moment after its answer.
+    /// Repeats a request until its response meets a condition. Kafka's brokers see a change a moment after its response.
     pub(crate) fn until(
         &mut self,
         api: &'static str,
@@ -208,8 +208,8 @@ impl Run {
         is_there: impl Fn(&Value) -> bool,
     ) {
         eventually(|| {
-            let answer = self.prepare(api, version, fields.clone());
-            if is_there(&answer) { Ok(()) } else { Err(answer) }
+            let response = self.prepare(api, version, fields.clone());
+            if is_there(&response) { Ok(()) } else { Err(response) }
         });
     }
 
@@ -240,11 +240,11 @@ impl Run {
             let request = json!({"topics": [{"name": name}], "allowAutoTopicCreation": false});
             let topic = self.prepare("Metadata", 12, request)["topics"][0].clone();
             let partitions = topic["partitions"].as_array().cloned().unwrap_or_default();
-            let asked: Vec<_> = partitions
+            let requested: Vec<_> = partitions
                 .iter()
                 .map(|partition| json!({"partitionIndex": partition["partitionIndex"], "timestamp": -1}))
                 .collect();
-            let request = json!({"replicaId": -1, "topics": [{"name": name, "partitions": asked}]});
+            let request = json!({"replicaId": -1, "topics": [{"name": name, "partitions": requested}]});
             let ends = self.prepare("ListOffsets", 9, request)["topics"][0]["partitions"].clone();
             let serves =
                 ends.as_array().is_some_and(|ends| ends.iter().all(|end| end["errorCode"] == "NONE"));
@@ -266,11 +266,11 @@ impl Run {
 
     /// Waits until a topic is gone.
     pub(crate) fn gone(&mut self, name: &str) {
-        let told = json!({"topics": [{"name": name}], "allowAutoTopicCreation": false});
+        let metadata = json!({"topics": [{"name": name}], "allowAutoTopicCreation": false});
         let partitions = json!([{"partitionIndex": 0, "timestamp": -1}]);
         let end = json!({"replicaId": -1, "topics": [{"name": name, "partitions": partitions}]});
         wait_until(&format!("{name} is deleted"), || {
-            self.prepare("Metadata", 12, told.clone())["topics"][0]["errorCode"] != "NONE"
+            self.prepare("Metadata", 12, metadata.clone())["topics"][0]["errorCode"] != "NONE"
                 && self.prepare("ListOffsets", 9, end.clone())["topics"][0]["partitions"][0]["errorCode"]
                     != "NONE"
         });
@@ -292,16 +292,16 @@ impl Run {
         let batch = klamm_conformance::batch(values);
         let partition = json!({"index": index, "records": batch.to_vec()});
         let topic = json!({"name": topic, "partitionData": [partition]});
-        let answer =
+        let response =
             self.prepare("Produce", 9, json!({"acks": -1, "timeoutMs": 10000, "topicData": [topic]}));
-        assert_eq!(answer["responses"][0]["partitionResponses"][0]["errorCode"], "NONE", "{answer}");
+        assert_eq!(response["responses"][0]["partitionResponses"][0]["errorCode"], "NONE", "{response}");
     }
 
     /// A new producer id.
     pub(crate) fn producer(&mut self) -> i64 {
         let request = json!({"transactionalId": null, "transactionTimeoutMs": 60000});
-        let answer = self.prepare("InitProducerId", 4, request);
-        answer["producerId"].as_i64().filter(|id| *id >= 0).unwrap_or_else(|| panic!("{answer}"))
+        let response = self.prepare("InitProducerId", 4, request);
+        response["producerId"].as_i64().filter(|id| *id >= 0).unwrap_or_else(|| panic!("{response}"))
     }
 }
 
@@ -330,7 +330,7 @@ impl Line {
         let Some(frame) = self.raw.frame() else { return json!("closed") };
         let api = Api::of(name);
         let mut body = &frame[4..];
-        // An unknown version of ApiVersions is answered in version 0, with a header that any client reads.
+        // An unknown version of ApiVersions gets a response in version 0, with a header that any client reads.
         let version = if name == "ApiVersions" && body[..2] == [0, 35] { 0 } else { version };
         if api.is_flexible(version) && name != "ApiVersions" {
             body = reader::skip_tags(body).unwrap_or_else(|what| panic!("{name} v{version}: {what}"));
@@ -339,8 +339,8 @@ impl Line {
     }
 }
 
-fn is_not_ready(answer: &Value) -> bool {
-    match answer {
+fn is_not_ready(response: &Value) -> bool {
+    match response {
         Value::String(text) => NOT_READY.contains(&text.as_str()),
         Value::Array(items) => items.iter().any(is_not_ready),
         Value::Object(fields) => fields.values().any(is_not_ready),

@@ -17,40 +17,41 @@ const SCRAM_SHA_256: i8 = 1;
 /// Matches everything.
 const ANY: i8 = 1;
 
-/// Asks for what every version can, judges the answer. False for an API that it has no row for.
+/// Sends a request that every version supports, and checks the response. Returns false for an API that has no row here.
 pub(crate) fn exercise(raw: &mut Raw, api: ApiKey, version: i16, what: &str) -> bool {
     match api {
         ApiKey::SaslHandshake => {
-            let answer = raw.ask(version, &SaslHandshakeRequest { mechanism: "PLAIN".into() });
-            assert_eq!(answer.error_code, ErrorCode::ILLEGAL_SASL_STATE, "{what}");
+            let response = raw.call(version, &SaslHandshakeRequest { mechanism: "PLAIN".into() });
+            assert_eq!(response.error_code, ErrorCode::ILLEGAL_SASL_STATE, "{what}");
         }
         ApiKey::SaslAuthenticate => {
-            let answer = raw.ask(version, &SaslAuthenticateRequest { auth_bytes: (&b"\0a\0b"[..]).into() });
-            assert_eq!(answer.error_code, ErrorCode::ILLEGAL_SASL_STATE, "{what}");
+            let response =
+                raw.call(version, &SaslAuthenticateRequest { auth_bytes: (&b"\0a\0b"[..]).into() });
+            assert_eq!(response.error_code, ErrorCode::ILLEGAL_SASL_STATE, "{what}");
         }
         ApiKey::CreateDelegationToken => {
-            let answer = raw.ask(version, &CreateDelegationTokenRequest::default());
-            assert_eq!(answer.error_code, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, "{what}");
+            let response = raw.call(version, &CreateDelegationTokenRequest::default());
+            assert_eq!(response.error_code, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, "{what}");
         }
         ApiKey::RenewDelegationToken => {
-            let answer = raw.ask(version, &RenewDelegationTokenRequest::default());
-            assert_eq!(answer.error_code, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, "{what}");
+            let response = raw.call(version, &RenewDelegationTokenRequest::default());
+            assert_eq!(response.error_code, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, "{what}");
         }
         ApiKey::ExpireDelegationToken => {
-            let answer = raw.ask(version, &ExpireDelegationTokenRequest::default());
-            assert_eq!(answer.error_code, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, "{what}");
+            let response = raw.call(version, &ExpireDelegationTokenRequest::default());
+            assert_eq!(response.error_code, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, "{what}");
         }
         ApiKey::DescribeDelegationToken => {
-            let answer = raw.ask(version, &DescribeDelegationTokenRequest::default());
-            assert_eq!(answer.error_code, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, "{what}");
+            let response = raw.call(version, &DescribeDelegationTokenRequest::default());
+            assert_eq!(response.error_code, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, "{what}");
         }
         ApiKey::GetTelemetrySubscriptions => {
-            let answer = raw.ask(version, &GetTelemetrySubscriptionsRequest::default());
-            assert!(answer.client_instance_id != Uuid::ZERO && answer.push_interval_ms > 0, "{what}");
+            let response = raw.call(version, &GetTelemetrySubscriptionsRequest::default());
+            assert!(response.client_instance_id != Uuid::ZERO && response.push_interval_ms > 0, "{what}");
         }
         ApiKey::PushTelemetry => {
-            let answer = raw.ask(version, &PushTelemetryRequest::default());
-            assert_eq!(answer.error_code, ErrorCode::INVALID_REQUEST, "{what}");
+            let response = raw.call(version, &PushTelemetryRequest::default());
+            assert_eq!(response.error_code, ErrorCode::INVALID_REQUEST, "{what}");
         }
         ApiKey::UpdateFeatures => {
             let same = FeatureUpdateKey {
@@ -59,10 +60,10 @@ pub(crate) fn exercise(raw: &mut Raw, api: ApiKey, version: i16, what: &str) -> 
                 upgrade_type: 1,
                 ..Default::default()
             };
-            let answer = raw
-                .ask(version, &UpdateFeaturesRequest { feature_updates: vec![same], ..Default::default() });
+            let response = raw
+                .call(version, &UpdateFeaturesRequest { feature_updates: vec![same], ..Default::default() });
             assert_eq!(
-                (answer.error_code, answer.results.len()),
+                (response.error_code, response.results.len()),
                 (ErrorCode::NONE, usize::from(version < 2)),
                 "{what}"
             );
@@ -75,7 +76,7 @@ pub(crate) fn exercise(raw: &mut Raw, api: ApiKey, version: i16, what: &str) -> 
                 permission_type: ANY,
                 ..Default::default()
             };
-            assert_eq!(raw.ask(version, &any).error_code, ErrorCode::SECURITY_DISABLED, "{what}");
+            assert_eq!(raw.call(version, &any).error_code, ErrorCode::SECURITY_DISABLED, "{what}");
         }
         ApiKey::CreateAcls => {
             let rule = AclCreation {
@@ -87,8 +88,8 @@ pub(crate) fn exercise(raw: &mut Raw, api: ApiKey, version: i16, what: &str) -> 
                 operation: 3,
                 permission_type: 3,
             };
-            let answer = raw.ask(version, &CreateAclsRequest { creations: vec![rule] });
-            assert_eq!(answer.results[0].error_code, ErrorCode::SECURITY_DISABLED, "{what}");
+            let response = raw.call(version, &CreateAclsRequest { creations: vec![rule] });
+            assert_eq!(response.results[0].error_code, ErrorCode::SECURITY_DISABLED, "{what}");
         }
         ApiKey::DeleteAcls => {
             let any = DeleteAclsFilter {
@@ -98,8 +99,8 @@ pub(crate) fn exercise(raw: &mut Raw, api: ApiKey, version: i16, what: &str) -> 
                 permission_type: ANY,
                 ..Default::default()
             };
-            let answer = raw.ask(version, &DeleteAclsRequest { filters: vec![any] });
-            assert_eq!(answer.filter_results[0].error_code, ErrorCode::SECURITY_DISABLED, "{what}");
+            let response = raw.call(version, &DeleteAclsRequest { filters: vec![any] });
+            assert_eq!(response.filter_results[0].error_code, ErrorCode::SECURITY_DISABLED, "{what}");
         }
         ApiKey::AlterClientQuotas => quotas(raw, version, what),
         ApiKey::DescribeUserScramCredentials | ApiKey::AlterUserScramCredentials => users(raw, version, what),
@@ -117,10 +118,10 @@ fn quotas(raw: &mut Raw, version: i16, what: &str) {
         }];
         let ops = vec![OpData { key: "producer_byte_rate".into(), value, remove }];
         let entries = vec![RequestEntryData { entity, ops }];
-        let answer = raw.ask(version, &AlterClientQuotasRequest { entries, validate_only: false });
-        assert_eq!(answer.entries[0].error_code, ErrorCode::NONE, "{what}");
-        let told = raw.ask(version, &DescribeClientQuotasRequest::default()).entries.unwrap_or_default();
-        told.iter().map(|entry| entry.values[0].value).collect::<Vec<_>>()
+        let response = raw.call(version, &AlterClientQuotasRequest { entries, validate_only: false });
+        assert_eq!(response.entries[0].error_code, ErrorCode::NONE, "{what}");
+        let reported = raw.call(version, &DescribeClientQuotasRequest::default()).entries.unwrap_or_default();
+        reported.iter().map(|entry| entry.values[0].value).collect::<Vec<_>>()
     };
     assert_eq!(change(1000.0, false), [1000.0], "{what}");
     assert_eq!(change(0.0, true), [0.0; 0], "{what}");
@@ -129,10 +130,10 @@ fn quotas(raw: &mut Raw, version: i16, what: &str) {
 fn users(raw: &mut Raw, version: i16, what: &str) {
     let name = unique("user");
     let mut change = |request: AlterUserScramCredentialsRequest<'_>| {
-        assert_eq!(raw.ask(version, &request).results[0].error_code, ErrorCode::NONE, "{what}");
-        let told = raw.ask(version, &DescribeUserScramCredentialsRequest::default());
-        assert_eq!(told.error_code, ErrorCode::NONE, "{what}");
-        let infos = told.results.iter().flat_map(|user| &user.credential_infos);
+        assert_eq!(raw.call(version, &request).results[0].error_code, ErrorCode::NONE, "{what}");
+        let response = raw.call(version, &DescribeUserScramCredentialsRequest::default());
+        assert_eq!(response.error_code, ErrorCode::NONE, "{what}");
+        let infos = response.results.iter().flat_map(|user| &user.credential_infos);
         infos.map(|info| (info.mechanism, info.iterations)).collect::<Vec<_>>()
     };
     let new = ScramCredentialUpsertion {
@@ -163,7 +164,7 @@ fn deleted_acls_have_no_error_message() {
         operation: 3,
         permission_type: 3,
     };
-    raw.ask(3, &CreateAclsRequest { creations: vec![rule] });
+    raw.call(3, &CreateAclsRequest { creations: vec![rule] });
     let any = DeleteAclsFilter {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -173,6 +174,6 @@ fn deleted_acls_have_no_error_message() {
         operation: ANY,
         permission_type: ANY,
     };
-    let result = &raw.ask(3, &DeleteAclsRequest { filters: vec![any] }).filter_results[0];
+    let result = &raw.call(3, &DeleteAclsRequest { filters: vec![any] }).filter_results[0];
     assert_eq!((&result.error_message, &result.matching_acls[0].error_message), (&None, &None));
 }

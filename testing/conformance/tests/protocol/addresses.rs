@@ -3,11 +3,11 @@
 use klamm_conformance::{Raw, Server};
 use klamm_protocol::MetadataRequest;
 
-fn told(server: &Server, connect: &str) -> (String, i32) {
+fn advertised_address(server: &Server, connect: &str) -> (String, i32) {
     let mut raw = Raw::connect(connect);
-    let answer = raw.ask(9, &MetadataRequest { topics: Some(vec![]), ..Default::default() });
-    assert_eq!(answer.brokers.len(), 1, "{}", server.addr());
-    (answer.brokers[0].host.to_string(), answer.brokers[0].port)
+    let response = raw.call(9, &MetadataRequest { topics: Some(vec![]), ..Default::default() });
+    assert_eq!(response.brokers.len(), 1, "{}", server.addr());
+    (response.brokers[0].host.to_string(), response.brokers[0].port)
 }
 
 #[test]
@@ -16,7 +16,7 @@ fn the_address_by_which_a_client_came() {
     assert!(server.whole_log().contains("INSECURE"));
     let port: i32 = server.addr().rsplit_once(':').and_then(|(_, port)| port.parse().ok()).expect("a port");
     for host in ["127.0.0.1", "127.0.0.2"] {
-        assert_eq!(told(&server, &format!("{host}:{port}")), (host.to_owned(), port));
+        assert_eq!(advertised_address(&server, &format!("{host}:{port}")), (host.to_owned(), port));
     }
 }
 
@@ -26,6 +26,6 @@ fn the_address_that_is_configured() {
         [("broker.example:19092", "broker.example", 19092), ("[::1]:19092", "::1", 19092)]
     {
         let server = Server::start(&["-c", &format!("advertised.address={configured}")]);
-        assert_eq!(told(&server, server.addr()), (host.to_owned(), port));
+        assert_eq!(advertised_address(&server, server.addr()), (host.to_owned(), port));
     }
 }

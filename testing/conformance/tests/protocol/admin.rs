@@ -23,7 +23,7 @@ use klamm_testing::wait_until;
 
 use crate::{configs, delete_records, log_dirs, pair};
 
-/// Asks for what every version can, judges the answer. False for an API that it has no row for.
+/// Sends a request that every version supports, and checks the response. Returns false for an API that has no row here.
 pub(crate) fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16, what: &str) -> bool {
     match api {
         ApiKey::DeleteRecords => delete_records::every_version(raw, version, what),
@@ -37,19 +37,19 @@ pub(crate) fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16, wh
         ApiKey::CreatePartitions => grows(raw, version, what),
         ApiKey::AlterPartitionReassignments => reassigns(raw, topic, version, what),
         ApiKey::ListPartitionReassignments => {
-            let answer = raw.ask(version, &ListPartitionReassignmentsRequest::default());
-            assert_eq!((answer.error_code, answer.topics.len()), (ErrorCode::NONE, 0), "{what}");
+            let response = raw.call(version, &ListPartitionReassignmentsRequest::default());
+            assert_eq!((response.error_code, response.topics.len()), (ErrorCode::NONE, 0), "{what}");
         }
         ApiKey::ElectLeaders => elects(raw, topic, version, what),
         ApiKey::UnregisterBroker => {
-            let answer = raw.ask(version, &UnregisterBrokerRequest { broker_id: 77 });
-            assert_eq!(answer.error_code, ErrorCode::BROKER_ID_NOT_REGISTERED, "{what}");
-            let live = raw.ask(version, &UnregisterBrokerRequest { broker_id: 1 });
+            let response = raw.call(version, &UnregisterBrokerRequest { broker_id: 77 });
+            assert_eq!(response.error_code, ErrorCode::BROKER_ID_NOT_REGISTERED, "{what}");
+            let live = raw.call(version, &UnregisterBrokerRequest { broker_id: 1 });
             assert_eq!(live.error_code, ErrorCode::INVALID_REQUEST, "{what}");
         }
         ApiKey::DescribeClientQuotas => {
-            let answer = raw.ask(version, &DescribeClientQuotasRequest::default());
-            assert_eq!((answer.error_code, answer.entries), (ErrorCode::NONE, Some(vec![])), "{what}");
+            let response = raw.call(version, &DescribeClientQuotasRequest::default());
+            assert_eq!((response.error_code, response.entries), (ErrorCode::NONE, Some(vec![])), "{what}");
         }
         ApiKey::DescribeCluster => cluster(raw, version, what),
         ApiKey::DescribeProducers => producers(raw, topic, version, what),
@@ -77,9 +77,9 @@ fn ends(raw: &mut Raw, topic: &str, version: i16, what: &str) {
 
 fn sizes(raw: &mut Raw, topic: &str, version: i16, what: &str) {
     let base = raw.append(topic, 0, batch(&["sized"]));
-    let answer = raw.ask(version, &DescribeLogDirsRequest { topics: None });
-    assert!(base >= 0 && answer.error_code.is_ok() && answer.results.len() == 1, "{what}: {answer:?}");
-    let folder = &answer.results[0];
+    let response = raw.call(version, &DescribeLogDirsRequest { topics: None });
+    assert!(base >= 0 && response.error_code.is_ok() && response.results.len() == 1, "{what}: {response:?}");
+    let folder = &response.results[0];
     let of = folder.topics.iter().find(|t| t.name == topic).expect("the topic");
     assert!(folder.error_code.is_ok() && of.partitions[0].partition_size > 0, "{what}: {of:?}");
     let known = folder.total_bytes > 0 && folder.total_bytes >= folder.usable_bytes;
@@ -91,19 +91,22 @@ fn quorum(raw: &mut Raw, version: i16, what: &str) {
     let quorum = |raw: &mut Raw, name: &'static str| {
         let partitions = vec![RequestPartitionData { partition_index: 0 }];
         let topics = vec![RequestTopicData { topic_name: name.into(), partitions }];
-        raw.ask(version, &DescribeQuorumRequest { topics })
+        raw.call(version, &DescribeQuorumRequest { topics })
     };
-    let answer = quorum(raw, "__cluster_metadata");
-    let told = &answer.topics[0].partitions[0];
-    let voter = &told.current_voters[0];
-    assert_eq!((answer.error_code, told.error_code), (ErrorCode::NONE, ErrorCode::NONE), "{what}");
-    assert_eq!((told.leader_id, told.current_voters.len()), (voter.replica_id, 1), "{what}");
-    assert!(told.high_watermark > 0 && voter.log_end_offset >= told.high_watermark, "{what}: {told:?}");
+    let response = quorum(raw, "__cluster_metadata");
+    let reported = &response.topics[0].partitions[0];
+    let voter = &reported.current_voters[0];
+    assert_eq!((response.error_code, reported.error_code), (ErrorCode::NONE, ErrorCode::NONE), "{what}");
+    assert_eq!((reported.leader_id, reported.current_voters.len()), (voter.replica_id, 1), "{what}");
+    assert!(
+        reported.high_watermark > 0 && voter.log_end_offset >= reported.high_watermark,
+        "{what}: {reported:?}"
+    );
     assert_eq!(voter.last_fetch_timestamp > 0, version >= 1, "{what}");
-    assert_eq!(answer.nodes.len(), usize::from(version >= 2), "{what}");
+    assert_eq!(response.nodes.len(), usize::from(version >= 2), "{what}");
     raw.create(&unique("goes-on"), 1, &[]);
     let later = quorum(raw, "__cluster_metadata").topics[0].partitions[0].high_watermark;
-    assert!(later > told.high_watermark, "{what}: the metadata grew");
+    assert!(later > reported.high_watermark, "{what}: the metadata grew");
     let other = &quorum(raw, "not-there").topics[0].partitions[0];
     assert_eq!(other.error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "{what}");
 }
@@ -131,24 +134,24 @@ fn reassigns(raw: &mut Raw, topic: &str, version: i16, what: &str) {
         (None, ErrorCode::NO_REASSIGNMENT_IN_PROGRESS),
     ];
     for (replicas, expected) in cases {
-        let answer = raw.ask(version, &to(replicas));
-        assert_eq!(answer.responses[0].partitions[0].error_code, expected, "{what}: {replicas:?}");
+        let response = raw.call(version, &to(replicas));
+        assert_eq!(response.responses[0].partitions[0].error_code, expected, "{what}: {replicas:?}");
     }
 }
 
 fn elects(raw: &mut Raw, topic: &str, version: i16, what: &str) {
     let partitions = |topic: &str| ElectionOf { topic: topic.to_owned().into(), partitions: vec![0, 99] };
-    let asked = vec![partitions(topic), partitions("not-there")];
-    let request = ElectLeadersRequest { topic_partitions: Some(asked), ..Default::default() };
-    let answer = raw.ask(version, &request);
-    let codes: Vec<ErrorCode> = answer
+    let requested = vec![partitions(topic), partitions("not-there")];
+    let request = ElectLeadersRequest { topic_partitions: Some(requested), ..Default::default() };
+    let response = raw.call(version, &request);
+    let codes: Vec<ErrorCode> = response
         .replica_election_results
         .iter()
         .flat_map(|topic| topic.partition_result.iter().map(|one| one.error_code))
         .collect();
     let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
     assert_eq!(codes, [ErrorCode::ELECTION_NOT_NEEDED, unknown, unknown, unknown], "{what}");
-    let all = raw.ask(version, &ElectLeadersRequest { topic_partitions: None, ..Default::default() });
+    let all = raw.call(version, &ElectLeadersRequest { topic_partitions: None, ..Default::default() });
     let nothing = all.replica_election_results.iter().all(|topic| topic.partition_result.is_empty());
     assert!(all.error_code.is_ok() && nothing, "{what}: {all:?}");
 }
@@ -159,26 +162,26 @@ fn cluster(raw: &mut Raw, version: i16, what: &str) {
         endpoint_type: 1,
         ..Default::default()
     };
-    let answer = raw.ask(version, &request);
-    assert_eq!((answer.error_code, answer.brokers.len()), (ErrorCode::NONE, 1), "{what}");
-    assert_eq!(answer.controller_id, answer.brokers[0].broker_id, "{what}");
-    assert!(answer.cluster_authorized_operations > 0 && !answer.cluster_id.is_empty(), "{what}");
+    let response = raw.call(version, &request);
+    assert_eq!((response.error_code, response.brokers.len()), (ErrorCode::NONE, 1), "{what}");
+    assert_eq!(response.controller_id, response.brokers[0].broker_id, "{what}");
+    assert!(response.cluster_authorized_operations > 0 && !response.cluster_id.is_empty(), "{what}");
 }
 
 fn producers(raw: &mut Raw, topic: &str, version: i16, what: &str) {
     let of = |name: &str| ProducersOf { name: name.to_owned().into(), partition_indexes: vec![0] };
     let topics = vec![of(topic), of("not-there")];
-    let answer = raw.ask(version, &DescribeProducersRequest { topics });
-    let code = |i: usize| answer.topics[i].partitions[0].error_code;
+    let response = raw.call(version, &DescribeProducersRequest { topics });
+    let code = |i: usize| response.topics[i].partitions[0].error_code;
     assert_eq!((code(0), code(1)), (ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION), "{what}");
 }
 
 fn resources(raw: &mut Raw, topic: &str, version: i16, what: &str) {
-    let answer = raw.ask(version, &ListConfigResourcesRequest::default());
-    let found = answer.config_resources.iter().any(|r| (r.resource_type, &*r.resource_name) == (2, topic));
-    assert_eq!((answer.error_code, found), (ErrorCode::NONE, version >= 1), "{what}: {answer:?}");
+    let response = raw.call(version, &ListConfigResourcesRequest::default());
+    let found = response.config_resources.iter().any(|r| (r.resource_type, &*r.resource_name) == (2, topic));
+    assert_eq!((response.error_code, found), (ErrorCode::NONE, version >= 1), "{what}: {response:?}");
     if version >= 1 {
-        let odd = raw.ask(version, &ListConfigResourcesRequest { resource_types: vec![99] });
+        let odd = raw.call(version, &ListConfigResourcesRequest { resource_types: vec![99] });
         assert_eq!(odd.error_code, ErrorCode::UNSUPPORTED_VERSION, "{what}");
     }
 }
@@ -194,7 +197,7 @@ fn grow(
     validate_only: bool,
 ) -> (ErrorCode, Option<String>) {
     let request = CreatePartitionsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only };
-    let result = raw.ask(version, &request).results.remove(0);
+    let result = raw.call(version, &request).results.remove(0);
     (result.error_code, result.error_message.map(Into::into))
 }
 
@@ -203,7 +206,7 @@ fn end_of_epoch(raw: &mut Raw, version: i16, topic: &str, leader_epoch: i32, cur
         vec![OffsetForLeaderPartition { partition: 0, current_leader_epoch: current, leader_epoch }];
     let topics = vec![OffsetForLeaderTopic { topic: topic.to_owned().into(), partitions }];
     let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-    raw.ask(version, &request).topics.remove(0).partitions.remove(0)
+    raw.call(version, &request).topics.remove(0).partitions.remove(0)
 }
 
 /// Name, code and partitions of each topic, and where the next page begins.
@@ -216,14 +219,14 @@ fn page(raw: &mut Raw, names: &[&str], limit: i32, from: Option<(&str, i32)>) ->
         cursor: from
             .map(|(name, partition_index)| RequestCursor { topic_name: name.into(), partition_index }),
     };
-    let answer = raw.ask(0, &request);
+    let response = raw.call(0, &request);
     let topic =
         |topic: klamm_protocol::describe_topic_partitions::DescribeTopicPartitionsResponseTopic<'_>| {
             let partitions = topic.partitions.iter().map(|partition| partition.partition_index).collect();
             (topic.name.unwrap_or_default().into_owned(), topic.error_code, partitions)
         };
-    let next = answer.next_cursor.map(|cursor| (cursor.topic_name.into_owned(), cursor.partition_index));
-    (answer.topics.into_iter().map(topic).collect(), next)
+    let next = response.next_cursor.map(|cursor| (cursor.topic_name.into_owned(), cursor.partition_index));
+    (response.topics.into_iter().map(topic).collect(), next)
 }
 
 #[test]
@@ -254,7 +257,7 @@ fn a_topic_grows() {
         timeout_ms: 1000,
         ..Default::default()
     };
-    assert!(raw.ask(3, &twice).results.iter().all(|r| r.error_code == ErrorCode::INVALID_REQUEST));
+    assert!(raw.call(3, &twice).results.iter().all(|r| r.error_code == ErrorCode::INVALID_REQUEST));
     wait_until("the new partition exists", || raw.topic(&name).partitions.len() == 4);
     wait_until("the new partition exists", || raw.produce(&name, 3, batch(&["new"])).error_code.is_ok());
     assert_eq!((raw.end(&name, 1), raw.end(&name, 2)), (1, 0));
@@ -282,15 +285,15 @@ fn ends_of_epochs() {
 }
 
 #[test]
-fn producers_are_told() {
+fn active_producers_are_described() {
     let (_broker, mut raw) = pair();
     let name = unique("producers");
     raw.create(&name, 1, &[]);
     let (id, epoch) = raw.producer();
     raw.append(&name, 0, batch_of(Some((id, epoch, 0)), &["a", "b", "c"]));
     let topics = vec![ProducersOf { name: name.as_str().into(), partition_indexes: vec![0, 9] }];
-    let answer = raw.ask(0, &DescribeProducersRequest { topics });
-    let partitions = &answer.topics[0].partitions;
+    let response = raw.call(0, &DescribeProducersRequest { topics });
+    let partitions = &response.topics[0].partitions;
     let producer = &partitions[0].active_producers[0];
     assert_eq!((producer.producer_id, producer.producer_epoch), (id, i32::from(epoch)));
     assert_eq!((producer.last_sequence, producer.current_txn_start_offset), (2, -1));
@@ -299,7 +302,7 @@ fn producers_are_told() {
 }
 
 #[test]
-fn topics_come_in_pages() {
+fn topic_descriptions_are_paginated() {
     let (_broker, mut raw) = pair();
     let (a, b) = (unique("pages-a"), unique("pages-b"));
     raw.create(&a, 3, &[]);
@@ -328,7 +331,7 @@ fn filters_of_quotas_are_checked() {
         let component =
             ComponentData { entity_type: entity_type.into(), match_type, r#match: name.map(Into::into) };
         let request = DescribeClientQuotasRequest { components: vec![component], strict: false };
-        raw.ask(1, &request).error_code
+        raw.call(1, &request).error_code
     };
     assert_eq!(code("user", 2, None), ErrorCode::NONE);
     assert_eq!(code("user", 0, Some("somebody")), ErrorCode::NONE);
@@ -348,12 +351,12 @@ fn sizes_of_partitions() {
     raw.append(&name, 1, bytes.clone());
     let topic = |name: &str, partitions| DescribableLogDirTopic { topic: name.to_owned().into(), partitions };
     let mut sizes = |topics| {
-        let answer = raw.ask(4, &DescribeLogDirsRequest { topics: Some(topics) });
-        assert_eq!(answer.results.len(), 1, "{answer:?}");
+        let response = raw.call(4, &DescribeLogDirsRequest { topics: Some(topics) });
+        assert_eq!(response.results.len(), 1, "{response:?}");
         let partitions = |t: &klamm_protocol::describe_log_dirs::DescribeLogDirsTopic<'_>| {
             t.partitions.iter().map(|p| (p.partition_index, p.partition_size)).collect::<Vec<_>>()
         };
-        let mut all: Vec<_> = answer.results[0].topics.iter().flat_map(partitions).collect();
+        let mut all: Vec<_> = response.results[0].topics.iter().flat_map(partitions).collect();
         all.sort_unstable();
         all
     };
@@ -368,13 +371,13 @@ fn sizes_of_partitions() {
 fn the_cluster() {
     let (broker, mut raw) = pair();
     let controllers = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
-    assert_eq!(raw.ask(2, &controllers).error_code, ErrorCode::MISMATCHED_ENDPOINT_TYPE);
+    assert_eq!(raw.call(2, &controllers).error_code, ErrorCode::MISMATCHED_ENDPOINT_TYPE);
     let neither = DescribeClusterRequest { endpoint_type: 3, ..Default::default() };
-    assert_eq!(raw.ask(2, &neither).error_code, ErrorCode::UNSUPPORTED_ENDPOINT_TYPE);
+    assert_eq!(raw.call(2, &neither).error_code, ErrorCode::UNSUPPORTED_ENDPOINT_TYPE);
     let plain = DescribeClusterRequest { endpoint_type: 1, ..Default::default() };
-    let answer = raw.ask(2, &plain);
-    assert_eq!(answer.cluster_authorized_operations, i32::MIN);
-    let node = &answer.brokers[0];
+    let response = raw.call(2, &plain);
+    assert_eq!(response.cluster_authorized_operations, i32::MIN);
+    let node = &response.brokers[0];
     assert!(!node.is_fenced, "{node:?}");
     assert!(matches!(broker, Broker::External(_)) || broker.addr().ends_with(&format!(":{}", node.port)));
 }

@@ -63,14 +63,14 @@ fn assigned<'a>(name: &'a str, lists: &[Vec<i32>]) -> CreatableTopic<'a> {
 
 fn create(raw: &mut Raw, topic: CreatableTopic<'_>, validate_only: bool) -> CreatableTopicResult<'static> {
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only };
-    raw.ask(7, &request).topics.remove(0)
+    raw.call(7, &request).topics.remove(0)
 }
 
 fn grow(raw: &mut Raw, name: &str, count: i32, lists: &[Vec<i32>]) -> ErrorCode {
     let lists = lists.iter().map(|brokers| CreatePartitionsAssignment { broker_ids: brokers.clone() });
     let topic = CreatePartitionsTopic { name: name.into(), count, assignments: Some(lists.collect()) };
     let request = CreatePartitionsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only: false };
-    raw.ask(3, &request).results[0].error_code
+    raw.call(3, &request).results[0].error_code
 }
 
 /// Waits until Metadata has these replicas, and the first of each list leads.
@@ -162,7 +162,7 @@ fn reassign(
         vec![ReassignableTopic { name: name.into(), partitions: (0..).zip(lists).map(partition).collect() }];
     let request =
         AlterPartitionReassignmentsRequest { topics, allow_replication_factor_change, ..Default::default() };
-    raw.ask(1, &request).responses[0].partitions[0].error_code
+    raw.call(1, &request).responses[0].partitions[0].error_code
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn broker_that_is_down_gets_no_new_partition_but_can_be_a_target() {
     assert_eq!(grow(&mut raw, "single", 3, &[vec![3]]), ErrorCode::INVALID_REPLICA_ASSIGNMENT);
 
     assert_eq!(reassign(&mut raw, "single", &[vec![3]], false), ErrorCode::NONE);
-    let listed = raw.ask(0, &ListPartitionReassignmentsRequest::default());
+    let listed = raw.call(0, &ListPartitionReassignmentsRequest::default());
     let moving = &listed.topics[0].partitions[0];
     assert_eq!(moving.replicas, [3, 1]);
     assert_eq!(

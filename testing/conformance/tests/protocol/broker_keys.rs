@@ -21,7 +21,7 @@ fn init_transactions(raw: &mut Raw, transaction_timeout_ms: i32) -> ErrorCode {
         producer_id: -1,
         producer_epoch: -1,
     };
-    raw.ask(4, &request).error_code
+    raw.call(4, &request).error_code
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn an_unused_transactional_id_expires() {
     assert_eq!(init_transactions(&mut raw, 60_000), ErrorCode::NONE);
     let request = DescribeTransactionsRequest { transactional_ids: vec!["sink".into()] };
     wait_until("the transactional id expires", || {
-        raw.ask(0, &request).transaction_states[0].error_code == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND
+        raw.call(0, &request).transaction_states[0].error_code == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND
     });
 }
 
@@ -52,7 +52,7 @@ fn deletion_of_topics_can_be_disabled() {
         ..Default::default()
     };
     for (version, code) in [(2, ErrorCode::INVALID_REQUEST), (3, ErrorCode::TOPIC_DELETION_DISABLED)] {
-        assert_eq!(raw.ask(version, &request).responses[0].error_code, code);
+        assert_eq!(raw.call(version, &request).responses[0].error_code, code);
     }
     assert_eq!(raw.topic(&name).error_code, ErrorCode::NONE);
 }

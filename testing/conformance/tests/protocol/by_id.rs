@@ -17,7 +17,7 @@ fn a_topic_made_again_has_another_id() {
     assert_eq!(fetch(&mut raw, old), (ErrorCode::NONE, vec![(0, "old".to_owned())]));
 
     let topics = vec![DeleteTopicState { name: None, topic_id: old }];
-    let deleted = raw.ask(6, &DeleteTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() });
+    let deleted = raw.call(6, &DeleteTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() });
     assert_eq!(deleted.responses[0].error_code, ErrorCode::NONE);
     assert_eq!(deleted.responses[0].name.as_deref(), Some(&*topic), "the name of the id");
     let new = raw.create(&topic, 1, &[]).topic_id;
@@ -38,7 +38,7 @@ fn no_id_is_no_topic() {
 }
 
 #[test]
-fn a_fetch_that_waits_is_told_that_its_topic_is_gone() {
+fn deleting_a_topic_fails_its_waiting_fetch() {
     let (broker, mut raw) = pair();
     let topic = unique("gone");
     let id = raw.create(&topic, 1, &[]).topic_id;
@@ -48,7 +48,7 @@ fn a_fetch_that_waits_is_told_that_its_topic_is_gone() {
     let sent = waits.send(13, &request);
     assert!(waits.is_silent_for(Duration::from_millis(200)), "it waits");
     let topics = vec![DeleteTopicState { name: None, topic_id: id }];
-    raw.ask(6, &DeleteTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() });
+    raw.call(6, &DeleteTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() });
     let began = Instant::now();
     let code = waits.receive::<FetchRequest<'_>>(sent).responses[0].partitions[0].error_code;
     assert!(code.is_err(), "{code:?}");
@@ -58,17 +58,17 @@ fn a_fetch_that_waits_is_told_that_its_topic_is_gone() {
 fn produce(raw: &mut Raw, id: Uuid, value: &str) -> (ErrorCode, i64) {
     let mut request = to_produce("", 0, batch(&[value]));
     request.topic_data[0].topic_id = id;
-    let answer = raw.ask(13, &request);
-    assert_eq!(answer.responses[0].topic_id, id);
-    let partition = &answer.responses[0].partition_responses[0];
+    let response = raw.call(13, &request);
+    assert_eq!(response.responses[0].topic_id, id);
+    let partition = &response.responses[0].partition_responses[0];
     (partition.error_code, partition.base_offset)
 }
 
 fn fetch(raw: &mut Raw, id: Uuid) -> (ErrorCode, Vec<(i64, String)>) {
     let mut request = to_fetch("", 0, 0);
     request.topics[0].topic_id = id;
-    let answer = raw.ask(13, &request);
-    assert_eq!(answer.responses[0].topic_id, id);
-    let partition = &answer.responses[0].partitions[0];
+    let response = raw.call(13, &request);
+    assert_eq!(response.responses[0].topic_id, id);
+    let partition = &response.responses[0].partitions[0];
     (partition.error_code, records(partition))
 }

@@ -43,8 +43,8 @@ fn a_log_that_begins_with_a_gap_moves() {
     }
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 10 }];
     let topics = vec![DeleteRecordsTopic { name: "gaps".into(), partitions }];
-    let told = raw.ask(2, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
-    assert_eq!(told.topics[0].partitions[0].low_watermark, 10);
+    let response = raw.call(2, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
+    assert_eq!(response.topics[0].partitions[0].low_watermark, 10);
     for class in ["memory", "disk"] {
         klamm(&["topic", "move", "gaps", "--class", class]);
         assert_eq!(first(&mut raw, 10), Some(49), "{class}");

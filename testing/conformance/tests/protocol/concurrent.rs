@@ -1,5 +1,5 @@
 //! Administration by several clients at the same moment: one change must not undo or double another. Each request is sent
-//! on a connection of its own before any answer is read.
+//! on a connection of its own before any response is read.
 
 use klamm_conformance::{Broker, Raw, unique};
 use klamm_protocol::{
@@ -17,8 +17,8 @@ use crate::{
 
 const THROTTLED: &str = "leader.replication.throttled.replicas";
 
-/// Sends each request on a connection of its own, all before the first answer.
-fn ask_at_once<R: Request>(broker: &Broker, version: i16, requests: &[R]) -> Vec<R::Response<'static>> {
+/// Sends each request on a connection of its own, all before the first response.
+fn call_concurrently<R: Request>(broker: &Broker, version: i16, requests: &[R]) -> Vec<R::Response<'static>> {
     let mut connections: Vec<Raw> = requests.iter().map(|_| Raw::connect(broker.addr())).collect();
     let sent: Vec<_> =
         connections.iter_mut().zip(requests).map(|(raw, request)| raw.send(version, request)).collect();
@@ -41,9 +41,9 @@ fn topics_whose_names_collide_are_not_both_created() {
             ..Default::default()
         };
         let requests = [create(name.clone()), create(name.replace('.', "_"))];
-        let mut codes: Vec<_> = ask_at_once(&broker, 7, &requests)
+        let mut codes: Vec<_> = call_concurrently(&broker, 7, &requests)
             .into_iter()
-            .map(|answer| answer.topics[0].error_code)
+            .map(|response| response.topics[0].error_code)
             .collect();
         codes.sort_by_key(|code| code.0);
         assert_eq!(codes, [ErrorCode::NONE, ErrorCode::INVALID_TOPIC_EXCEPTION]);
@@ -71,17 +71,17 @@ fn items_that_clients_append_to_a_list_at_once_all_stay() {
     let mut expected = all.clone();
     for (operation, items) in [(APPEND, &all[..]), (SUBTRACT, &all[2..])] {
         let requests: Vec<_> = items.iter().map(|item| change(operation, item.clone())).collect();
-        for answer in ask_at_once(&broker, 1, &requests) {
-            assert_eq!(answer.responses[0].error_code, ErrorCode::NONE);
+        for response in call_concurrently(&broker, 1, &requests) {
+            assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
         }
         if operation == SUBTRACT {
             expected.truncate(2);
         }
         wait_until("the broker shows the change", || {
-            let told = value(&mut raw, &name, THROTTLED);
-            let mut told: Vec<_> = told.split(',').collect();
-            told.sort_unstable();
-            told == expected
+            let reported = value(&mut raw, &name, THROTTLED);
+            let mut reported: Vec<_> = reported.split(',').collect();
+            reported.sort_unstable();
+            reported == expected
         });
     }
 }
@@ -96,10 +96,10 @@ fn of_equal_increases_of_partitions_one_succeeds() {
         timeout_ms: 10_000,
         ..Default::default()
     };
-    let answers = ask_at_once(&broker, 3, &[grow(), grow(), grow()]);
-    let told: Vec<_> = answers.iter().map(|answer| &answer.results[0]).collect();
-    assert_eq!(told.iter().filter(|result| result.error_code.is_ok()).count(), 1, "{told:?}");
-    for refused in told.iter().filter(|result| !result.error_code.is_ok()) {
+    let responses = call_concurrently(&broker, 3, &[grow(), grow(), grow()]);
+    let reported: Vec<_> = responses.iter().map(|response| &response.results[0]).collect();
+    assert_eq!(reported.iter().filter(|result| result.error_code.is_ok()).count(), 1, "{reported:?}");
+    for refused in reported.iter().filter(|result| !result.error_code.is_ok()) {
         assert_eq!(refused.error_code, ErrorCode::INVALID_PARTITIONS);
         assert_eq!(refused.error_message.as_deref(), Some("Topic already has 3 partition(s)."));
     }

@@ -40,7 +40,7 @@ pub(crate) fn describe(
         include_synonyms: true,
         include_documentation: version >= 3,
     };
-    raw.ask(version, &request).results.remove(0)
+    raw.call(version, &request).results.remove(0)
 }
 
 fn row(raw: &mut Raw, topic: &str, key: &str) -> DescribeConfigsResourceResult<'static> {
@@ -51,7 +51,7 @@ pub(crate) fn value(raw: &mut Raw, topic: &str, key: &str) -> String {
     row(raw, topic, key).value.expect("a value").into_owned()
 }
 
-type Told = (ErrorCode, Option<String>);
+type AlterResult = (ErrorCode, Option<String>);
 
 fn change_as(
     raw: &mut Raw,
@@ -59,7 +59,7 @@ fn change_as(
     resource: (i8, &str),
     configs: &[(&str, i8, Option<&str>)],
     validate_only: bool,
-) -> Told {
+) -> AlterResult {
     let config = |(name, config_operation, value): &(&str, i8, Option<&str>)| incremental::AlterableConfig {
         name: (*name).to_owned().into(),
         config_operation: *config_operation,
@@ -71,15 +71,20 @@ fn change_as(
         configs: configs.iter().map(config).collect(),
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only };
-    let answer = raw.ask(version, &request).responses.remove(0);
-    (answer.error_code, answer.error_message.map(Into::into))
+    let response = raw.call(version, &request).responses.remove(0);
+    (response.error_code, response.error_message.map(Into::into))
 }
 
-pub(crate) fn change(raw: &mut Raw, topic: &str, configs: &[(&str, i8, Option<&str>)]) -> Told {
+pub(crate) fn change(raw: &mut Raw, topic: &str, configs: &[(&str, i8, Option<&str>)]) -> AlterResult {
     change_as(raw, 1, (TOPIC, topic), configs, false)
 }
 
-fn replace(raw: &mut Raw, version: i16, resource: (i8, &str), configs: &[(&str, Option<&str>)]) -> Told {
+fn replace(
+    raw: &mut Raw,
+    version: i16,
+    resource: (i8, &str),
+    configs: &[(&str, Option<&str>)],
+) -> AlterResult {
     let config = |(name, value): &(&str, Option<&str>)| alter_configs::AlterableConfig {
         name: (*name).to_owned().into(),
         value: value.map(|value| value.to_owned().into()),
@@ -90,8 +95,8 @@ fn replace(raw: &mut Raw, version: i16, resource: (i8, &str), configs: &[(&str, 
         configs: configs.iter().map(config).collect(),
     };
     let request = AlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let answer = raw.ask(version, &request).responses.remove(0);
-    (answer.error_code, answer.error_message.map(Into::into))
+    let response = raw.call(version, &request).responses.remove(0);
+    (response.error_code, response.error_message.map(Into::into))
 }
 
 /// DescribeConfigs, what every version can.
@@ -135,7 +140,7 @@ pub(crate) fn change_every_version(raw: &mut Raw, version: i16, what: &str) {
 }
 
 #[test]
-fn a_topics_configuration_is_told() {
+fn topic_configuration_is_described() {
     let (_broker, mut raw) = pair();
     let name = unique("told");
     raw.create(&name, 1, &[("max.message.bytes", "5000")]);
@@ -172,7 +177,7 @@ fn a_topics_configuration_is_told() {
 }
 
 #[test]
-fn a_brokers_configuration_is_told() {
+fn broker_configuration_is_described() {
     let (_broker, mut raw) = pair();
     let id = raw.topic("not-there").error_code; // A connection that works.
     assert!(id.is_err());
@@ -216,14 +221,14 @@ fn groups_and_subscriptions_are_described() {
 
 /// It logs a line when it gets one.
 #[test]
-fn librdkafka_gets_no_instance_id_until_it_is_asked_for_metrics() {
+fn librdkafka_gets_no_instance_id_without_a_metrics_subscription() {
     let server = Server::start(&[]);
     let gets_id = |name: &str, version: &str| {
         let mut raw = Raw::connect(server.addr());
         let mut hello = ApiVersionsRequest::default();
         (hello.client_software_name, hello.client_software_version) = (name.into(), version.into());
-        assert_eq!(raw.ask(3, &hello).error_code, ErrorCode::NONE);
-        raw.ask(0, &GetTelemetrySubscriptionsRequest::default()).client_instance_id != Uuid::ZERO
+        assert_eq!(raw.call(3, &hello).error_code, ErrorCode::NONE);
+        raw.call(0, &GetTelemetrySubscriptionsRequest::default()).client_instance_id != Uuid::ZERO
     };
     assert!(gets_id("apache-kafka-java", "4.4.0"));
     assert!(!gets_id("librdkafka", "2.16.0") && !gets_id("confluent-kafka-python", "2.16.1-rdkafka-2.16.0"));
@@ -233,7 +238,7 @@ fn librdkafka_gets_no_instance_id_until_it_is_asked_for_metrics() {
 }
 
 #[test]
-fn a_topic_has_what_its_broker_was_given() {
+fn a_topic_inherits_the_static_broker_configuration() {
     let server = Server::start(&["-c", "message.max.bytes=3000"]);
     let mut raw = Raw::connect(server.addr());
     let name = unique("given");
@@ -245,8 +250,8 @@ fn a_topic_has_what_its_broker_was_given() {
     assert_eq!(synonyms, expected);
     let class = row(&mut raw, &name, "klamm.storage.class");
     assert_eq!((class.value.as_deref(), class.read_only), (Some("disk"), true));
-    let told = change(&mut raw, &name, &[("klamm.storage.class", SET, Some("object"))]);
-    assert_eq!(told.0, ErrorCode::INVALID_CONFIG, "there is no such store: {told:?}");
+    let result = change(&mut raw, &name, &[("klamm.storage.class", SET, Some("object"))]);
+    assert_eq!(result.0, ErrorCode::INVALID_CONFIG, "there is no such store: {result:?}");
     assert_eq!(change(&mut raw, &name, &[("klamm.storage.class", SET, Some("disk"))]).0, ErrorCode::NONE);
 }
 
@@ -286,7 +291,7 @@ fn a_brokers_configuration_changes_while_it_runs() {
         (row.value.as_deref().unwrap().to_owned(), row.config_source, row.synonyms.len())
     };
     assert_eq!(partitions(&mut raw), ("2".to_owned(), 4, 2));
-    for (of, value, told) in [
+    for (of, value, result) in [
         (("", "3"), Some("3"), ("3", 3, 3)),
         (("1", "5"), Some("5"), ("5", 2, 4)),
         (("", ""), None, ("5", 2, 3)),
@@ -294,11 +299,11 @@ fn a_brokers_configuration_changes_while_it_runs() {
     ] {
         assert_eq!(set(&mut raw, (BROKER, of.0), "num.partitions", value), ErrorCode::NONE);
         wait_until("the configuration takes effect", || {
-            partitions(&mut raw) == (told.0.to_owned(), told.1, told.2)
+            partitions(&mut raw) == (result.0.to_owned(), result.1, result.2)
         });
         let made = unique("made");
         raw.create(&made, -1, &[]);
-        assert_eq!(raw.topic(&made).partitions.len().to_string(), told.0);
+        assert_eq!(raw.topic(&made).partitions.len().to_string(), result.0);
     }
     for (key, value) in [("listen", "127.0.0.1:1"), ("num.partitions", "0"), ("no.such", "1")] {
         assert_eq!(set(&mut raw, (BROKER, "1"), key, Some(value)), ErrorCode::INVALID_REQUEST, "{key}");
@@ -365,8 +370,8 @@ fn the_log_of_a_broker_changes_while_it_runs() {
         has_debug(&server)
     });
     for (name, level) in [("klamm_net", "LOUD"), ("nothing", "INFO")] {
-        let told = change_as(&mut raw, 1, (LOGGER, "1"), &[(name, SET, Some(level))], false);
-        assert_eq!(told.0, ErrorCode::INVALID_CONFIG, "{told:?}");
+        let result = change_as(&mut raw, 1, (LOGGER, "1"), &[(name, SET, Some(level))], false);
+        assert_eq!(result.0, ErrorCode::INVALID_CONFIG, "{result:?}");
     }
 }
 
@@ -375,12 +380,12 @@ fn changes() {
     let (_broker, mut raw) = pair();
     let name = unique("changed");
     raw.create(&name, 1, &[("retention.ms", "1000")]);
-    let told = change(
+    let result = change(
         &mut raw,
         &name,
         &[("cleanup.policy", APPEND, Some("compact")), ("retention.ms", DELETE, None)],
     );
-    assert_eq!(told, (ErrorCode::NONE, None));
+    assert_eq!(result, (ErrorCode::NONE, None));
     wait_until("the configuration takes effect", || {
         value(&mut raw, &name, "cleanup.policy") == "delete,compact"
     });
@@ -442,8 +447,8 @@ fn changes() {
         configs: vec![],
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![twice(), twice()], validate_only: false };
-    let answer = raw.ask(1, &request);
-    let codes: Vec<_> = answer.responses.iter().map(|r| r.error_code).collect();
+    let response = raw.call(1, &request);
+    let codes: Vec<_> = response.responses.iter().map(|r| r.error_code).collect();
     assert!(codes.iter().all(|code| *code == ErrorCode::INVALID_REQUEST) && !codes.is_empty(), "{codes:?}");
     assert_eq!(value(&mut raw, &name, "cleanup.policy"), "compact", "nothing else was changed");
 }

@@ -51,12 +51,12 @@ pub(crate) fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16, wh
 }
 
 fn heartbeats(raw: &mut Raw, group: &str, topic: &str, version: i16, what: &str) {
-    let joined = raw.ask(version, &join(group, &[topic]));
+    let joined = raw.call(version, &join(group, &[topic]));
     assert_eq!((joined.error_code, joined.member_id.as_deref()), (ErrorCode::NONE, Some("m")), "{what}");
     assert!(joined.member_epoch > 0 && joined.heartbeat_interval_ms > 0, "{what}: {joined:?}");
     assert_eq!(assigned(&joined), [(raw.topic_id(topic), vec![0])], "{what}");
     let epoch = joined.member_epoch;
-    let again = raw.ask(version, &heartbeat(group, epoch));
+    let again = raw.call(version, &heartbeat(group, epoch));
     assert_eq!((again.error_code, again.member_epoch), (ErrorCode::NONE, epoch), "{what}");
     assert!(again.assignment.is_none(), "{what}: an unchanged assignment is not repeated");
     for (epoch, code) in [
@@ -64,12 +64,12 @@ fn heartbeats(raw: &mut Raw, group: &str, topic: &str, version: i16, what: &str)
         (LEAVE_EPOCH, ErrorCode::NONE),
         (epoch, ErrorCode::UNKNOWN_MEMBER_ID),
     ] {
-        assert_eq!(raw.ask(version, &heartbeat(group, epoch)).error_code, code, "{what}, epoch {epoch}");
+        assert_eq!(raw.call(version, &heartbeat(group, epoch)).error_code, code, "{what}, epoch {epoch}");
     }
 
     // From version 1 on, the client makes its member id.
     let nameless = ConsumerGroupHeartbeatRequest { member_id: "".into(), ..join(group, &[topic]) };
-    let response = raw.ask(version, &nameless);
+    let response = raw.call(version, &nameless);
     match version {
         0 => assert!(response.member_id.is_some_and(|id| !id.is_empty()), "{what}"),
         _ => assert_eq!(response.error_code, ErrorCode::INVALID_REQUEST, "{what}"),
@@ -78,9 +78,9 @@ fn heartbeats(raw: &mut Raw, group: &str, topic: &str, version: i16, what: &str)
 
 fn describes(raw: &mut Raw, group: &str, topic: &str, version: i16, what: &str) {
     let request = ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
-    assert_eq!(raw.ask(version, &request).groups[0].error_code, ErrorCode::GROUP_ID_NOT_FOUND, "{what}");
-    let epoch = raw.ask(1, &join(group, &[topic])).member_epoch;
-    let found = &raw.ask(version, &request).groups[0];
+    assert_eq!(raw.call(version, &request).groups[0].error_code, ErrorCode::GROUP_ID_NOT_FOUND, "{what}");
+    let epoch = raw.call(1, &join(group, &[topic])).member_epoch;
+    let found = &raw.call(version, &request).groups[0];
     assert_eq!((found.error_code, &*found.group_state), (ErrorCode::NONE, "Stable"), "{what}");
     assert_eq!((found.group_epoch, found.assignment_epoch), (epoch, epoch), "{what}");
     assert_eq!(&*found.assignor_name, "uniform", "{what}");
@@ -113,8 +113,8 @@ fn a_pattern_matches_only_topics_that_may_be_described() {
         operation: DESCRIBE,
         permission_type: ALLOW,
     };
-    assert!(raw.ask(3, &CreateAclsRequest { creations: vec![rule] }).results[0].error_code.is_ok());
-    let by_name = raw.ask(1, &join("by-name", &["logs-open", "logs-secret"]));
+    assert!(raw.call(3, &CreateAclsRequest { creations: vec![rule] }).results[0].error_code.is_ok());
+    let by_name = raw.call(1, &join("by-name", &["logs-open", "logs-secret"]));
     assert_eq!(by_name.error_code, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
 
     assert_eq!(assigned(&subscribe(&mut raw, "logs-.*")), [(open, vec![0])]);
@@ -139,13 +139,13 @@ fn subscribe(raw: &mut Raw, pattern: &'static str) -> ConsumerGroupHeartbeatResp
     let pattern = Some(pattern.into());
     let request =
         ConsumerGroupHeartbeatRequest { subscribed_topic_regex: pattern, ..join("by-pattern", &[]) };
-    let mut response = raw.ask(1, &request);
+    let mut response = raw.call(1, &request);
     // A coordinator may resolve the pattern after it has responded.
     let deadline = Instant::now() + Duration::from_secs(30);
     while assigned(&response).is_empty() {
         assert!(response.error_code.is_ok() && Instant::now() < deadline, "{response:?}");
         thread::sleep(Duration::from_millis(20));
-        response = raw.ask(1, &heartbeat("by-pattern", response.member_epoch));
+        response = raw.call(1, &heartbeat("by-pattern", response.member_epoch));
     }
     response
 }
@@ -170,7 +170,7 @@ fn join_classic(
         }],
         ..Default::default()
     };
-    let response = raw.ask(9, &request);
+    let response = raw.call(9, &request);
     assert_eq!(response.error_code, ErrorCode::NONE);
     response
 }
@@ -182,7 +182,7 @@ fn classic_heartbeat(raw: &mut Raw, joined: &JoinGroupResponse<'_>) -> ErrorCode
         member_id: joined.member_id.to_string().into(),
         ..Default::default()
     };
-    raw.ask(4, &request).error_code
+    raw.call(4, &request).error_code
 }
 
 #[test]
@@ -193,9 +193,9 @@ fn a_downgrade_fences_no_member() {
     let mut raw = Raw::connect(server.addr());
     raw.create("t", 2, &[]);
     let as_static = |request| ConsumerGroupHeartbeatRequest { instance_id: Some("b".into()), ..request };
-    assert_eq!(raw.ask(1, &as_static(join("g", &["t"]))).error_code, ErrorCode::NONE);
+    assert_eq!(raw.call(1, &as_static(join("g", &["t"]))).error_code, ErrorCode::NONE);
     let bystander = join_classic(&mut raw, "a", "", TOPIC_T);
-    assert_eq!(raw.ask(1, &as_static(heartbeat("g", STATIC_LEAVE_EPOCH))).error_code, ErrorCode::NONE);
+    assert_eq!(raw.call(1, &as_static(heartbeat("g", STATIC_LEAVE_EPOCH))).error_code, ErrorCode::NONE);
 
     // The new subscription raises the group's epoch above the bystander's.
     let replacement = join_classic(&mut raw, "b", "", TOPICS_T_AND_U);
@@ -203,7 +203,7 @@ fn a_downgrade_fences_no_member() {
     let bystander = join_classic(&mut raw, "a", &bystander.member_id, TOPIC_T);
     let describe = ConsumerGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };
     assert_eq!(
-        raw.ask(1, &describe).groups[0].error_code,
+        raw.call(1, &describe).groups[0].error_code,
         ErrorCode::GROUP_ID_NOT_FOUND,
         "the group is classic"
     );

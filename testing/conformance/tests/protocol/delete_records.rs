@@ -17,7 +17,7 @@ fn delete(
 ) -> DeleteRecordsPartitionResult {
     let partitions = vec![DeleteRecordsPartition { partition_index, offset }];
     let topics = vec![DeleteRecordsTopic { name: topic.to_owned().into(), partitions }];
-    raw.ask(version, &DeleteRecordsRequest { topics, timeout_ms: 10_000 })
+    raw.call(version, &DeleteRecordsRequest { topics, timeout_ms: 10_000 })
         .topics
         .remove(0)
         .partitions
@@ -40,7 +40,7 @@ pub(crate) fn every_version(raw: &mut Raw, version: i16, what: &str) {
 }
 
 #[test]
-fn records_before_an_offset_go() {
+fn records_before_an_offset_are_deleted() {
     let (_broker, mut raw) = pair();
     let name = unique("shortened");
     raw.create(&name, 1, &[]);

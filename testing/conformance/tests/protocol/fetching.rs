@@ -17,7 +17,7 @@ fn waiting(topic: &str, max_wait_ms: i32, min_bytes: i32) -> FetchRequest<'_> {
 }
 
 #[test]
-fn from_the_middle_of_a_batch_the_whole_batch_comes() {
+fn a_fetch_inside_a_batch_returns_the_whole_batch() {
     let (_broker, mut raw) = pair();
     let topic = unique("middle");
     raw.create(&topic, 1, &[]);
@@ -31,14 +31,14 @@ fn from_the_middle_of_a_batch_the_whole_batch_comes() {
 }
 
 #[test]
-fn what_was_acknowledged_is_in_range() {
+fn acknowledged_offsets_are_in_range() {
     let (_broker, mut raw) = pair();
     let topic = unique("acknowledged");
     raw.create(&topic, 1, &[]);
     for base in (0..150).step_by(3) {
         let request = ProduceRequest { acks: 1, ..to_produce(&topic, 0, batch(&["a", "b", "c"])) };
-        let answer = raw.ask(9, &request).responses.remove(0).partition_responses.remove(0);
-        assert_eq!((answer.error_code, answer.base_offset), (ErrorCode::NONE, base), "{answer:?}");
+        let response = raw.call(9, &request).responses.remove(0).partition_responses.remove(0);
+        assert_eq!((response.error_code, response.base_offset), (ErrorCode::NONE, base), "{response:?}");
         let found = raw.fetch(&topic, 0, base + 1);
         assert_eq!(found.error_code, ErrorCode::NONE, "right after acks=1");
         assert_eq!(records(&found).len(), 3);
@@ -46,7 +46,7 @@ fn what_was_acknowledged_is_in_range() {
 }
 
 #[test]
-fn errors_name_what_is_wrong() {
+fn invalid_fetches_get_specific_error_codes() {
     let (_broker, mut raw) = pair();
     let topic = unique("errors");
     let epoch = raw.create(&topic, 1, &[]).partitions[0].leader_epoch;
@@ -54,7 +54,7 @@ fn errors_name_what_is_wrong() {
     let mut code = |topic: &str, partition, offset, epoch| {
         let mut request = to_fetch(topic, partition, offset);
         request.topics[0].partitions[0].current_leader_epoch = epoch;
-        raw.ask(12, &request).responses[0].partitions[0].error_code
+        raw.call(12, &request).responses[0].partitions[0].error_code
     };
     assert_eq!(code(&topic, 0, 2, epoch), ErrorCode::NONE, "at the end");
     assert_eq!(code(&topic, 0, 3, -1), ErrorCode::OFFSET_OUT_OF_RANGE, "above the end");
@@ -70,7 +70,7 @@ fn errors_name_what_is_wrong() {
 }
 
 #[test]
-fn the_first_batch_comes_whole_and_the_rest_within_the_bounds() {
+fn only_the_first_batch_may_exceed_the_byte_limits() {
     let (_broker, mut raw) = pair();
     let topic = unique("bounds");
     raw.create(&topic, 3, &[]);
@@ -86,8 +86,8 @@ fn the_first_batch_comes_whole_and_the_rest_within_the_bounds() {
         let partitions = (0..3).map(of).collect();
         let topics = vec![FetchTopic { topic: topic.clone().into(), partitions, ..Default::default() }];
         let request = FetchRequest { min_bytes: 1, max_bytes, topics, ..Default::default() };
-        let answer = raw.ask(11, &request);
-        answer.responses[0].partitions.iter().map(|p| records(p).len()).collect::<Vec<_>>()
+        let response = raw.call(11, &request);
+        response.responses[0].partitions.iter().map(|p| records(p).len()).collect::<Vec<_>>()
     };
     assert_eq!(counts(1 << 20, 1 << 20), [3, 3, 3]);
     assert_eq!(counts(1, 1), [1, 0, 0], "the first batch of the first partition, though it is too large");
@@ -103,7 +103,7 @@ fn a_fetch_waits_for_min_bytes_or_max_wait() {
     let topic = unique("waits");
     raw.create(&topic, 2, &[]);
     let began = Instant::now();
-    let empty = raw.ask(12, &waiting(&topic, 500, 1));
+    let empty = raw.call(12, &waiting(&topic, 500, 1));
     let took = began.elapsed();
     assert!(records(&empty.responses[0].partitions[0]).is_empty());
     assert!(took >= Duration::from_millis(490) && took < SOON, "max_wait: {took:?}");
@@ -118,16 +118,16 @@ fn a_fetch_waits_for_min_bytes_or_max_wait() {
     assert!(raw.is_silent_for(Duration::from_millis(200)), "min_bytes are not there yet");
     let began = Instant::now();
     producer.append(&topic, 0, small);
-    let answer = raw.receive::<FetchRequest<'_>>(sent);
+    let response = raw.receive::<FetchRequest<'_>>(sent);
     assert!(began.elapsed() < SOON, "woken, not timed out");
-    assert_eq!(records(&answer.responses[0].partitions[0]).len(), 2);
+    assert_eq!(records(&response.responses[0].partitions[0]).len(), 2);
 
     // A fetch that need not wait gets its response at once.
     let began = Instant::now();
-    raw.ask(12, &waiting(&topic, 60_000, 1));
-    raw.ask(12, &FetchRequest { topics: vec![], ..waiting(&topic, 60_000, 1) });
-    raw.ask(12, &waiting("not-there", 60_000, 1));
-    raw.ask(12, &FetchRequest { max_wait_ms: 60_000, min_bytes: 1, ..to_fetch(&topic, 0, 99) });
+    raw.call(12, &waiting(&topic, 60_000, 1));
+    raw.call(12, &FetchRequest { topics: vec![], ..waiting(&topic, 60_000, 1) });
+    raw.call(12, &waiting("not-there", 60_000, 1));
+    raw.call(12, &FetchRequest { max_wait_ms: 60_000, min_bytes: 1, ..to_fetch(&topic, 0, 99) });
     assert!(began.elapsed() < SOON, "{:?}", began.elapsed());
 }
 
@@ -143,8 +143,8 @@ fn many_wait_and_all_are_woken() {
     let began = Instant::now();
     raw.append(&topic, 0, batch(&["now"]));
     for (one, sent) in crowd.iter_mut().zip(sent) {
-        let answer = one.receive::<FetchRequest<'_>>(sent);
-        assert_eq!(records(&answer.responses[0].partitions[0]), [(0, "now".to_owned())]);
+        let response = one.receive::<FetchRequest<'_>>(sent);
+        assert_eq!(records(&response.responses[0].partitions[0]), [(0, "now".to_owned())]);
     }
     assert!(began.elapsed() < SOON, "{:?}", began.elapsed());
 }

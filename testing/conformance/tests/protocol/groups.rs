@@ -33,7 +33,7 @@ fn join(raw: &mut Raw, version: i16, group: &str, member: &str) -> JoinGroupResp
         protocols: vec![protocol],
         ..Default::default()
     };
-    raw.ask(version, &request)
+    raw.call(version, &request)
 }
 
 fn sync(raw: &mut Raw, version: i16, member: &Member) -> (ErrorCode, Vec<u8>) {
@@ -50,8 +50,8 @@ fn sync(raw: &mut Raw, version: i16, member: &Member) -> (ErrorCode, Vec<u8>) {
         assignments: vec![assignment],
         ..Default::default()
     };
-    let answer = raw.ask(version, &request);
-    (answer.error_code, answer.assignment.to_vec())
+    let response = raw.call(version, &request);
+    (response.error_code, response.assignment.to_vec())
 }
 
 /// Joins as the only member and syncs.
@@ -76,7 +76,7 @@ fn heartbeat(raw: &mut Raw, version: i16, member: &Member) -> ErrorCode {
         member_id: member.id.clone().into(),
         ..Default::default()
     };
-    raw.ask(version, &request).error_code
+    raw.call(version, &request).error_code
 }
 
 fn leave(raw: &mut Raw, version: i16, member: &Member) -> ErrorCode {
@@ -88,8 +88,8 @@ fn leave(raw: &mut Raw, version: i16, member: &Member) -> ErrorCode {
         member_id: if batched { "".into() } else { id.into() },
         members: if batched { vec![identity] } else { Vec::new() },
     };
-    let answer = raw.ask(version, &request);
-    if batched { answer.members[0].error_code } else { answer.error_code }
+    let response = raw.call(version, &request);
+    if batched { response.members[0].error_code } else { response.error_code }
 }
 
 fn commit(raw: &mut Raw, version: i16, member: &Member, topic: &str, offset: i64) -> ErrorCode {
@@ -112,7 +112,7 @@ fn commit(raw: &mut Raw, version: i16, member: &Member, topic: &str, offset: i64
         topics,
         ..Default::default()
     };
-    raw.ask(version, &request).topics[0].partitions[0].error_code
+    raw.call(version, &request).topics[0].partitions[0].error_code
 }
 
 /// The committed offset, its words and its error; in the form of each version.
@@ -126,8 +126,8 @@ fn fetch(raw: &mut Raw, version: i16, group: &str, topic: &str) -> (i64, String,
             topics: Some(topics),
             ..Default::default()
         };
-        let answer = raw.ask(version, &request);
-        let found = &answer.topics[0].partitions[0];
+        let response = raw.call(version, &request);
+        let found = &response.topics[0].partitions[0];
         return (found.committed_offset, words(&found.metadata), found.error_code);
     }
     let topic_id = if version >= 10 { raw.topic_id(topic) } else { Uuid::ZERO };
@@ -141,8 +141,8 @@ fn fetch(raw: &mut Raw, version: i16, group: &str, topic: &str) -> (i64, String,
         topics: Some(topics),
         ..Default::default()
     };
-    let answer = raw.ask(version, &OffsetFetchRequest { groups: vec![group], ..Default::default() });
-    let found = &answer.groups[0].topics[0].partitions[0];
+    let response = raw.call(version, &OffsetFetchRequest { groups: vec![group], ..Default::default() });
+    let found = &response.groups[0].topics[0].partitions[0];
     (found.committed_offset, words(&found.metadata), found.error_code)
 }
 
@@ -172,12 +172,12 @@ fn coordinator(raw: &mut Raw, group: &str, version: i16, what: &str) {
         ..4 => FindCoordinatorRequest { key: group.to_owned().into(), ..Default::default() },
         4.. => FindCoordinatorRequest { coordinator_keys: keys, ..Default::default() },
     };
-    let answer = raw.ask(version, &request);
+    let response = raw.call(version, &request);
     let (code, port) = match version {
-        ..4 => (answer.error_code, answer.port),
-        4.. => (answer.coordinators[0].error_code, answer.coordinators[0].port),
+        ..4 => (response.error_code, response.port),
+        4.. => (response.coordinators[0].error_code, response.coordinators[0].port),
     };
-    assert!(code.is_ok() && port > 0, "{what}: {answer:?}");
+    assert!(code.is_ok() && port > 0, "{what}: {response:?}");
 }
 
 fn first(raw: &mut Raw, group: &str, version: i16, what: &str) {
@@ -232,7 +232,7 @@ fn fetches(raw: &mut Raw, group: &str, topic: &str, version: i16, what: &str) {
 
 fn listed(raw: &mut Raw, group: &str, version: i16, what: &str) {
     stable(raw, group);
-    let listed = raw.ask(version, &ListGroupsRequest::default());
+    let listed = raw.call(version, &ListGroupsRequest::default());
     let found = listed.groups.iter().find(|found| *found.group_id == *group).expect("it is listed");
     assert_eq!(&*found.protocol_type, "consumer", "{what}");
     assert_eq!(&*found.group_state, if version >= 4 { "Stable" } else { "" }, "{what}");
@@ -242,13 +242,13 @@ fn deleted(raw: &mut Raw, group: &str, version: i16, what: &str) {
     let member = stable(raw, group);
     let mut delete = || {
         let request = DeleteGroupsRequest { groups_names: vec![group.to_owned().into()] };
-        raw.ask(version, &request).results[0].error_code
+        raw.call(version, &request).results[0].error_code
     };
     assert_eq!(delete(), ErrorCode::NON_EMPTY_GROUP, "{what}");
     leave(raw, 3, &member);
     let request = DeleteGroupsRequest { groups_names: vec![group.to_owned().into()] };
-    assert_eq!(raw.ask(version, &request).results[0].error_code, ErrorCode::NONE, "{what}");
-    assert_eq!(raw.ask(version, &request).results[0].error_code, ErrorCode::GROUP_ID_NOT_FOUND, "{what}");
+    assert_eq!(raw.call(version, &request).results[0].error_code, ErrorCode::NONE, "{what}");
+    assert_eq!(raw.call(version, &request).results[0].error_code, ErrorCode::GROUP_ID_NOT_FOUND, "{what}");
 }
 
 fn forgotten(raw: &mut Raw, group: &str, topic: &str, version: i16, what: &str) {
@@ -257,18 +257,18 @@ fn forgotten(raw: &mut Raw, group: &str, topic: &str, version: i16, what: &str) 
     leave(raw, 3, &member);
     let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
     let topics = vec![OffsetDeleteRequestTopic { name: topic.to_owned().into(), partitions }];
-    let answer = raw.ask(version, &OffsetDeleteRequest { group_id: group.to_owned().into(), topics });
-    assert_eq!(answer.topics[0].partitions[0].error_code, ErrorCode::NONE, "{what}");
+    let response = raw.call(version, &OffsetDeleteRequest { group_id: group.to_owned().into(), topics });
+    assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::NONE, "{what}");
     assert_eq!(fetch(raw, 9, group, topic).0, -1, "{what}");
 }
 
 fn describe(raw: &mut Raw, version: i16, group: &str, what: &str) {
     let request = DescribeGroupsRequest { groups: vec![group.to_owned().into()], ..Default::default() };
-    let missing = &raw.ask(version, &request).groups[0];
+    let missing = &raw.call(version, &request).groups[0];
     let code = if version >= 6 { ErrorCode::GROUP_ID_NOT_FOUND } else { ErrorCode::NONE };
     assert_eq!((missing.error_code, &*missing.group_state), (code, "Dead"), "{what}");
     let member = stable(raw, group);
-    let found = &raw.ask(version, &request).groups[0];
+    let found = &raw.call(version, &request).groups[0];
     assert_eq!((found.error_code, &*found.group_state), (ErrorCode::NONE, "Stable"), "{what}");
     assert_eq!((&*found.protocol_type, &*found.protocol_data), ("consumer", "range"), "{what}");
     let one = &found.members[0];
@@ -338,7 +338,7 @@ fn a_deleted_topic_takes_its_offsets_along() {
         timeout_ms: 10_000,
         ..Default::default()
     };
-    assert!(raw.ask(5, &request).responses[0].error_code.is_ok());
+    assert!(raw.call(5, &request).responses[0].error_code.is_ok());
     raw.create(&topic, 1, &[]);
     assert_eq!(fetch(&mut raw, 9, &group, &topic).0, -1, "the new topic of the name has none");
 }

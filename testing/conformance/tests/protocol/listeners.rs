@@ -30,8 +30,8 @@ fn each_has_its_certificate() {
     ];
     let server = Server::start_on("SSL://127.0.0.1:0,OUTSIDE://127.0.0.1:0", &configs);
     let (inside, outside) = server.addr().split_once(',').unwrap();
-    let gets_in = |address, believes: &str, shows: Option<&str>| {
-        let mut words = vec![format!("--tls-ca={believes}/ca.pem")];
+    let gets_in = |address, trusts: &str, shows: Option<&str>| {
+        let mut words = vec![format!("--tls-ca={trusts}/ca.pem")];
         if let Some(shows) = shows {
             words.extend([format!("--tls-cert={shows}/client.pem"), format!("--tls-key={shows}/client.key")]);
         }
@@ -57,17 +57,17 @@ fn each_has_its_logins() {
     let server = Server::start_on("SASL_PLAINTEXT://127.0.0.1:0,OLD://127.0.0.1:0", &configs);
     let (new, old) = server.addr().split_once(',').unwrap();
     let plain = SaslHandshakeRequest { mechanism: "PLAIN".into() };
-    let told = Raw::connect(new).ask(1, &plain);
-    assert_eq!(told.error_code, ErrorCode::UNSUPPORTED_SASL_MECHANISM);
-    assert_eq!(told.mechanisms, ["SCRAM-SHA-512"]);
+    let response = Raw::connect(new).call(1, &plain);
+    assert_eq!(response.error_code, ErrorCode::UNSUPPORTED_SASL_MECHANISM);
+    assert_eq!(response.mechanisms, ["SCRAM-SHA-512"]);
     let mut raw = Raw::connect(old);
-    assert_eq!(raw.ask(1, &plain).mechanisms, ["PLAIN"]);
-    let told = raw.ask(2, &SaslAuthenticateRequest { auth_bytes: (&b"\0admin\0secret"[..]).into() });
-    assert_eq!((told.error_code, told.session_lifetime_ms), (ErrorCode::NONE, 60_000));
+    assert_eq!(raw.call(1, &plain).mechanisms, ["PLAIN"]);
+    let response = raw.call(2, &SaslAuthenticateRequest { auth_bytes: (&b"\0admin\0secret"[..]).into() });
+    assert_eq!((response.error_code, response.session_lifetime_ms), (ErrorCode::NONE, 60_000));
 }
 
 #[test]
-fn keys_come_by_http_and_change() {
+fn jwks_keys_are_fetched_and_rotated() {
     let provider = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!(
         "-csasl.oauthbearer.jwks.endpoint.url=http://{}/keys?realm=1",
@@ -77,31 +77,31 @@ fn keys_come_by_http_and_change() {
         "SASL_PLAINTEXT://127.0.0.1:0",
         &[&url, "-csasl.oauthbearer.jwks.endpoint.refresh.ms=1000"],
     );
-    let is_believed = |issuer: &Issuer| {
+    let is_trusted = |issuer: &Issuer| {
         let token = issuer.token(r#"{"sub": "alice", "exp": 9000000000}"#);
         let mut raw = Raw::connect(server.addr());
-        raw.ask(1, &SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() });
+        raw.call(1, &SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() });
         let auth_bytes = format!("n,,\x01auth=Bearer {token}\x01\x01").into_bytes().into();
-        raw.try_ask(2, &SaslAuthenticateRequest { auth_bytes }).is_some()
-            && raw.try_ask(9, &MetadataRequest::default()).is_some()
+        raw.try_call(2, &SaslAuthenticateRequest { auth_bytes }).is_some()
+            && raw.try_call(9, &MetadataRequest::default()).is_some()
     };
     let issuers = [Issuer::default(), Issuer::default()];
     provider.set_nonblocking(true).unwrap();
     for issuer in &issuers {
-        assert!(!is_believed(issuer));
-        answer(&provider, &issuer.keys());
+        assert!(!is_trusted(issuer));
+        serve_keys(&provider, &issuer.keys());
         let deadline = Instant::now() + Duration::from_secs(60);
-        while !is_believed(issuer) {
+        while !is_trusted(issuer) {
             assert!(Instant::now() < deadline, "{}", server.log());
-            answer(&provider, &issuer.keys());
+            serve_keys(&provider, &issuer.keys());
             thread::sleep(Duration::from_millis(50));
         }
     }
-    assert!(!is_believed(&issuers[0]), "its key was withdrawn");
+    assert!(!is_trusted(&issuers[0]), "its key was withdrawn");
 }
 
-/// Answers a request for the keys, if one waits.
-fn answer(provider: &TcpListener, keys: &str) {
+/// Responds to a request for the keys, if one is waiting.
+fn serve_keys(provider: &TcpListener, keys: &str) {
     let Ok((mut stream, _)) = provider.accept() else { return };
     let head: Vec<_> =
         BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();

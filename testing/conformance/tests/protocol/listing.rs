@@ -8,13 +8,13 @@ use klamm_records::{BatchBuilder, Codec, Compression};
 use crate::pair;
 
 #[test]
-fn places_and_times() {
+fn offsets_are_listed_by_position_and_timestamp() {
     let (_broker, mut raw) = pair();
     let topic = unique("listing");
     let epoch = raw.create(&topic, 1, &[]).partitions[0].leader_epoch;
-    let found = |answer: klamm_protocol::list_offsets::ListOffsetsPartitionResponse| {
-        assert_eq!(answer.error_code, ErrorCode::NONE, "{answer:?}");
-        (answer.offset, answer.timestamp)
+    let found = |response: klamm_protocol::list_offsets::ListOffsetsPartitionResponse| {
+        assert_eq!(response.error_code, ErrorCode::NONE, "{response:?}");
+        (response.offset, response.timestamp)
     };
     assert_eq!(found(raw.offset(&topic, 0, -3, -1)), (-1, -1), "no record, no largest timestamp");
     // Times out of order, within a batch and over batches; compressed and not.
@@ -48,14 +48,14 @@ fn places_and_times() {
 }
 
 #[test]
-fn what_was_acknowledged_is_counted() {
+fn the_end_offset_includes_acknowledged_records() {
     let (_broker, mut raw) = pair();
     let topic = unique("listing");
     raw.create(&topic, 1, &[]);
     for end in 1..=50 {
         let request = ProduceRequest { acks: 1, ..to_produce(&topic, 0, batch(&["x"])) };
-        let answer = raw.ask(9, &request).responses.remove(0).partition_responses.remove(0);
-        assert_eq!((answer.error_code, answer.base_offset), (ErrorCode::NONE, end - 1), "{answer:?}");
+        let response = raw.call(9, &request).responses.remove(0).partition_responses.remove(0);
+        assert_eq!((response.error_code, response.base_offset), (ErrorCode::NONE, end - 1), "{response:?}");
         assert_eq!(raw.end(&topic, 0), end, "right after acks=1");
     }
 }
@@ -71,8 +71,8 @@ fn the_replica_id_makes_no_difference() {
         for (timestamp, offset) in [(-1, 2), (-2, 0)] {
             let topics =
                 vec![ListOffsetsTopic { name: topic.clone().into(), partitions: vec![at(timestamp)] }];
-            let answer = raw.ask(9, &ListOffsetsRequest { replica_id, topics, ..Default::default() });
-            let found = &answer.topics[0].partitions[0];
+            let response = raw.call(9, &ListOffsetsRequest { replica_id, topics, ..Default::default() });
+            let found = &response.topics[0].partitions[0];
             assert_eq!((found.error_code, found.offset), (ErrorCode::NONE, offset), "replica {replica_id}");
         }
     }
@@ -87,8 +87,8 @@ fn nothing_is_tiered() {
     let at = |timestamp| ListOffsetsPartition { timestamp, current_leader_epoch: -1, ..Default::default() };
     let topics = vec![ListOffsetsTopic { name: topic.into(), partitions: vec![at(-5)] }];
     let request = ListOffsetsRequest { replica_id: -1, topics, timeout_ms: 1000, ..Default::default() };
-    let answer = raw.ask(11, &request).topics.remove(0).partitions.remove(0);
-    assert_eq!((answer.error_code, answer.offset), (ErrorCode::NONE, -1), "{answer:?}");
+    let response = raw.call(11, &request).topics.remove(0).partitions.remove(0);
+    assert_eq!((response.error_code, response.offset), (ErrorCode::NONE, -1), "{response:?}");
 }
 
 #[test]
@@ -99,9 +99,9 @@ fn a_partition_named_twice_is_refused() {
     let at =
         |partition_index| ListOffsetsPartition { partition_index, timestamp: -1, current_leader_epoch: -1 };
     let topics = vec![ListOffsetsTopic { name: topic.into(), partitions: vec![at(0), at(1), at(0)] }];
-    let answer = raw.ask(9, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
+    let response = raw.call(9, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
     let codes: Vec<_> =
-        answer.topics[0].partitions.iter().map(|p| (p.partition_index, p.error_code)).collect();
+        response.topics[0].partitions.iter().map(|p| (p.partition_index, p.error_code)).collect();
     assert!(codes.contains(&(1, ErrorCode::NONE)), "{codes:?}");
     assert!(codes.contains(&(0, ErrorCode::INVALID_REQUEST)), "{codes:?}");
 }

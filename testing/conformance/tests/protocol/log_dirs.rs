@@ -32,7 +32,7 @@ fn refuses_a_move_to_another_directory() {
 }
 
 fn dir_of(raw: &mut Raw, topic: &str) -> String {
-    let described = raw.ask(5, &DescribeLogDirsRequest { topics: None });
+    let described = raw.call(5, &DescribeLogDirsRequest { topics: None });
     let dir = described.results.iter().find(|dir| dir.topics.iter().any(|each| each.name == topic));
     dir.expect("a directory has the topic").log_dir.to_string()
 }
@@ -40,5 +40,5 @@ fn dir_of(raw: &mut Raw, topic: &str) -> String {
 fn alter(raw: &mut Raw, version: i16, dir: &str, topic: &str, index: i32) -> ErrorCode {
     let topics = vec![AlterReplicaLogDirTopic { name: topic.into(), partitions: vec![index] }];
     let dirs = vec![AlterReplicaLogDir { path: dir.into(), topics }];
-    raw.ask(version, &AlterReplicaLogDirsRequest { dirs }).results[0].partitions[0].error_code
+    raw.call(version, &AlterReplicaLogDirsRequest { dirs }).results[0].partitions[0].error_code
 }

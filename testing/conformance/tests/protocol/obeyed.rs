@@ -29,16 +29,16 @@ fn built(codec: Codec, of: &[(i64, Option<&str>)]) -> Bytes {
 }
 
 /// Code, text, and of each bad record its index and text.
-type Answer = (ErrorCode, Option<String>, Vec<(i32, Option<String>)>);
+type Response = (ErrorCode, Option<String>, Vec<(i32, Option<String>)>);
 
-fn produce(raw: &mut Raw, topic: &str, batch: &Bytes) -> Answer {
-    let answer = raw.produce(topic, 0, batch.clone());
-    let bad = answer.record_errors.iter();
+fn produce(raw: &mut Raw, topic: &str, batch: &Bytes) -> Response {
+    let response = raw.produce(topic, 0, batch.clone());
+    let bad = response.record_errors.iter();
     let bad = bad.map(|e| (e.batch_index, e.batch_index_error_message.as_ref().map(ToString::to_string)));
-    if answer.error_code.is_err() {
-        assert_eq!((answer.base_offset, answer.log_append_time_ms), (-1, -1), "{answer:?}");
+    if response.error_code.is_err() {
+        assert_eq!((response.base_offset, response.log_append_time_ms), (-1, -1), "{response:?}");
     }
-    (answer.error_code, answer.error_message.as_ref().map(ToString::to_string), bad.collect())
+    (response.error_code, response.error_message.as_ref().map(ToString::to_string), bad.collect())
 }
 
 fn header(data: &PartitionData<'_>) -> BatchHeader {
@@ -80,15 +80,15 @@ fn records_are_recompressed() {
     }
     let topic = unique("append-time");
     raw.create(&topic, 1, &[("compression.type", "lz4"), ("message.timestamp.type", "LogAppendTime")]);
-    let answer = raw.produce(&topic, 0, built(Codec::Gzip, &[(5, None), (6, None)]));
+    let response = raw.produce(&topic, 0, built(Codec::Gzip, &[(5, None), (6, None)]));
     let head = header(&raw.fetch(&topic, 0, 0));
-    assert!(answer.log_append_time_ms >= now, "{answer:?}");
-    assert_eq!((head.max_timestamp, head.attributes.codec()), (answer.log_append_time_ms, Ok(Codec::Lz4)));
+    assert!(response.log_append_time_ms >= now, "{response:?}");
+    assert_eq!((head.max_timestamp, head.attributes.codec()), (response.log_append_time_ms, Ok(Codec::Lz4)));
     assert_eq!(head.attributes.timestamp_type(), TimestampType::LogAppendTime);
 }
 
 #[test]
-fn what_grows_beyond_the_limit_is_refused() {
+fn a_batch_that_exceeds_the_limit_after_recompression_is_refused() {
     let (_broker, mut raw) = pair();
     let topic = unique("grows");
     raw.create(&topic, 1, &[("compression.type", "uncompressed"), ("max.message.bytes", "1000")]);
@@ -154,7 +154,7 @@ fn times_must_be_within_bounds() {
 }
 
 #[test]
-fn what_is_compacted_needs_keys() {
+fn compacted_topics_require_keys() {
     let (_broker, mut raw) = pair();
     let topic = unique("compacted");
     raw.create(&topic, 1, &[("cleanup.policy", "compact")]);
@@ -174,7 +174,7 @@ fn what_is_compacted_needs_keys() {
         assert!(why.starts_with("One or more records have been rejected due to 4 record errors in total, and only showing the first three errors at most: ["), "{why}");
         println!("{why}");
     }
-    // Both at once: the times are told.
+    // With both problems, the timestamp error is reported.
     let (code, _, bad) =
         produce(&mut raw, &topic, &built(Codec::None, &[(now, None), (now + 2 * HOUR_MS, Some("k"))]));
     assert_eq!((code, bad.len()), (ErrorCode::INVALID_TIMESTAMP, 2), "{bad:?}");

@@ -19,13 +19,13 @@ fn each_broker_redirects_old_offset_fetches_and_lists_all_brokers() {
     eventually(|| {
         let codes: Vec<_> = connections
             .iter_mut()
-            .map(|raw| raw.ask(1, &request).topics[0].partitions[0].error_code)
+            .map(|raw| raw.call(1, &request).topics[0].partitions[0].error_code)
             .collect();
         let redirects = codes.iter().filter(|code| **code == ErrorCode::NOT_COORDINATOR).count();
         if redirects == 2 { Ok(()) } else { Err(format!("{codes:?}")) }
     });
 
-    let listed = connections[0].ask(1, &ListConfigResourcesRequest { resource_types: vec![BROKER] });
+    let listed = connections[0].call(1, &ListConfigResourcesRequest { resource_types: vec![BROKER] });
     let names: Vec<_> = listed.config_resources.iter().map(|resource| &*resource.resource_name).collect();
     assert_eq!(names, ["1", "2", "3"]);
 }

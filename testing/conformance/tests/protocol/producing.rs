@@ -29,7 +29,7 @@ fn a_duplicate_gets_its_first_offset_again() {
 }
 
 #[test]
-fn sequences_and_epochs_are_judged() {
+fn sequences_and_epochs_are_validated() {
     let (_broker, mut raw) = pair();
     let topic = unique("sequence");
     raw.create(&topic, 2, &[]);
@@ -50,14 +50,14 @@ fn sequences_and_epochs_are_judged() {
 }
 
 #[test]
-fn a_producer_goes_on_in_a_topic_that_was_made_again() {
+fn a_producer_continues_in_a_recreated_topic() {
     let (_broker, mut raw) = pair();
     let topic = unique("again");
     raw.create(&topic, 1, &[]);
     let (id, epoch) = raw.producer();
     assert_eq!(raw.append(&topic, 0, batch_of(Some((id, epoch, 0)), &["x", "y"])), 0);
     let topics = vec![DeleteTopicState { name: Some(topic.clone().into()), ..Default::default() }];
-    let deleted = raw.ask(6, &DeleteTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() });
+    let deleted = raw.call(6, &DeleteTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() });
     assert_eq!(deleted.responses[0].error_code, ErrorCode::NONE);
     raw.create(&topic, 1, &[]);
     // Clients do not notice, and go on with their sequences.
@@ -66,7 +66,7 @@ fn a_producer_goes_on_in_a_topic_that_was_made_again() {
 }
 
 #[test]
-fn a_producer_goes_on_that_outlived_its_cluster() {
+fn producer_ids_of_an_earlier_cluster_are_accepted() {
     let (_broker, mut raw) = pair();
     let topic = unique("outlived");
     raw.create(&topic, 1, &[]);
@@ -101,10 +101,10 @@ fn many_partitions_in_one_request() {
         of("not-there", vec![data(0, "lost".into())]),
         of(&other, vec![data(0, "o0".into()), bad, data(2, "o2".into())]),
     ];
-    let answer =
-        raw.ask(9, &ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() });
+    let response =
+        raw.call(9, &ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() });
     let find = |name: &str, index: i32| -> PartitionProduceResponse<'static> {
-        let topic = answer.responses.iter().find(|t| t.name == name).expect("the topic");
+        let topic = response.responses.iter().find(|t| t.name == name).expect("the topic");
         topic.partition_responses.iter().find(|p| p.index == index).expect("the partition").clone()
     };
     for index in 0..40 {
@@ -125,10 +125,10 @@ fn the_broker_gives_the_time_where_the_topic_wants_it() {
     let (_broker, mut raw) = pair();
     let topic = unique("append-time");
     raw.create(&topic, 1, &[("message.timestamp.type", "LogAppendTime")]);
-    let answer = raw.produce(&topic, 0, batch(&["x", "y"]));
-    assert_eq!((answer.error_code, answer.base_offset), (ErrorCode::NONE, 0));
+    let response = raw.produce(&topic, 0, batch(&["x", "y"]));
+    assert_eq!((response.error_code, response.base_offset), (ErrorCode::NONE, 0));
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64;
-    let time = answer.log_append_time_ms;
+    let time = response.log_append_time_ms;
     assert!((now_ms - 60_000..=now_ms + 1000).contains(&time), "{time}");
     let at = |raw: &mut Raw, time| raw.offset(&topic, 0, time, -1);
     assert_eq!((at(&mut raw, time).offset, at(&mut raw, time).timestamp), (0, time));
@@ -138,21 +138,21 @@ fn the_broker_gives_the_time_where_the_topic_wants_it() {
 }
 
 #[test]
-fn acks_0_has_no_answer_and_1_has_one() {
+fn acks_0_gets_no_response_and_acks_1_gets_one() {
     let (broker, mut raw) = pair();
     let topic = unique("acks");
     raw.create(&topic, 1, &[]);
     for i in 0..20 {
         raw.send(9, &ProduceRequest { acks: 0, ..to_produce(&topic, 0, batch(&[i.to_string()])) });
     }
-    // The next answer on this connection is that of the next request.
-    let one = raw.ask(9, &ProduceRequest { acks: 1, ..to_produce(&topic, 0, batch(&["one"])) });
+    // The next response on this connection is that of the next request.
+    let one = raw.call(9, &ProduceRequest { acks: 1, ..to_produce(&topic, 0, batch(&["one"])) });
     assert_eq!(one.responses[0].partition_responses[0].base_offset, 20);
     assert!(raw.is_silent_for(Duration::from_millis(100)), "acks=0 has no answer");
-    let other = raw.ask(9, &ProduceRequest { acks: 2, ..to_produce(&topic, 0, batch(&["two"])) });
+    let other = raw.call(9, &ProduceRequest { acks: 2, ..to_produce(&topic, 0, batch(&["two"])) });
     assert_eq!(other.responses[0].partition_responses[0].error_code, ErrorCode::INVALID_REQUIRED_ACKS);
     assert_eq!(raw.end(&topic, 0), 21);
-    // Kafka closes the connection, the only way to tell that something is wrong.
+    // Kafka closes the connection, which is its only way to signal an error.
     let mut lost = Raw::connect(broker.addr());
     lost.send(9, &ProduceRequest { acks: 0, ..to_produce("not-there", 0, batch(&["lost"])) });
     assert!(lost.is_closed_within(Duration::from_secs(30)), "acks=0 to nowhere closes the connection");

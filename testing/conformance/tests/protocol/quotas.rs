@@ -31,7 +31,7 @@ fn producers_wait() {
     klamm(&server, &format!("quota set --client greedy --produce {RATE}"));
     let value = "v".repeat(22 * RATE);
     let produce = to_produce("limited", 0, batch(&[&value]));
-    let ask = || ApiVersionsRequest {
+    let call = || ApiVersionsRequest {
         client_software_name: "t".into(),
         client_software_version: "1".into(),
         ..Default::default()
@@ -39,14 +39,14 @@ fn producers_wait() {
 
     let (mut modest, mut greedy) = (connect(&server, "modest"), connect(&server, "greedy"));
     modest.create("limited", 1, &[]);
-    assert_eq!(modest.ask(9, &produce).throttle_time_ms, 0);
+    assert_eq!(modest.call(9, &produce).throttle_time_ms, 0);
     let began = Instant::now();
-    let told = greedy.ask(9, &produce);
+    let response = greedy.call(9, &produce);
     assert!(began.elapsed() < Duration::from_secs(10), "the answer comes at once");
-    assert!((6_000..=13_000).contains(&told.throttle_time_ms), "{}", told.throttle_time_ms);
-    modest.ask(4, &ask());
+    assert!((6_000..=13_000).contains(&response.throttle_time_ms), "{}", response.throttle_time_ms);
+    modest.call(4, &call());
     assert!(began.elapsed() < Duration::from_secs(10), "another client does not wait");
-    greedy.ask(4, &ask());
+    greedy.call(4, &call());
     assert!(began.elapsed() > Duration::from_secs(11), "the client waits: {:?}", began.elapsed());
 }
 
@@ -57,7 +57,7 @@ fn raising_a_quota_ends_the_throttling() {
     let is_throttled_at = |rate: usize| {
         klamm(&server, &format!("quota set --client limited --produce {rate}"));
         let produce = to_produce("limited", 0, batch(&["v".repeat(60 * RATE)]));
-        connect(&server, "limited").ask(9, &produce).throttle_time_ms > 0
+        connect(&server, "limited").call(9, &produce).throttle_time_ms > 0
     };
     assert!(is_throttled_at(RATE));
     assert!(!is_throttled_at(1000 * RATE));
@@ -69,13 +69,13 @@ fn consumers_wait() {
     klamm(&server, &format!("quota set --client thirsty --fetch {RATE}"));
     let (mut modest, mut thirsty) = (connect(&server, "modest"), connect(&server, "thirsty"));
     modest.create("filled", 1, &[]);
-    modest.ask(9, &to_produce("filled", 0, batch(&["v".repeat(12 * RATE)])));
+    modest.call(9, &to_produce("filled", 0, batch(&["v".repeat(12 * RATE)])));
     let fetch = to_fetch("filled", 0, 0);
-    assert_eq!(modest.ask(12, &fetch).throttle_time_ms, 0);
+    assert_eq!(modest.call(12, &fetch).throttle_time_ms, 0);
     let began = Instant::now();
-    let told_ms = thirsty.ask(12, &fetch).throttle_time_ms;
-    assert!((1_500..=3_000).contains(&told_ms), "{told_ms}");
-    thirsty.ask(9, &MetadataRequest::default());
+    let throttle_ms = thirsty.call(12, &fetch).throttle_time_ms;
+    assert!((1_500..=3_000).contains(&throttle_ms), "{throttle_ms}");
+    thirsty.call(9, &MetadataRequest::default());
     assert!(began.elapsed() > Duration::from_millis(1_400), "the client waits: {:?}", began.elapsed());
 }
 
@@ -89,7 +89,7 @@ fn fetches_are_capped_and_reconnecting_gains_nothing() {
         unlimited.append("backlog", 0, batch(&["v".repeat(seconds * RATE)]));
     }
     let fetch = |offset| {
-        let response = connect(&server, "limited").ask(12, &to_fetch("backlog", 0, offset));
+        let response = connect(&server, "limited").call(12, &to_fetch("backlog", 0, offset));
         (records(&response.responses[0].partitions[0]).len(), response.throttle_time_ms > 0)
     };
     assert_eq!(fetch(0), (2, false), "ten seconds' worth at most");
@@ -104,12 +104,12 @@ fn busy_clients_wait() {
     klamm(&server, "quota set --client busy --requests 0.000001");
     connect(&server, "modest").create("worked", 1, &[]);
     let (mut busy, began) = (connect(&server, "busy"), Instant::now());
-    let told_ms = [(); 3].map(|()| busy.ask(9, &MetadataRequest::default()).throttle_time_ms);
+    let throttle_ms = [(); 3].map(|()| busy.call(9, &MetadataRequest::default()).throttle_time_ms);
     assert!(began.elapsed() > Duration::from_millis(900), "the client waits: {:?}", began.elapsed());
-    assert!((500..=1_000).contains(&told_ms[2]), "it is told so, and a second at most: {told_ms:?}");
+    assert!((500..=1_000).contains(&throttle_ms[2]), "it is told so, and a second at most: {throttle_ms:?}");
 }
 
-/// Each request has a connection of its own: one that was told to wait would do so.
+/// Each request has its own connection, because a throttled one would wait.
 #[test]
 fn changes_of_partitions_are_refused_or_wait() {
     const EXCEEDED: ErrorCode = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
@@ -124,18 +124,18 @@ fn changes_of_partitions_are_refused_or_wait() {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
-        let told = connect(&server, "restless").ask(version, &request);
-        (told.topics[0].error_code, told.throttle_time_ms > 10_000)
+        let response = connect(&server, "restless").call(version, &request);
+        (response.topics[0].error_code, response.throttle_time_ms > 10_000)
     };
     assert_eq!(create(7, "first"), (ErrorCode::NONE, false), "who has no debt may make one");
     assert_eq!(create(7, "second"), (EXCEEDED, true));
     assert_eq!(create(7, "there"), (ErrorCode::TOPIC_ALREADY_EXISTS, false));
     let topics = vec![CreatePartitionsTopic { name: "there".into(), count: 2, assignments: None }];
     let grow = CreatePartitionsRequest { topics, timeout_ms: 10_000, validate_only: false };
-    assert_eq!(connect(&server, "restless").ask(3, &grow).results[0].error_code, EXCEEDED);
+    assert_eq!(connect(&server, "restless").call(3, &grow).results[0].error_code, EXCEEDED);
     let delete =
         DeleteTopicsRequest { topic_names: vec!["there".into()], timeout_ms: 10_000, ..Default::default() };
-    assert_eq!(connect(&server, "restless").ask(5, &delete).responses[0].error_code, EXCEEDED);
+    assert_eq!(connect(&server, "restless").call(5, &delete).responses[0].error_code, EXCEEDED);
     assert_eq!(create(5, "second"), (ErrorCode::NONE, true), "an old client does not know the error");
 }
 
@@ -154,8 +154,8 @@ fn the_command_line_tries_refused_changes_again() {
     klamm(&server, "quota set --client * --mutations 0.01");
     klamm(&server, "topic create last");
     for line in [["create", "more"], ["delete", "last"]] {
-        let told = run_klamm(&["topic", line[0], line[1], "-b", server.addr()], &[]).stderr;
-        assert!(told.contains("quota"), "the wait would be too long: {told}");
+        let response = run_klamm(&["topic", line[0], line[1], "-b", server.addr()], &[]).stderr;
+        assert!(response.contains("quota"), "the wait would be too long: {response}");
     }
 }
 
@@ -205,18 +205,18 @@ fn encoding_by_rest_counts_for_the_request_quota() {
     // The burst is 20 ms of work: more than the lookup of the schema takes, and far less than the encoding.
     klamm(&server, "quota set --client http --requests 0.2");
     encode(20);
-    assert!(connect(&server, "http").ask(9, &MetadataRequest::default()).throttle_time_ms > 0);
-    assert_eq!(other.ask(9, &MetadataRequest::default()).throttle_time_ms, 0);
+    assert!(connect(&server, "http").call(9, &MetadataRequest::default()).throttle_time_ms > 0);
+    assert_eq!(other.call(9, &MetadataRequest::default()).throttle_time_ms, 0);
     assert_eq!(other.end("numbers", 0), 0);
 }
 
 #[test]
-fn addresses_open_so_many_connections() {
+fn connection_rate_is_limited_per_address() {
     let server = Server::start(&[]);
     klamm(&server, "quota set --address 127.0.0.1 --connections 1");
     let began = Instant::now();
     let mut open: Vec<_> = (0..30).map(|_| Raw::connect(server.addr())).collect();
-    let served = open.iter_mut().filter_map(|raw| raw.try_ask(0, &ApiVersionsRequest::default())).count();
+    let served = open.iter_mut().filter_map(|raw| raw.try_call(0, &ApiVersionsRequest::default())).count();
     // Each second that passes allows one more.
     let most = 11 + began.elapsed().as_secs() as usize;
     assert!((5..=most).contains(&served), "ten seconds' worth, and not {served}");

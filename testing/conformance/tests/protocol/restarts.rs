@@ -16,7 +16,7 @@ fn old_leader_epochs_are_fenced() {
         raw.create(&memory, 1, &[("klamm.storage.class", "memory")]).partitions[0].leader_epoch,
     ];
     let session = FetchRequest { session_epoch: 0, ..to_fetch(&disk, 0, 0) };
-    let session = raw.ask(12, &session).session_id;
+    let session = raw.call(12, &session).session_id;
     server.restart();
     let mut raw = Raw::connect(server.addr());
     for (topic, old) in [&disk, &memory].into_iter().zip(old) {
@@ -31,13 +31,13 @@ fn old_leader_epochs_are_fenced() {
             (-1, ErrorCode::NONE),
         ] {
             request.topics[0].partitions[0].current_leader_epoch = epoch;
-            let code = raw.ask(12, &request).responses[0].partitions[0].error_code;
+            let code = raw.call(12, &request).responses[0].partitions[0].error_code;
             assert_eq!(code, expected, "{topic}: Fetch in epoch {epoch} of {new}");
             assert_eq!(raw.offset(topic, 0, -1, epoch).error_code, expected, "{topic}: ListOffsets");
         }
     }
     let lost = FetchRequest { session_id: session, session_epoch: 1, ..to_fetch(&disk, 0, 0) };
-    assert_eq!(raw.ask(12, &lost).error_code, ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+    assert_eq!(raw.call(12, &lost).error_code, ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn producers_are_remembered_and_ids_not_given_twice() {
 }
 
 #[test]
-fn sealed_files_give_what_was_written() {
+fn sealed_files_return_the_written_records() {
     let mut server = Server::start(&SMALL);
     let mut raw = Raw::connect(server.addr());
     let topic = unique("sealed");

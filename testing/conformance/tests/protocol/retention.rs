@@ -27,8 +27,8 @@ fn now_ms() -> i64 {
 fn pair() -> Option<(Broker, Raw)> {
     let broker = Broker::start_with(&["-c", EVERY]);
     let mut raw = Raw::connect(broker.addr());
-    let told = describe(&mut raw, 4, BROKER, "1", Some(&["log.retention.check.interval.ms"]));
-    let interval = told.configs[0].value.as_deref().and_then(|value| value.parse::<i64>().ok());
+    let response = describe(&mut raw, 4, BROKER, "1", Some(&["log.retention.check.interval.ms"]));
+    let interval = response.configs[0].value.as_deref().and_then(|value| value.parse::<i64>().ok());
     let often = interval.is_some_and(|interval| interval <= 1000);
     if !often {
         not_run(&format!("this broker looks each {interval:?} ms only; set KLAMM_ORACLE_PROPERTIES"));
@@ -137,22 +137,22 @@ fn changed_while_it_runs() {
     append_at(&mut raw, &other, &[old, old + 10, now]);
     sleep(Duration::from_millis(1000));
     assert_eq!(start(&mut raw, &other), 0, "no limit");
-    let told = change(&mut raw, &other, &[("retention.ms", SET, Some("60000"))]);
-    assert_eq!(told.0, ErrorCode::NONE);
+    let response = change(&mut raw, &other, &[("retention.ms", SET, Some("60000"))]);
+    assert_eq!(response.0, ErrorCode::NONE);
     settles(&mut raw, &other, 2);
     let keyed = |timestamp| {
         let mut builder = BatchBuilder::new(Compression::of(Codec::None));
         builder.push(timestamp, Some(b"k"), Some(b"v"), &[]);
         builder.build().expect("a batch")
     };
-    let told = change(&mut raw, compacted, &[("retention.ms", SET, Some("60000"))]);
-    assert_eq!(told.0, ErrorCode::NONE);
+    let response = change(&mut raw, compacted, &[("retention.ms", SET, Some("60000"))]);
+    assert_eq!(response.0, ErrorCode::NONE);
     raw.append(compacted, 0, keyed(old));
     raw.append(compacted, 0, keyed(now));
     sleep(Duration::from_millis(1000));
     assert_eq!(start(&mut raw, compacted), 0, "what is compacted only has no age");
-    let told = change(&mut raw, compacted, &[("cleanup.policy", SET, Some("compact,delete"))]);
-    assert_eq!(told.0, ErrorCode::NONE);
+    let response = change(&mut raw, compacted, &[("cleanup.policy", SET, Some("compact,delete"))]);
+    assert_eq!(response.0, ErrorCode::NONE);
     wait_until("retention moves the log start", || start(&mut raw, compacted) == 1);
 }
 

@@ -28,7 +28,7 @@ fn shown(data: &PartitionData<'_>) -> Vec<(i64, String)> {
 }
 
 #[test]
-fn what_is_not_wanted_does_not_end_the_waiting() {
+fn filtered_out_records_do_not_end_a_long_poll() {
     let (broker, mut raw) = pair();
     let topic = unique("waiting");
     raw.create(&topic, 1, &[]);
@@ -42,22 +42,22 @@ fn what_is_not_wanted_does_not_end_the_waiting() {
                 raw.append(&topic, 0, batch(&[value]));
             }
         });
-        let told = reader.ask(12, &waiting(30_000, 0)).responses.remove(0).partitions.remove(0);
-        assert_eq!((shown(&told), next(&told)), (vec![(2, "wanted".to_owned())], Some(3)));
+        let response = reader.call(12, &waiting(30_000, 0)).responses.remove(0).partitions.remove(0);
+        assert_eq!((shown(&response), next(&response)), (vec![(2, "wanted".to_owned())], Some(3)));
     });
     assert!(began.elapsed() >= Duration::from_millis(900));
 
     // When the time is up, the client learns that it need not look there again.
     raw.append(&topic, 0, batch(&["a", "b", "c"]));
     raw.append(&topic, 0, batch(&["d"]));
-    let told = reader.ask(12, &waiting(200, 3)).responses.remove(0).partitions.remove(0);
-    assert_eq!((shown(&told), next(&told)), (vec![], Some(7)));
-    let told = reader.ask(12, &waiting(0, 7)).responses.remove(0).partitions.remove(0);
-    assert_eq!((shown(&told), next(&told)), (vec![], None));
+    let response = reader.call(12, &waiting(200, 3)).responses.remove(0).partitions.remove(0);
+    assert_eq!((shown(&response), next(&response)), (vec![], Some(7)));
+    let response = reader.call(12, &waiting(0, 7)).responses.remove(0).partitions.remove(0);
+    assert_eq!((shown(&response), next(&response)), (vec![], None));
 }
 
 #[test]
-fn records_or_whole_batches_come() {
+fn filters_select_records_or_whole_batches() {
     let (broker, mut raw) = pair();
     let topic = unique("whole");
     raw.create(&topic, 1, &[]);
@@ -65,9 +65,9 @@ fn records_or_whole_batches_come() {
         raw.append(&topic, 0, batch(values));
     }
     let read = |client_id: &str, from| {
-        let told = named(broker.addr(), client_id).fetch(&topic, 0, from);
-        let offsets = shown(&told).iter().map(|(offset, _)| *offset).collect::<Vec<_>>();
-        (offsets, next(&told))
+        let response = named(broker.addr(), client_id).fetch(&topic, 0, from);
+        let offsets = shown(&response).iter().map(|(offset, _)| *offset).collect::<Vec<_>>();
+        (offsets, next(&response))
     };
     assert_eq!(read("?where=value in ('b')", 0), (vec![1, 3, 5], Some(7)));
     assert_eq!(read("?batches-where=value in ('b')", 0), (vec![0, 1, 3, 4, 5], Some(7)));
@@ -101,7 +101,7 @@ fn json_fields_are_filtered_in_small_and_large_batches() {
 }
 
 #[test]
-fn odd_batches_come_as_they_are() {
+fn malformed_batches_are_returned_unfiltered() {
     let (broker, mut raw) = pair();
     let topic = unique("odd");
     raw.create(&topic, 1, &[("klamm.validate.compressed", "false")]);
@@ -119,18 +119,18 @@ fn odd_batches_come_as_they_are() {
     let crc = crc32c(&odd[21..]);
     odd[17..21].copy_from_slice(&crc.to_be_bytes());
     raw.append(&topic, 0, odd);
-    let told = named(broker.addr(), "?where=value = 'a'").fetch(&topic, 0, 0);
-    assert_eq!((shown(&told).len(), next(&told)), (2, Some(2)));
+    let response = named(broker.addr(), "?where=value = 'a'").fetch(&topic, 0, 0);
+    assert_eq!((shown(&response).len(), next(&response)), (2, Some(2)));
 }
 
 #[test]
-fn a_condition_that_is_none_is_told() {
+fn an_invalid_condition_is_refused_and_logged() {
     let server = Server::start(&[]);
     let mut raw = named(server.addr(), "billing?where=region = 'eu'");
     let topic = unique("bad");
     raw.create(&topic, 1, &[]);
-    let told = raw.ask(12, &to_fetch(&topic, 0, 0));
-    assert_eq!(told.responses[0].partitions[0].error_code, ErrorCode::INVALID_REQUEST);
+    let response = raw.call(12, &to_fetch(&topic, 0, 0));
+    assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::INVALID_REQUEST);
     let line = "the condition in a client id can't be read error=\"region is not a record field";
     assert!(server.log().contains(line), "{}", server.log());
 }

@@ -31,10 +31,10 @@ fn request(topic: &str, session: (i32, i32), partitions: &[(i32, i64)]) -> Fetch
     }
 }
 
-/// Which partitions an answer has, and how many records of each.
-fn seen(answer: &FetchResponse<'_>) -> Vec<(i32, usize)> {
-    assert_eq!(answer.error_code, ErrorCode::NONE);
-    let mut seen: Vec<_> = answer
+/// Which partitions a response has, and how many records of each.
+fn seen(response: &FetchResponse<'_>) -> Vec<(i32, usize)> {
+    assert_eq!(response.error_code, ErrorCode::NONE);
+    let mut seen: Vec<_> = response
         .responses
         .iter()
         .flat_map(|topic| &topic.partitions)
@@ -45,11 +45,11 @@ fn seen(answer: &FetchResponse<'_>) -> Vec<(i32, usize)> {
 }
 
 #[test]
-fn only_what_changed_is_answered() {
+fn incremental_fetches_return_only_changed_partitions() {
     let (_broker, mut raw) = pair();
     let topic = unique("session");
     raw.create(&topic, 3, &[]);
-    let full = raw.ask(VERSION, &request(&topic, (0, 0), &[(0, 0), (1, 0), (2, 0)]));
+    let full = raw.call(VERSION, &request(&topic, (0, 0), &[(0, 0), (1, 0), (2, 0)]));
     assert_eq!(seen(&full), [(0, 0), (1, 0), (2, 0)], "a full fetch names all");
     let id = full.session_id;
     assert_ne!(id, 0, "a session began");
@@ -62,9 +62,9 @@ fn only_what_changed_is_answered() {
             let (topic, partitions) = (topic.clone().into(), forget.to_vec());
             request.forgotten_topics_data = vec![ForgottenTopic { topic, partitions, ..Default::default() }];
         }
-        let answer = raw.ask(VERSION, &request);
-        assert_eq!(answer.session_id, id);
-        answer
+        let response = raw.call(VERSION, &request);
+        assert_eq!(response.session_id, id);
+        response
     };
     // A fresh partition of Apache Kafka has news for a moment.
     while !seen(&next(&mut raw, &[], &[])).is_empty() {}
@@ -93,18 +93,18 @@ fn wrong_epochs_and_ids_are_refused() {
     let (_broker, mut raw) = pair();
     let topic = unique("session");
     raw.create(&topic, 1, &[]);
-    let code = |raw: &mut Raw, session| raw.ask(VERSION, &request(&topic, session, &[(0, 0)])).error_code;
-    let id = raw.ask(VERSION, &request(&topic, (0, 0), &[(0, 0)])).session_id;
+    let code = |raw: &mut Raw, session| raw.call(VERSION, &request(&topic, session, &[(0, 0)])).error_code;
+    let id = raw.call(VERSION, &request(&topic, (0, 0), &[(0, 0)])).session_id;
     let unknown = if id == 12345 { 54321 } else { 12345 };
     assert_eq!(code(&mut raw, (unknown, 1)), ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
     assert_eq!(code(&mut raw, (id, 2)), ErrorCode::INVALID_FETCH_SESSION_EPOCH, "an epoch was left out");
     assert_eq!(code(&mut raw, (id, 1)), ErrorCode::NONE, "a refused fetch changes nothing");
     assert_eq!(code(&mut raw, (id, 1)), ErrorCode::INVALID_FETCH_SESSION_EPOCH, "an epoch again");
-    let closed = raw.ask(VERSION, &request(&topic, (id, -1), &[(0, 0)]));
+    let closed = raw.call(VERSION, &request(&topic, (id, -1), &[(0, 0)]));
     assert_eq!((closed.error_code, closed.session_id), (ErrorCode::NONE, 0), "-1 closes it");
     assert_eq!(code(&mut raw, (id, 2)), ErrorCode::FETCH_SESSION_ID_NOT_FOUND, "it is closed");
-    let first = raw.ask(VERSION, &request(&topic, (0, 0), &[(0, 0)])).session_id;
-    let second = raw.ask(VERSION, &request(&topic, (first, 0), &[(0, 0)])).session_id;
+    let first = raw.call(VERSION, &request(&topic, (0, 0), &[(0, 0)])).session_id;
+    let second = raw.call(VERSION, &request(&topic, (first, 0), &[(0, 0)])).session_id;
     assert_ne!(first, second, "epoch 0 begins a new one");
     assert_eq!(code(&mut raw, (first, 1)), ErrorCode::FETCH_SESSION_ID_NOT_FOUND, "and ends the old one");
 }
@@ -114,6 +114,6 @@ fn without_a_session_there_is_none() {
     let (_broker, mut raw) = pair();
     let topic = unique("session");
     raw.create(&topic, 1, &[]);
-    let answer = raw.ask(VERSION, &to_fetch(&topic, 0, 0));
-    assert_eq!(answer.session_id, 0);
+    let response = raw.call(VERSION, &to_fetch(&topic, 0, 0));
+    assert_eq!(response.session_id, 0);
 }

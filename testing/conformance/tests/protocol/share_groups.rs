@@ -38,7 +38,7 @@ impl<'a> Queue<'a> {
         let topics =
             vec![AlterShareGroupOffsetsRequestTopic { topic_name: topic.clone().into(), partitions }];
         let altered =
-            raw.ask(version, &AlterShareGroupOffsetsRequest { group_id: group.clone().into(), topics });
+            raw.call(version, &AlterShareGroupOffsetsRequest { group_id: group.clone().into(), topics });
         assert_eq!(altered.responses[0].partitions[0].error_code, ErrorCode::NONE);
         Self { raw, group, topic }
     }
@@ -51,7 +51,7 @@ impl<'a> Queue<'a> {
             subscribed_topic_names: Some(vec![self.topic.clone().into()]),
             ..Default::default()
         };
-        self.raw.ask(version, &request).member_epoch
+        self.raw.call(version, &request).member_epoch
     }
 
     /// The acquired ranges with their delivery counts.
@@ -67,7 +67,7 @@ impl<'a> Queue<'a> {
             topics: vec![FetchTopic { topic_id, partitions: vec![FetchPartition::default()] }],
             ..Default::default()
         };
-        let response = self.raw.ask(version, &request);
+        let response = self.raw.call(version, &request);
         let acquired = &response.responses[0].partitions[0].acquired_records;
         acquired.iter().map(|range| (range.first_offset, range.last_offset, range.delivery_count)).collect()
     }
@@ -83,14 +83,14 @@ impl<'a> Queue<'a> {
             topics: vec![AcknowledgeTopic { topic_id: self.raw.topic_id(&self.topic), partitions }],
             ..Default::default()
         };
-        self.raw.ask(version, &request).responses[0].partitions[0].error_code
+        self.raw.call(version, &request).responses[0].partitions[0].error_code
     }
 
     /// Start offset and lag of each partition.
     fn offsets(&mut self, version: i16) -> Vec<(i64, i64)> {
         let groups =
             vec![DescribeShareGroupOffsetsRequestGroup { group_id: self.group.clone().into(), topics: None }];
-        let response = self.raw.ask(version, &DescribeShareGroupOffsetsRequest { groups });
+        let response = self.raw.call(version, &DescribeShareGroupOffsetsRequest { groups });
         let partitions = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
         partitions.map(|partition| (partition.start_offset, partition.lag)).collect()
     }
@@ -121,7 +121,7 @@ impl Worker {
             subscribed_topic_names: Some(vec!["jobs".into()]),
             ..Default::default()
         };
-        assert_eq!(raw.ask(1, &request).error_code, ErrorCode::NONE);
+        assert_eq!(raw.call(1, &request).error_code, ErrorCode::NONE);
         "worker".clone_into(&mut raw.client_id);
         Self { raw, member, topic_id, next_epoch: 0 }
     }
@@ -139,7 +139,7 @@ impl Worker {
             ..Default::default()
         };
         self.next_epoch += 1;
-        let response = self.raw.ask(1, &request);
+        let response = self.raw.call(1, &request);
         assert_eq!(response.error_code, ErrorCode::NONE);
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         let acquired = partitions.flat_map(|partition| &partition.acquired_records);
@@ -162,7 +162,7 @@ impl Worker {
             ..Default::default()
         };
         self.next_epoch += 1;
-        assert_eq!(self.raw.ask(1, &request).responses[0].partitions[0].error_code, ErrorCode::NONE);
+        assert_eq!(self.raw.call(1, &request).responses[0].partitions[0].error_code, ErrorCode::NONE);
     }
 }
 
@@ -175,7 +175,7 @@ pub(crate) fn exercise(raw: &mut Raw, api: ApiKey, version: i16, what: &str) -> 
             let epoch = queue.join(1);
             let request =
                 ShareGroupDescribeRequest { group_ids: vec![queue.group.into()], ..Default::default() };
-            let found = &queue.raw.ask(version, &request).groups[0];
+            let found = &queue.raw.call(version, &request).groups[0];
             assert_eq!((&*found.group_state, found.members[0].member_epoch), ("Stable", epoch), "{what}");
         }
         ApiKey::ShareFetch => assert_eq!(Queue::new(raw, 0).fetch(version), [(0, 0, 1)], "{what}"),
@@ -196,7 +196,7 @@ pub(crate) fn exercise(raw: &mut Raw, api: ApiKey, version: i16, what: &str) -> 
             let mut queue = Queue::new(raw, 0);
             let topics = vec![DeleteShareGroupOffsetsRequestTopic { topic_name: queue.topic.clone().into() }];
             let request = DeleteShareGroupOffsetsRequest { group_id: queue.group.clone().into(), topics };
-            assert_eq!(queue.raw.ask(version, &request).responses[0].error_code, ErrorCode::NONE, "{what}");
+            assert_eq!(queue.raw.call(version, &request).responses[0].error_code, ErrorCode::NONE, "{what}");
             assert_eq!(queue.offsets(1), [], "{what}");
         }
         _ => return false,

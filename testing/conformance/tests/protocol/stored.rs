@@ -6,11 +6,11 @@ use klamm_protocol::{
     fetch::{FetchPartition, FetchTopic},
 };
 
-/// One answer has this much of what is stored, and of what is in memory as much as is asked for.
+/// The most stored bytes in one response. Bytes in memory are limited only by the request.
 const STORED_BYTES_MAX: usize = 4 << 20;
 
 #[test]
-fn an_answer_has_a_bounded_part_of_it_and_the_next_goes_on() {
+fn stored_bytes_per_response_are_bounded() {
     let server = Server::start(&["-c", "klamm.tail.bytes=1MiB"]);
     let mut raw = Raw::connect(server.addr());
     let topic = unique("stored");
@@ -31,8 +31,8 @@ fn an_answer_has_a_bounded_part_of_it_and_the_next_goes_on() {
         let partitions = (0..3).zip(offsets).map(of).collect();
         let topics = vec![FetchTopic { topic: topic.clone().into(), partitions, ..Default::default() }];
         let request = FetchRequest { min_bytes: 1, max_bytes: 50 << 20, topics, ..Default::default() };
-        let answer = raw.ask(11, &request);
-        answer.responses[0].partitions.iter().map(|p| records(p).len()).collect::<Vec<_>>()
+        let response = raw.call(11, &request);
+        response.responses[0].partitions.iter().map(|p| records(p).len()).collect::<Vec<_>>()
     };
     assert!(5 * value.len() < STORED_BYTES_MAX && STORED_BYTES_MAX < 6 * value.len());
     assert_eq!(

@@ -21,7 +21,7 @@ pub(crate) fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16, wh
                 member_id: "m".into(),
                 ..Default::default()
             };
-            assert_eq!(raw.ask(version, &request).error_code, ErrorCode::UNSUPPORTED_VERSION, "{what}");
+            assert_eq!(raw.call(version, &request).error_code, ErrorCode::UNSUPPORTED_VERSION, "{what}");
         }
         _ => return false,
     }
@@ -29,7 +29,7 @@ pub(crate) fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16, wh
 }
 
 fn heartbeats(raw: &mut Raw, group: &str, topic: &str, version: i16, what: &str) {
-    let joined = raw.ask(version, &to_join_streams_group(group, [topic.to_owned()]));
+    let joined = raw.call(version, &to_join_streams_group(group, [topic.to_owned()]));
     assert_eq!((joined.error_code, &*joined.member_id), (ErrorCode::NONE, "m"), "{what}");
     assert_eq!(joined.acceptable_recovery_lag_v1, if version >= 1 { 10_000 } else { -1 }, "{what}");
     let tasks = joined.active_tasks.iter().flatten();
@@ -48,15 +48,15 @@ fn heartbeats(raw: &mut Raw, group: &str, topic: &str, version: i16, what: &str)
             member_epoch,
             ..Default::default()
         };
-        assert_eq!(raw.ask(version, &request).error_code, code, "{what}, epoch {member_epoch}");
+        assert_eq!(raw.call(version, &request).error_code, code, "{what}, epoch {member_epoch}");
     }
 }
 
 fn describes(raw: &mut Raw, group: &str, topic: &str, version: i16, what: &str) {
     let request = StreamsGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
-    assert_eq!(raw.ask(version, &request).groups[0].error_code, ErrorCode::GROUP_ID_NOT_FOUND, "{what}");
-    let epoch = raw.ask(1, &to_join_streams_group(group, [topic.to_owned()])).member_epoch;
-    let found = &raw.ask(version, &request).groups[0];
+    assert_eq!(raw.call(version, &request).groups[0].error_code, ErrorCode::GROUP_ID_NOT_FOUND, "{what}");
+    let epoch = raw.call(1, &to_join_streams_group(group, [topic.to_owned()])).member_epoch;
+    let found = &raw.call(version, &request).groups[0];
     assert_eq!((found.error_code, &*found.group_state), (ErrorCode::NONE, "Stable"), "{what}");
     assert_eq!((found.group_epoch, found.assignment_epoch), (epoch, epoch), "{what}");
     assert_eq!(found.assignor_name.as_deref(), (version >= 1).then_some("sticky"), "{what}");

@@ -21,7 +21,7 @@ fn names_that_no_topic_can_have() {
     let (_broker, mut raw) = pair();
     for name in bad_names() {
         let topics = vec![plain(&name)];
-        let made = raw.ask(5, &CreateTopicsRequest { topics, timeout_ms: 1000, ..Default::default() });
+        let made = raw.call(5, &CreateTopicsRequest { topics, timeout_ms: 1000, ..Default::default() });
         assert_eq!(made.topics[0].error_code, ErrorCode::INVALID_TOPIC_EXCEPTION, "{name:?}");
         for allow in [true, false] {
             let code = metadata(&mut raw, &name, allow);
@@ -70,7 +70,7 @@ fn odd_requests_get_a_code() {
     let name = unique("odd");
     let mut code = |topics: Vec<CreatableTopic<'static>>| {
         let request = CreateTopicsRequest { topics, timeout_ms: 10_000, validate_only: true };
-        raw.ask(7, &request).topics[0].error_code
+        raw.call(7, &request).topics[0].error_code
     };
     assert_eq!(code(vec![plain(&name), plain(&name)]), ErrorCode::INVALID_REQUEST, "named twice");
     assert_eq!(
@@ -112,13 +112,13 @@ fn odd_requests_get_a_code() {
         let request = DeleteTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
         // Kafka refuses the request as a whole, in the same code.
         let mut raw = Raw::connect(broker.addr());
-        if let Some(answer) = raw.try_ask(6, &request) {
-            assert_eq!(answer.responses[0].error_code, ErrorCode::INVALID_REQUEST);
+        if let Some(response) = raw.try_call(6, &request) {
+            assert_eq!(response.responses[0].error_code, ErrorCode::INVALID_REQUEST);
         }
     }
 }
 
-/// Versions 10 and 11 have room for ids and null names in requests, and none in answers.
+/// Versions 10 and 11 have room for ids and null names in requests, and none in responses.
 #[test]
 fn ids_in_metadata_before_version_12_are_refused() {
     let (broker, _) = pair();
@@ -130,8 +130,8 @@ fn ids_in_metadata_before_version_12_are_refused() {
         ] {
             let mut raw = Raw::connect(broker.addr());
             let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
-            let answer = raw.try_ask(version, &request).expect("an answer");
-            assert_eq!(answer.topics[0].error_code, ErrorCode::INVALID_REQUEST, "v{version}: {answer:?}");
+            let response = raw.try_call(version, &request).expect("an answer");
+            assert_eq!(response.topics[0].error_code, ErrorCode::INVALID_REQUEST, "v{version}: {response:?}");
         }
     }
 }
@@ -142,8 +142,8 @@ fn names_that_differ_in_dots_and_underscores_collide() {
     let name = unique("col.lides");
     raw.create(&name, 1, &[]);
     let topics = vec![plain(&name.replace('.', "_"))];
-    let answer = raw.ask(7, &CreateTopicsRequest { topics, timeout_ms: 1000, ..Default::default() });
-    assert_eq!(answer.topics[0].error_code, ErrorCode::INVALID_TOPIC_EXCEPTION);
+    let response = raw.call(7, &CreateTopicsRequest { topics, timeout_ms: 1000, ..Default::default() });
+    assert_eq!(response.topics[0].error_code, ErrorCode::INVALID_TOPIC_EXCEPTION);
     drop(broker);
 }
 
@@ -159,6 +159,6 @@ fn plain(name: &str) -> CreatableTopic<'static> {
 fn metadata(raw: &mut Raw, name: &str, allow_auto_topic_creation: bool) -> ErrorCode {
     let topic = MetadataRequestTopic { name: Some(name.to_owned().into()), ..Default::default() };
     let topics = Some(vec![topic]);
-    raw.ask(9, &MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() }).topics[0]
+    raw.call(9, &MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() }).topics[0]
         .error_code
 }

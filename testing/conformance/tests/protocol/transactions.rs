@@ -37,7 +37,7 @@ struct Transaction {
     topic: String,
 }
 
-/// Asks for what every version can, judges the answer. False for an API that it has no row for.
+/// Sends a request that every version supports, and checks the response. Returns false for an API that has no row here.
 pub(crate) fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16, what: &str) -> bool {
     match api {
         ApiKey::AddPartitionsToTxn => partitions(raw, topic, version, what),
@@ -53,30 +53,30 @@ pub(crate) fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16, wh
             let me = begin(raw, topic);
             assert_eq!(me.add(raw), ErrorCode::NONE, "{what}");
             let ids = vec![me.id.as_str().into(), "nobody".into()];
-            let told =
-                raw.ask(version, &DescribeTransactionsRequest { transactional_ids: ids }).transaction_states;
+            let response =
+                raw.call(version, &DescribeTransactionsRequest { transactional_ids: ids }).transaction_states;
             assert_eq!(
-                (&*told[0].transaction_state, told[0].producer_id),
+                (&*response[0].transaction_state, response[0].producer_id),
                 ("Ongoing", me.producer_id),
                 "{what}"
             );
             assert_eq!(
-                (&*told[0].topics[0].topic, &told[0].topics[0].partitions),
+                (&*response[0].topics[0].topic, &response[0].topics[0].partitions),
                 (topic, &vec![0]),
                 "{what}"
             );
-            assert_eq!(told[1].error_code, ErrorCode::TRANSACTIONAL_ID_NOT_FOUND, "{what}");
+            assert_eq!(response[1].error_code, ErrorCode::TRANSACTIONAL_ID_NOT_FOUND, "{what}");
             me.abort(raw);
         }
         ApiKey::ListTransactions => {
             let me = begin(raw, topic);
             let request = ListTransactionsRequest { duration_filter: -1, ..Default::default() };
-            let told = raw.ask(version, &request);
-            let found = told.transaction_states.iter().find(|one| one.transactional_id == me.id);
-            assert_eq!(found.map(|one| &*one.transaction_state), Some("Empty"), "{what}: {told:?}");
+            let response = raw.call(version, &request);
+            let found = response.transaction_states.iter().find(|one| one.transactional_id == me.id);
+            assert_eq!(found.map(|one| &*one.transaction_state), Some("Empty"), "{what}: {response:?}");
             if version >= 1 {
                 let listed =
-                    raw.ask(version, &ListTransactionsRequest { duration_filter: 0, ..Default::default() });
+                    raw.call(version, &ListTransactionsRequest { duration_filter: 0, ..Default::default() });
                 assert!(
                     listed.transaction_states.iter().any(|one| one.transactional_id == me.id),
                     "{what}: {listed:?}"
@@ -84,7 +84,7 @@ pub(crate) fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16, wh
             }
             if version >= 2 {
                 let quoted = Some(format!(r"{{none}}|[\w-.]{{0}}\Q{}\E", me.id).into());
-                let listed = raw.ask(
+                let listed = raw.call(
                     version,
                     &ListTransactionsRequest { transactional_id_pattern: quoted, ..request.clone() },
                 );
@@ -92,7 +92,7 @@ pub(crate) fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16, wh
                 let unbalanced =
                     ListTransactionsRequest { transactional_id_pattern: Some("a)|(b".into()), ..request };
                 assert_eq!(
-                    raw.ask(version, &unbalanced).error_code,
+                    raw.call(version, &unbalanced).error_code,
                     ErrorCode::INVALID_REGULAR_EXPRESSION,
                     "{what}"
                 );
@@ -120,10 +120,10 @@ fn begin_for(raw: &mut Raw, topic: &str, transaction_timeout_ms: i32) -> Transac
         ..Default::default()
     };
     let (producer_id, epoch) = eventually(|| {
-        raw.ask(4, &find); // Makes a new Kafka create the topic that its coordinators need.
-        match raw.ask(4, &request) {
-            answer if answer.error_code.is_ok() => Ok((answer.producer_id, answer.producer_epoch)),
-            answer => Err(format!("{answer:?}")),
+        raw.call(4, &find); // Makes a new Kafka create the topic that its coordinators need.
+        match raw.call(4, &request) {
+            response if response.error_code.is_ok() => Ok((response.producer_id, response.producer_epoch)),
+            response => Err(format!("{response:?}")),
         }
     });
     Transaction { id, producer_id, epoch, topic: topic.to_owned() }
@@ -143,8 +143,8 @@ impl Transaction {
             v3_and_below_topics: self.topics(),
             ..Default::default()
         };
-        let answer = raw.ask(version, &request);
-        answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        let response = raw.call(version, &request);
+        response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
     }
 
     fn add(&self, raw: &mut Raw) -> ErrorCode {
@@ -158,7 +158,7 @@ impl Transaction {
             producer_epoch: self.epoch,
             group_id: group.to_owned().into(),
         };
-        raw.ask(version, &request).error_code
+        raw.call(version, &request).error_code
     }
 
     fn write(&self, raw: &mut Raw) -> i64 {
@@ -176,7 +176,7 @@ impl Transaction {
             transactional_id: Some(self.id.clone().into()),
             ..to_produce(&self.topic, 0, batch.build().expect("a batch"))
         };
-        let response = raw.ask(version, &request).responses.remove(0).partition_responses.remove(0);
+        let response = raw.call(version, &request).responses.remove(0).partition_responses.remove(0);
         (response.error_code, response.base_offset)
     }
 
@@ -187,12 +187,12 @@ impl Transaction {
             producer_epoch: self.epoch,
             committed,
         };
-        let answer = raw.ask(version, &request);
-        if version >= ADDS_BY_ITSELF && answer.error_code.is_ok() {
-            let next = (answer.producer_id, answer.producer_epoch);
+        let response = raw.call(version, &request);
+        if version >= ADDS_BY_ITSELF && response.error_code.is_ok() {
+            let next = (response.producer_id, response.producer_epoch);
             assert_eq!(next, (self.producer_id, self.epoch + 1), "every transaction has an epoch of its own");
         }
-        answer.error_code
+        response.error_code
     }
 
     fn abort(&self, raw: &mut Raw) {
@@ -216,7 +216,7 @@ fn partitions(raw: &mut Raw, topic: &str, version: i16, what: &str) {
         assert_eq!(me.add_as(raw, version), ErrorCode::NONE, "{what}");
         return me.abort(raw);
     }
-    let ask = |raw: &mut Raw, verify_only| {
+    let call = |raw: &mut Raw, verify_only| {
         let transaction = AddPartitionsToTxnTransaction {
             transactional_id: me.id.clone().into(),
             producer_id: me.producer_id,
@@ -225,17 +225,17 @@ fn partitions(raw: &mut Raw, topic: &str, version: i16, what: &str) {
             topics: me.topics(),
         };
         let request = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
-        let answer = raw.ask(version, &request);
-        answer.error_code.is_ok().then(|| {
-            let of_topic = &answer.results_by_transaction[0].topic_results[0];
+        let response = raw.call(version, &request);
+        response.error_code.is_ok().then(|| {
+            let of_topic = &response.results_by_transaction[0].topic_results[0];
             of_topic.results_by_partition[0].partition_error_code
         })
     };
     // These versions are for brokers. Without ACLs, Kafka takes everybody for one, and Klamm nobody.
-    let Some(code) = ask(raw, true) else { return };
+    let Some(code) = call(raw, true) else { return };
     assert!(code.is_err(), "{what}: it does not take part yet");
-    assert_eq!(ask(raw, false), Some(ErrorCode::NONE), "{what}");
-    assert_eq!(ask(raw, true), Some(ErrorCode::NONE), "{what}: it takes part");
+    assert_eq!(call(raw, false), Some(ErrorCode::NONE), "{what}");
+    assert_eq!(call(raw, true), Some(ErrorCode::NONE), "{what}: it takes part");
     me.abort(raw);
 }
 
@@ -266,11 +266,11 @@ fn markers(raw: &mut Raw, topic: &str, version: i16, what: &str) {
             .collect(),
         ..Default::default()
     };
-    let answer = raw.ask(version, &WriteTxnMarkersRequest { markers: vec![marker] });
-    let told = &answer.markers[0];
-    assert_eq!(told.producer_id, me.producer_id, "{what}");
+    let response = raw.call(version, &WriteTxnMarkersRequest { markers: vec![marker] });
+    let reported = &response.markers[0];
+    assert_eq!(reported.producer_id, me.producer_id, "{what}");
     for (name, code) in topics {
-        let of_topic = told.topics.iter().find(|one| one.name == name).expect("the topic's answer");
+        let of_topic = reported.topics.iter().find(|one| one.name == name).expect("the topic's answer");
         assert_eq!(of_topic.partitions[0].error_code, code, "{what}: {name}");
     }
     assert_eq!(raw.fetch(topic, 0, offset).last_stable_offset, offset + 2, "{what}");
@@ -301,20 +301,20 @@ fn offsets(raw: &mut Raw, topic: &str, version: i16, what: &str) {
     if version >= 3 {
         let of_member = TxnOffsetCommitRequest { generation_id: 3, member_id: "m".into(), ..request.clone() };
         let expected = if by_id { ErrorCode::GROUP_ID_NOT_FOUND } else { ErrorCode::ILLEGAL_GENERATION };
-        assert_eq!(raw.ask(version, &of_member).topics[0].partitions[0].error_code, expected, "{what}");
+        assert_eq!(raw.call(version, &of_member).topics[0].partitions[0].error_code, expected, "{what}");
     }
     if by_id {
         for id in [Uuid::ZERO, Uuid([7; 16])] {
             let mut unknown = request.clone();
             unknown.topics[0].topic_id = id;
-            let code = raw.ask(version, &unknown).topics[0].partitions[0].error_code;
+            let code = raw.call(version, &unknown).topics[0].partitions[0].error_code;
             assert_eq!(code, ErrorCode::UNKNOWN_TOPIC_ID, "{what}: {id}");
         }
     }
-    let answer = raw.ask(version, &request);
-    let named = (&*answer.topics[0].name, answer.topics[0].topic_id);
+    let response = raw.call(version, &request);
+    let named = (&*response.topics[0].name, response.topics[0].topic_id);
     assert_eq!(named, if by_id { ("", topic_id) } else { (topic, Uuid::ZERO) }, "{what}");
-    assert_eq!(answer.topics[0].partitions[0].error_code, ErrorCode::NONE, "{what}");
+    assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::NONE, "{what}");
     assert_eq!(me.end(raw, 4, true), ErrorCode::NONE, "{what}");
 }
 
@@ -327,7 +327,7 @@ fn seen(server: &Server, topic: &str, flags: &[&str]) -> String {
 
 /// The coordinator has other things to do all the time, and still looks at the clock.
 #[test]
-fn a_busy_coordinator_aborts_what_takes_too_long() {
+fn a_busy_coordinator_aborts_timed_out_transactions() {
     let server = Server::start(&[]);
     let mut raw = Raw::connect(server.addr());
     raw.create("late", 1, &[]);
@@ -354,7 +354,7 @@ fn a_busy_coordinator_aborts_what_takes_too_long() {
                     topics,
                     ..Default::default()
                 };
-                assert_eq!(raw.ask(8, &request).topics[0].partitions[0].error_code, ErrorCode::NONE);
+                assert_eq!(raw.call(8, &request).topics[0].partitions[0].error_code, ErrorCode::NONE);
             }
         });
         let waited = panic::catch_unwind(AssertUnwindSafe(|| wait_for_end(&mut raw, "late")));
@@ -421,7 +421,7 @@ fn readers_wait_behind_an_open_transaction() {
     let mut request = to_fetch("held", 0, first);
     (request.isolation_level, request.max_wait_ms, request.min_bytes) = (1, 400, 1);
     let began = Instant::now();
-    let told = raw.ask(11, &request);
-    assert_eq!(told.responses[0].partitions[0].last_stable_offset, first);
+    let response = raw.call(11, &request);
+    assert_eq!(response.responses[0].partitions[0].last_stable_offset, first);
     assert!(began.elapsed() >= Duration::from_millis(390), "{:?}", began.elapsed());
 }

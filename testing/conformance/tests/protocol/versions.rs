@@ -1,4 +1,4 @@
-//! Every version that ApiVersions tells is exercised here: an API without a row in [`exercise`] fails the test.
+//! Every version that ApiVersions advertises is exercised here: an API without a row in [`exercise`] fails the test.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -18,20 +18,20 @@ use crate::{access, admin, consumer_groups, groups, pair, share_groups, streams_
 
 /// The first versions of Produce and Fetch that name topics by id.
 const BY_ID: i16 = 13;
-/// Produce versions that are told for librdkafka's sake and not served.
-const PRODUCE_TOLD_ONLY: RangeInclusive<i16> = 0..=2;
+/// Produce versions that are advertised for librdkafka's sake, but not served.
+const PRODUCE_ADVERTISED_ONLY: RangeInclusive<i16> = 0..=2;
 
 #[test]
-fn every_version_that_is_told_is_served() {
+fn every_advertised_version_is_served() {
     let (broker, mut raw) = pair();
-    let table = told(&api_versions(&mut raw, 4));
+    let table = advertised(&api_versions(&mut raw, 4));
     raw.producer(); // Apache Kafka needs a while before it gives the first one.
     let topic = unique("versions");
     raw.create(&topic, 1, &[]);
     for (key, versions) in table {
         let Ok(api) = ApiKey::try_from(key) else { panic!("an API of number {key} is told") };
         for version in versions {
-            if api == ApiKey::Produce && PRODUCE_TOLD_ONLY.contains(&version) {
+            if api == ApiKey::Produce && PRODUCE_ADVERTISED_ONLY.contains(&version) {
                 continue;
             }
             let known = exercise(&mut raw, &topic, api, version);
@@ -44,9 +44,9 @@ fn every_version_that_is_told_is_served() {
 }
 
 #[test]
-fn versions_beside_those_told_close_the_connection() {
+fn unsupported_versions_close_the_connection() {
     let (broker, mut raw) = pair();
-    for (key, versions) in told(&api_versions(&mut raw, 4)) {
+    for (key, versions) in advertised(&api_versions(&mut raw, 4)) {
         let Ok(api) = ApiKey::try_from(key) else { continue };
         if api == ApiKey::ApiVersions {
             continue;
@@ -57,7 +57,7 @@ fn versions_beside_those_told_close_the_connection() {
             assert!(raw.frame().is_none(), "{api} v{version} is answered");
         }
     }
-    for version in PRODUCE_TOLD_ONLY {
+    for version in PRODUCE_ADVERTISED_ONLY {
         let mut raw = Raw::connect(broker.addr());
         raw.write(&bare_request(0, version));
         assert!(raw.frame().is_none(), "Produce v{version} is answered");
@@ -65,7 +65,7 @@ fn versions_beside_those_told_close_the_connection() {
 }
 
 #[test]
-fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
+fn an_unknown_version_of_api_versions_gets_a_version_0_response() {
     let (_broker, mut raw) = pair();
     for version in [6, 99, i16::MAX] {
         raw.write(&bare_request(ApiKey::ApiVersions.key(), version));
@@ -92,7 +92,7 @@ fn software_names_of_api_versions_are_checked() {
             client_software_version: version.into(),
             ..Default::default()
         };
-        let code = raw.ask(3, &request).error_code;
+        let code = raw.call(3, &request).error_code;
         assert_eq!(code == ErrorCode::NONE, fits, "{name:?} {version:?}: {code:?}");
     }
 }
@@ -100,7 +100,7 @@ fn software_names_of_api_versions_are_checked() {
 #[test]
 fn a_client_that_expects_another_broker_must_bootstrap_again() {
     let (_broker, mut raw) = pair();
-    let metadata = raw.ask(12, &MetadataRequest { topics: Some(vec![]), ..Default::default() });
+    let metadata = raw.call(12, &MetadataRequest { topics: Some(vec![]), ..Default::default() });
     let (cluster, node) = (metadata.cluster_id.as_deref(), metadata.brokers[0].node_id);
     for (cluster_id, node_id, expected) in [
         (cluster, node + 1, ErrorCode::REBOOTSTRAP_REQUIRED),
@@ -116,9 +116,9 @@ fn a_client_that_expects_another_broker_must_bootstrap_again() {
             cluster_id: cluster_id.map(Into::into),
             node_id,
         };
-        let answer = raw.ask(5, &request);
-        assert_eq!(answer.error_code, expected, "{cluster_id:?}, node {node_id}");
-        assert_eq!(answer.api_keys.is_empty(), expected.is_err(), "{cluster_id:?}, node {node_id}");
+        let response = raw.call(5, &request);
+        assert_eq!(response.error_code, expected, "{cluster_id:?}, node {node_id}");
+        assert_eq!(response.api_keys.is_empty(), expected.is_err(), "{cluster_id:?}, node {node_id}");
     }
 }
 
@@ -138,14 +138,14 @@ fn api_versions(raw: &mut Raw, version: i16) -> ApiVersionsResponse<'static> {
         client_software_version: "1".into(),
         ..Default::default()
     };
-    raw.ask(version, &request)
+    raw.call(version, &request)
 }
 
-fn told(answer: &ApiVersionsResponse<'_>) -> BTreeMap<i16, RangeInclusive<i16>> {
-    answer.api_keys.iter().map(|row| (row.api_key, row.min_version..=row.max_version)).collect()
+fn advertised(response: &ApiVersionsResponse<'_>) -> BTreeMap<i16, RangeInclusive<i16>> {
+    response.api_keys.iter().map(|row| (row.api_key, row.min_version..=row.max_version)).collect()
 }
 
-/// Asks for what every version can, judges the answer. False for an API that it has no row for.
+/// Sends a request that every version supports, and checks the response. Returns false for an API that has no row here.
 fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16) -> bool {
     let what = format!("{api} v{version}");
     match api {
@@ -154,9 +154,9 @@ fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16) -> bool {
         ApiKey::ListOffsets => list_offsets(raw, topic, version, &what),
         ApiKey::Metadata => metadata(raw, topic, version, &what),
         ApiKey::ApiVersions => {
-            let answer = api_versions(raw, version);
-            assert!(answer.error_code.is_ok(), "{what}: {answer:?}");
-            assert_eq!(told(&answer), told(&api_versions(raw, 4)), "{what} tells the same");
+            let response = api_versions(raw, version);
+            assert!(response.error_code.is_ok(), "{what}: {response:?}");
+            assert_eq!(advertised(&response), advertised(&api_versions(raw, 4)), "{what} tells the same");
         }
         ApiKey::CreateTopics => create(raw, version, &what),
         ApiKey::DeleteTopics => delete(raw, version, &what),
@@ -166,7 +166,7 @@ fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16) -> bool {
                 transaction_timeout_ms: 60_000,
                 ..Default::default()
             };
-            let (first, second) = (raw.ask(version, &request), raw.ask(version, &request));
+            let (first, second) = (raw.call(version, &request), raw.call(version, &request));
             assert!(first.error_code.is_ok() && second.error_code.is_ok(), "{what}: {first:?} {second:?}");
             assert!(first.producer_id >= 0 && first.producer_epoch == 0, "{what}: {first:?}");
             assert_ne!(first.producer_id, second.producer_id, "{what}");
@@ -187,8 +187,8 @@ fn produce(raw: &mut Raw, topic: &str, version: i16, what: &str) {
     let id = raw.topic_id(topic);
     let mut request = to_produce(topic, 0, batch(&["a", "b"]));
     request.topic_data[0].topic_id = id;
-    let answer = raw.ask(version, &request);
-    let data = &answer.responses[0];
+    let response = raw.call(version, &request);
+    let data = &response.responses[0];
     assert_eq!((&*data.name, data.topic_id), if version < BY_ID { (topic, Uuid::ZERO) } else { ("", id) });
     let partition = &data.partition_responses[0];
     assert_eq!((partition.error_code, partition.base_offset), (ErrorCode::NONE, end), "{what}");
@@ -200,11 +200,11 @@ fn produce(raw: &mut Raw, topic: &str, version: i16, what: &str) {
     *bad.last_mut().expect("bytes") ^= 1;
     let mut request = to_produce(topic, 0, bad);
     request.topic_data[0].topic_id = id;
-    let partition = &raw.ask(version, &request).responses[0].partition_responses[0];
+    let partition = &raw.call(version, &request).responses[0].partition_responses[0];
     assert_eq!((partition.error_code, partition.base_offset), (ErrorCode::CORRUPT_MESSAGE, -1), "{what}");
     let mut request = to_produce("not-there", 0, batch(&["a"]));
     request.topic_data[0].topic_id = Uuid([7; 16]);
-    let partition = &raw.ask(version, &request).responses[0].partition_responses[0];
+    let partition = &raw.call(version, &request).responses[0].partition_responses[0];
     assert_eq!(partition.error_code, unknown_topic(version), "{what}");
     assert_eq!(raw.end(topic, 0), end + 2, "{what}: nothing else was appended");
 }
@@ -220,9 +220,9 @@ fn fetch(raw: &mut Raw, topic: &str, version: i16, what: &str) {
         let mut request = to_fetch(topic, 0, base);
         request.topics[0].topic_id = id;
         request.isolation_level = isolation_level;
-        let answer = raw.ask(version, &request);
-        assert_eq!((answer.error_code, answer.session_id), (ErrorCode::NONE, 0), "{what}");
-        let data = &answer.responses[0];
+        let response = raw.call(version, &request);
+        assert_eq!((response.error_code, response.session_id), (ErrorCode::NONE, 0), "{what}");
+        let data = &response.responses[0];
         assert_eq!(
             (&*data.topic, data.topic_id),
             if version < BY_ID { (topic, Uuid::ZERO) } else { ("", id) }
@@ -236,8 +236,8 @@ fn fetch(raw: &mut Raw, topic: &str, version: i16, what: &str) {
     }
     let mut request = to_fetch("not-there", 0, 0);
     request.topics[0].topic_id = Uuid([7; 16]);
-    let answer = raw.ask(version, &request);
-    assert_eq!(answer.responses[0].partitions[0].error_code, unknown_topic(version), "{what}");
+    let response = raw.call(version, &request);
+    assert_eq!(response.responses[0].partitions[0].error_code, unknown_topic(version), "{what}");
     // A follower that may not: before version 7 only partitions have room for a code.
     let mut request = to_fetch(topic, 0, base);
     request.topics[0].topic_id = id;
@@ -245,36 +245,36 @@ fn fetch(raw: &mut Raw, topic: &str, version: i16, what: &str) {
         ..=14 => request.replica_id = 2,
         15.. => request.replica_state.replica_id = 2,
     }
-    let answer = raw.ask(version, &request);
+    let response = raw.call(version, &request);
     if version < 7 {
-        assert!(answer.responses[0].partitions[0].error_code.is_err(), "{what}");
+        assert!(response.responses[0].partitions[0].error_code.is_err(), "{what}");
     }
 }
 
 fn list_offsets(raw: &mut Raw, topic: &str, version: i16, what: &str) {
     let base = raw.append(topic, 0, batch(&["x", "y", "z"]));
-    let ask = |raw: &mut Raw, topic: &str, timestamp| {
+    let call = |raw: &mut Raw, topic: &str, timestamp| {
         let partitions =
             vec![ListOffsetsPartition { timestamp, current_leader_epoch: -1, ..Default::default() }];
         let topics = vec![ListOffsetsTopic { name: topic.to_owned().into(), partitions }];
-        raw.ask(version, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() })
+        raw.call(version, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() })
             .topics
             .remove(0)
             .partitions
             .remove(0)
     };
-    let latest = ask(raw, topic, -1);
+    let latest = call(raw, topic, -1);
     assert_eq!(
         (latest.error_code, latest.offset, latest.timestamp),
         (ErrorCode::NONE, base + 3, -1),
         "{what}"
     );
     assert_eq!(latest.leader_epoch >= 0, version >= 4, "{what}: {latest:?}");
-    assert_eq!(ask(raw, topic, -2).offset, 0, "{what}");
-    let timed = ask(raw, topic, 1_790_000_000_002);
+    assert_eq!(call(raw, topic, -2).offset, 0, "{what}");
+    let timed = call(raw, topic, 1_790_000_000_002);
     assert_eq!((timed.error_code, timed.timestamp), (ErrorCode::NONE, 1_790_000_000_002), "{what}");
-    assert_eq!(ask(raw, topic, i64::MAX).offset, -1, "{what}: no record that late");
-    let unknown = ask(raw, "not-there", -1);
+    assert_eq!(call(raw, topic, i64::MAX).offset, -1, "{what}: no record that late");
+    let unknown = call(raw, "not-there", -1);
     assert_eq!((unknown.error_code, unknown.offset), (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, -1), "{what}");
 }
 
@@ -288,14 +288,14 @@ fn metadata(raw: &mut Raw, topic: &str, version: i16, what: &str) {
         include_topic_authorized_operations: version >= 8,
         include_cluster_authorized_operations: (8..=10).contains(&version),
     };
-    let answer = raw.ask(version, &request);
-    assert_eq!(answer.brokers.len(), 1, "{what}: {answer:?}");
-    let id = answer.brokers[0].node_id;
-    assert_eq!(answer.controller_id, if version >= 1 { id } else { -1 }, "{what}");
-    assert_eq!(answer.cluster_id.is_some(), version >= 2, "{what}");
-    assert_eq!(answer.cluster_authorized_operations != i32::MIN, (8..=10).contains(&version), "{what}");
+    let response = raw.call(version, &request);
+    assert_eq!(response.brokers.len(), 1, "{what}: {response:?}");
+    let id = response.brokers[0].node_id;
+    assert_eq!(response.controller_id, if version >= 1 { id } else { -1 }, "{what}");
+    assert_eq!(response.cluster_id.is_some(), version >= 2, "{what}");
+    assert_eq!(response.cluster_authorized_operations != i32::MIN, (8..=10).contains(&version), "{what}");
     let find =
-        |name: &str| answer.topics.iter().find(|t| t.name.as_deref() == Some(name)).expect("the topic");
+        |name: &str| response.topics.iter().find(|t| t.name.as_deref() == Some(name)).expect("the topic");
     let found = find(topic);
     assert_eq!((found.error_code, found.is_internal), (ErrorCode::NONE, false), "{what}");
     assert_eq!(found.topic_id != Uuid::ZERO, version >= 10, "{what}");
@@ -307,27 +307,30 @@ fn metadata(raw: &mut Raw, topic: &str, version: i16, what: &str) {
     assert_eq!(find("no/slash").error_code, ErrorCode::INVALID_TOPIC_EXCEPTION, "{what}");
 
     let all =
-        raw.ask(version, &MetadataRequest { topics: (version == 0).then(Vec::new), ..Default::default() });
+        raw.call(version, &MetadataRequest { topics: (version == 0).then(Vec::new), ..Default::default() });
     assert!(
         all.topics.iter().any(|t| t.name.as_deref() == Some(topic)),
         "{what}: null (v0: empty) means all"
     );
     if version >= 1 {
-        let none = raw.ask(version, &MetadataRequest { topics: Some(vec![]), ..Default::default() });
+        let none = raw.call(version, &MetadataRequest { topics: Some(vec![]), ..Default::default() });
         assert!(none.topics.is_empty() && none.brokers.len() == 1, "{what}: empty means none");
     }
     if version >= 4 {
         let topics = Some(vec![named(&made)]);
         let request = MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
-        let code = raw.ask(version, &request).topics[0].error_code;
+        let code = raw.call(version, &request).topics[0].error_code;
         assert_eq!(code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "{what}: not made unasked");
     }
     if version >= 12 {
         let by_id = |topic_id| MetadataRequestTopic { topic_id, name: None };
         let topics = Some(vec![by_id(found.topic_id), by_id(Uuid([7; 16]))]);
-        let answer = raw.ask(version, &MetadataRequest { topics, ..Default::default() });
-        assert!(answer.topics.iter().any(|t| t.name.as_deref() == Some(topic)), "{what} by id: {answer:?}");
-        let unknown = answer.topics.iter().find(|t| t.topic_id == Uuid([7; 16])).expect("the other");
+        let response = raw.call(version, &MetadataRequest { topics, ..Default::default() });
+        assert!(
+            response.topics.iter().any(|t| t.name.as_deref() == Some(topic)),
+            "{what} by id: {response:?}"
+        );
+        let unknown = response.topics.iter().find(|t| t.topic_id == Uuid([7; 16])).expect("the other");
         assert_eq!((unknown.error_code, &unknown.name), (ErrorCode::UNKNOWN_TOPIC_ID, &None), "{what}");
     }
 }
@@ -351,14 +354,19 @@ fn create(raw: &mut Raw, version: i16, what: &str) {
         CreatableTopic { replication_factor: 3, ..topic(&unique("replicated"), vec![]) },
     ];
     let request = CreateTopicsRequest { topics, timeout_ms: 10_000, validate_only: false };
-    let answer = raw.ask(version, &request);
+    let response = raw.call(version, &request);
     let code = |part: &str| {
-        answer.topics.iter().find(|t| t.name.contains(part)).map(|t| t.error_code).expect("a topic's answer")
+        response
+            .topics
+            .iter()
+            .find(|t| t.name.contains(part))
+            .map(|t| t.error_code)
+            .expect("a topic's answer")
     };
     assert_eq!(code("no/slash"), ErrorCode::INVALID_TOPIC_EXCEPTION, "{what}");
     assert_eq!(code("bad"), ErrorCode::INVALID_CONFIG, "{what}");
     assert_eq!(code("replicated"), ErrorCode::INVALID_REPLICATION_FACTOR, "{what}");
-    let made = answer.topics.iter().find(|t| t.name == name).expect("the topic");
+    let made = response.topics.iter().find(|t| t.name == name).expect("the topic");
     assert_eq!((made.error_code, &made.error_message), (ErrorCode::NONE, &None), "{what}");
     assert_eq!(made.topic_id != Uuid::ZERO, version >= 7, "{what}");
     if version >= 5 {
@@ -368,10 +376,10 @@ fn create(raw: &mut Raw, version: i16, what: &str) {
         assert_eq!((retention.value.as_deref(), retention.config_source), (Some("1000"), 1), "{what}");
     }
     let again = CreateTopicsRequest { topics: vec![topic(&name, vec![])], validate_only: true, ..request };
-    assert_eq!(raw.ask(version, &again).topics[0].error_code, ErrorCode::TOPIC_ALREADY_EXISTS, "{what}");
+    assert_eq!(raw.call(version, &again).topics[0].error_code, ErrorCode::TOPIC_ALREADY_EXISTS, "{what}");
     let name = unique("only-validated");
     let only = CreateTopicsRequest { topics: vec![topic(&name, vec![])], ..again };
-    assert_eq!(raw.ask(version, &only).topics[0].error_code, ErrorCode::NONE, "{what}");
+    assert_eq!(raw.call(version, &only).topics[0].error_code, ErrorCode::NONE, "{what}");
     assert_eq!(raw.topic(&name).error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "{what}: only validated");
 }
 
@@ -388,14 +396,15 @@ fn delete(raw: &mut Raw, version: i16, what: &str) {
         let by_id = |topic_id| DeleteTopicState { name: None, topic_id };
         request.topics = vec![named(&name), by_id(id), named("not-there"), by_id(Uuid([7; 16]))];
     }
-    let answer = raw.ask(version, &request);
+    let response = raw.call(version, &request);
     let code = |wanted: &str| {
-        answer.responses.iter().find(|r| r.name.as_deref() == Some(wanted)).map(|r| r.error_code)
+        response.responses.iter().find(|r| r.name.as_deref() == Some(wanted)).map(|r| r.error_code)
     };
     assert_eq!((code(&name), code(&other)), (Some(ErrorCode::NONE), Some(ErrorCode::NONE)), "{what}");
     assert_eq!(code("not-there"), Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION), "{what}");
     if version >= 6 {
-        let unknown = answer.responses.iter().find(|r| r.topic_id == Uuid([7; 16])).expect("the unknown id");
+        let unknown =
+            response.responses.iter().find(|r| r.topic_id == Uuid([7; 16])).expect("the unknown id");
         assert_eq!(unknown.error_code, ErrorCode::UNKNOWN_TOPIC_ID, "{what}");
     }
     // Kafka's brokers follow a little later.

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use klamm_testing::eventually;
 use serde_json::{Value, json};
 
-use crate::script::{PARTITIONS, Script, Told, shared, sorted};
+use crate::script::{PARTITIONS, Script, Supported, shared, sorted};
 
 with_each_client!(script, without: []);
 
-fn script(run: &mut Script) -> Told {
+fn script(run: &mut Script) -> Supported {
     let mut how = run.eager();
     how.as_object_mut()
         .expect("an object")
@@ -54,7 +54,7 @@ fn wait_for_commits(run: &mut Script, end: i64) {
     });
 }
 
-/// Writes a record to each partition until `a` has read from all: the drivers do not tell when a member has found the ends.
+/// Writes a record to each partition until `a` has read from all: the drivers do not report when a member has found the ends.
 /// Returns how many records each partition got.
 fn probe(run: &mut Script) -> i64 {
     let deadline = Instant::now() + Duration::from_secs(80);
@@ -71,14 +71,14 @@ fn probe(run: &mut Script) -> i64 {
     }
 }
 
-/// Tells the end, what is committed, and the difference for each partition. Offsets count from `base`, which differs between runs.
+/// Reports the end, what is committed, and the difference for each partition. Offsets count from `base`, which differs between runs.
 fn lag(run: &mut Script, base: i64) {
     let committed = run.committed();
     assert_eq!(committed.len() as i64, PARTITIONS);
     for (partition, offset, _) in committed {
         let command = json!({"do": "offsets", "topic": run.topic, "partition": partition, "at": "latest"});
-        let end = run.client.tell(command)["offset"].as_i64().expect("an offset");
+        let end = run.client.call(command)["offset"].as_i64().expect("an offset");
         let (offset, end) = (offset - base, end - base);
-        run.tell(format!("partition {partition}: committed {offset} of {end}, lag {}", end - offset));
+        run.report(format!("partition {partition}: committed {offset} of {end}, lag {}", end - offset));
     }
 }

@@ -12,7 +12,7 @@ use klamm_testing::wait_until;
 use serde_json::{Value, json};
 
 use crate::script::{
-    Script, State, Told, append_to, counts, shared, sorted, state, unless_unsupported, wait,
+    Script, State, Supported, append_to, counts, shared, sorted, state, unless_unsupported, wait,
 };
 
 mod members {
@@ -66,14 +66,14 @@ fn other_clients_report_no_support() {
 }
 
 /// Only a partition that moves is revoked, each record is read once, and commits are read back.
-fn come_and_go(run: &mut Script) -> Told {
+fn come_and_go(run: &mut Script) -> Supported {
     let both = two_members(run)?;
     assert_eq!(given_up(&both[0]), both[1].assigned, "a gave up what b got, and nothing else");
-    run.tell(format!("b came: {}; {}", counts(&both[0]), counts(&both[1])));
+    run.report(format!("b came: {}; {}", counts(&both[0]), counts(&both[1])));
     describe_by_cli(run);
     let end = read_and_commit(run, "by two")?;
     let committed = run.committed();
-    run.tell(format!("{committed:?}"));
+    run.report(format!("{committed:?}"));
 
     let seen = run.state("b").records.len();
     run.to("a", "leave", json!({}))?;
@@ -84,7 +84,7 @@ fn come_and_go(run: &mut Script) -> Told {
     last.sort();
     assert_eq!(last, run.written_from(end), "b goes on where a stopped");
     assert!(given_up(&alone[0]).is_empty(), "b kept its own: {alone:?}");
-    run.tell(format!("a left: {}", counts(&alone[0])));
+    run.report(format!("a left: {}", counts(&alone[0])));
 
     // franz-go needs a client that is made for transactions.
     if run.tool != Tool::FranzGo {
@@ -103,7 +103,7 @@ fn describe_by_cli(run: &mut Script) {
     let owned: Vec<_> = members.iter().map(|member| member["partitions"].as_array().map(Vec::len)).collect();
     assert_eq!(owned, [Some(2), Some(2)], "{described}");
     assert_eq!(described["assignor"], "uniform", "{described}");
-    run.tell(format!("described as {}", described["state"]));
+    run.report(format!("described as {}", described["state"]));
 }
 
 /// Commits `offset` of partition 0 in a transaction, with the id and the epoch of `member`.
@@ -116,8 +116,8 @@ fn commit_in_transaction(run: &mut Script, member: &str, offset: i64) {
     wait_until("the transaction's offset takes effect", || run.committed()[0].1 == offset);
 }
 
-/// The topics are told apart by their numbers of partitions.
-fn pattern_matches_later_topic(run: &mut Script) -> Told {
+/// The topics are distinguished by their numbers of partitions.
+fn pattern_matches_later_topic(run: &mut Script) -> Supported {
     let (later, unmatched) = (format!("{}-later", run.topic), format!("{}-other", run.topic));
     let mut raw = run.raw();
     raw.create(&unmatched, 7, &[]);
@@ -134,12 +134,12 @@ fn pattern_matches_later_topic(run: &mut Script) -> Told {
     let second = settle(run, &["a"], "a reads the later topic", |s| s[0].records.contains(&(5, 0)));
     assert_eq!(sorted(&second), [run.written_from(0), vec![(5, 0)]].concat(), "each record once");
     assert_eq!(counts(&second[0]), "assigned 6", "nothing was revoked");
-    run.tell(counts(&second[0]));
+    run.report(counts(&second[0]));
     run.to("a", "leave", json!({}))
 }
 
 /// The default session of 45 s outlasts the absence.
-fn static_member_returns(run: &mut Script) -> Told {
+fn static_member_returns(run: &mut Script) -> Supported {
     /// The epoch of a static member that has left and keeps its partitions.
     const ABSENT_EPOCH: i32 = -2;
     let how = |instance: &str| json!({"protocol": "consumer", "assignor": "range", "instance": instance});
@@ -152,7 +152,7 @@ fn static_member_returns(run: &mut Script) -> Told {
     let group_ids = vec![run.group.clone().into()];
     let (mut raw, describe) = (run.raw(), ConsumerGroupDescribeRequest { group_ids, ..Default::default() });
     wait_until("the instance id is released", || {
-        raw.ask(1, &describe).groups[0].members.iter().any(|member| member.member_epoch == ABSENT_EPOCH)
+        raw.call(1, &describe).groups[0].members.iter().any(|member| member.member_epoch == ABSENT_EPOCH)
     });
     run.append(3);
     run.join("b", how("second"))?;
@@ -160,13 +160,13 @@ fn static_member_returns(run: &mut Script) -> Told {
     assert_eq!(sorted(&after), run.written_from(0), "each record once");
     assert_eq!(after[1].assigned, before[1].assigned, "b has what it had");
     assert_eq!(after[0].events, before[0].events, "a saw no change");
-    assert_eq!(&*raw.ask(1, &describe).groups[0].assignor_name, "range");
-    run.tell(format!("a: {}; b again: {}", counts(&after[0]), counts(&after[1])));
+    assert_eq!(&*raw.call(1, &describe).groups[0].assignor_name, "range");
+    run.report(format!("a: {}; b again: {}", counts(&after[0]), counts(&after[1])));
     Ok(())
 }
 
 /// The other member gets the partitions when the session has expired, and reads what was not committed.
-fn member_dies(run: &mut Script) -> Told {
+fn member_dies(run: &mut Script) -> Supported {
     let how = json!({"protocol": "consumer", "assignor": "uniform"});
     set_group_config(run, "consumer.session.timeout.ms", "6000");
     let end = run.append(3);
@@ -175,11 +175,11 @@ fn member_dies(run: &mut Script) -> Told {
     run.commit("a", &alone[0].assigned, end, "")?;
     let mut process = run.another();
     unless_unsupported(&mut process, run.joining("b", how))?;
-    let ask = || exclusive(|| vec![run.state("a"), state(&mut process, "b")]);
-    wait("two each", ask, |s| shared(s, 2));
+    let call = || exclusive(|| vec![run.state("a"), state(&mut process, "b")]);
+    wait("two each", call, |s| shared(s, 2));
     run.append(2);
-    let ask = || exclusive(|| vec![run.state("a"), state(&mut process, "b")]);
-    let both = wait("both read the new ones", ask, |s| sorted(s).len() >= 20);
+    let call = || exclusive(|| vec![run.state("a"), state(&mut process, "b")]);
+    let both = wait("both read the new ones", call, |s| sorted(s).len() >= 20);
     assert_eq!(sorted(&both), run.written_from(0), "each record once");
     assert!(is_listed(run, "consumer", "Stable"));
 
@@ -187,7 +187,7 @@ fn member_dies(run: &mut Script) -> Told {
     let alone = settle(run, &["a"], "a has all", |s| shared(s, 4) && s[0].records.len() >= 20);
     assert_eq!(sorted(&alone), run.written_from(0), "a read again only what b had read");
     assert_eq!(given_up(&alone[0]), both[1].assigned, "a kept its own");
-    run.tell(format!("b died: {}", counts(&alone[0])));
+    run.report(format!("b died: {}", counts(&alone[0])));
     run.to("a", "leave", json!({}))
 }
 
@@ -201,23 +201,23 @@ fn set_group_config(run: &Script, name: &str, value: &str) {
         configs: vec![config],
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let response = run.raw().ask(1, &request);
+    let response = run.raw().call(1, &request);
     assert!(response.responses[0].error_code.is_ok(), "{response:?}");
 }
 
 /// Klamm alone: members keep their ids, epochs and partitions through `kill -9`.
-fn broker_restarts(tool: Tool) -> Told {
+fn broker_restarts(tool: Tool) -> Supported {
     let mut server = Server::start_like_oracle(&[]);
     let run = &mut Script::new(tool, server.addr());
     let before = two_members(run)?;
     let group_ids = vec![run.group.clone().into()];
     let describe = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
-    let described = run.raw().ask(1, &describe).groups;
+    let described = run.raw().call(1, &describe).groups;
 
     server.kill9();
     server.restart();
     read_and_commit(run, "after the restart")?;
-    assert_eq!(run.raw().ask(1, &describe).groups, described);
+    assert_eq!(run.raw().call(1, &describe).groups, described);
     assert_eq!(run.state("b").events, before[1].events, "b saw no change");
     // To get the rest, a must have sent heartbeats to the new process.
     run.to("b", "leave", json!({}))?;
@@ -227,7 +227,7 @@ fn broker_restarts(tool: Tool) -> Told {
 }
 
 /// The member `a` reads and commits ten records of each partition, then `b` joins. Gives their states in the stable group.
-fn two_members(run: &mut Script) -> Told<Vec<State>> {
+fn two_members(run: &mut Script) -> Supported<Vec<State>> {
     let how = json!({"protocol": "consumer"});
     let end = run.append(10);
     run.join("a", how.clone())?;
@@ -240,7 +240,7 @@ fn two_members(run: &mut Script) -> Told<Vec<State>> {
 }
 
 /// Both of [`two_members`] read five more records of each partition and commit them. Gives the end offset.
-fn read_and_commit(run: &mut Script, metadata: &str) -> Told<i64> {
+fn read_and_commit(run: &mut Script, metadata: &str) -> Supported<i64> {
     let end = run.append(5);
     let written = run.written_from(0);
     let both = settle(run, &["a", "b"], "both read the new ones", |s| sorted(s).len() >= written.len());
@@ -259,27 +259,29 @@ fn assert_committed(run: &mut Script, offset: i64, metadata: &str) {
 
 /// Whether ListGroups gives the group this type and state. It also shows if a library fell back to the classic protocol.
 fn is_listed(run: &Script, group_type: &str, state: &str) -> bool {
-    let listed = run.raw().ask(5, &ListGroupsRequest::default()).groups;
+    let listed = run.raw().call(5, &ListGroupsRequest::default()).groups;
     let found = listed.iter().find(|group| *group.group_id == *run.group);
     found.is_some_and(|group| group.group_type == group_type && group.group_state == state)
 }
 
 /// [`Script::wait`] that checks [`exclusive`], and also waits for the callbacks: Java's follow its assignment.
 fn settle(run: &mut Script, members: &[&str], what: &str, reached: impl Fn(&[State]) -> bool) -> Vec<State> {
-    let ask = || exclusive(|| members.iter().map(|member| run.state(member)).collect());
-    wait(what, ask, |states| reached(states) && states.iter().all(|state| announced(state) == state.assigned))
+    let call = || exclusive(|| members.iter().map(|member| run.state(member)).collect());
+    wait(what, call, |states| {
+        reached(states) && states.iter().all(|state| announced(state) == state.assigned)
+    })
 }
 
-/// The members' states. Members are asked one after another, so only two equal rounds show a single moment.
+/// The members' states. Members are polled one after another, so only two equal rounds show a single moment.
 ///
 /// # Panics
 /// When a partition has two owners at such a moment.
-fn exclusive(mut ask: impl FnMut() -> Vec<State>) -> Vec<State> {
-    let first = ask();
+fn exclusive(mut call: impl FnMut() -> Vec<State>) -> Vec<State> {
+    let first = call();
     if first.len() == 1 {
         return first;
     }
-    let second = ask();
+    let second = call();
     if first.iter().zip(&second).all(|(old, new)| old.assigned == new.assigned && old.events == new.events) {
         let mut owned = BTreeSet::new();
         let mut partitions = second.iter().flat_map(|state| &state.assigned);

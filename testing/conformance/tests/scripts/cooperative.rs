@@ -3,11 +3,11 @@
 use klamm_conformance::Tool;
 use serde_json::json;
 
-use crate::script::{Script, Told, counts, shared, sorted};
+use crate::script::{Script, Supported, counts, shared, sorted};
 
 with_each_client!(script, without: [Tool::Aiokafka, Tool::Kafkajs, Tool::Rust]);
 
-fn script(run: &mut Script) -> Told {
+fn script(run: &mut Script) -> Supported {
     let how = json!({"strategy": "cooperative-sticky"});
     run.write(10);
     run.join("a", how.clone())?;
@@ -25,13 +25,13 @@ fn script(run: &mut Script) -> Told {
     // Nothing was committed after the first ten: a second reading would show.
     let states = run.wait(&["a", "b"], "both read the new ones", |s| sorted(s).len() >= 60);
     assert_eq!(sorted(&states), run.written_from(0), "each record once");
-    run.tell(format!("b came: {}; {}", counts(&states[0]), counts(&states[1])));
+    run.report(format!("b came: {}; {}", counts(&states[0]), counts(&states[1])));
     run.commit("a", &kept, 15, "")?;
     run.commit("b", &moved, 15, "")?;
 
     run.to("b", "leave", json!({}))?;
     let states = run.wait(&["a"], "a has all", |s| shared(s, 4));
     assert_eq!(states[0].events.last().map(|(what, p)| (what.as_str(), p)), Some(("assigned", &moved)));
-    run.tell(format!("b left: {}", counts(&states[0])));
+    run.report(format!("b left: {}", counts(&states[0])));
     Ok(())
 }

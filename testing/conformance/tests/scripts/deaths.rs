@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use crate::script::{Script, Told, counts, shared, state, unless_unsupported, wait};
+use crate::script::{Script, Supported, counts, shared, state, unless_unsupported, wait};
 
 with_each_client!(script, without: []);
 
-fn script(run: &mut Script) -> Told {
+fn script(run: &mut Script) -> Supported {
     let how = run.eager();
     run.write(3);
     run.join("a", how.clone())?;
@@ -16,12 +16,13 @@ fn script(run: &mut Script) -> Told {
     let mut process = run.another();
     let command = run.joining("b", how);
     unless_unsupported(&mut process, command)?;
-    let ask = || vec![run.state("a"), state(&mut process, "b")];
-    let states = wait("two each", ask, |s| shared(s, 2));
+    let call = || vec![run.state("a"), state(&mut process, "b")];
+    let states = wait("two each", call, |s| shared(s, 2));
     let of_b = states[1].assigned.clone();
     run.write(2);
-    let ask = || vec![run.state("a"), state(&mut process, "b")];
-    let states = wait("both read the new ones", ask, |s| s[0].records.len() == 16 && s[1].records.len() == 4);
+    let call = || vec![run.state("a"), state(&mut process, "b")];
+    let states =
+        wait("both read the new ones", call, |s| s[0].records.len() == 16 && s[1].records.len() == 4);
     run.commit("a", &states[0].assigned, 5, "")?;
 
     drop(process);
@@ -30,6 +31,6 @@ fn script(run: &mut Script) -> Told {
     });
     let again: Vec<_> = states[0].records[16..].iter().map(|(p, _)| *p).collect();
     assert!(again.iter().all(|p| of_b.contains(p)), "a read again what was b's alone: {again:?} of {of_b:?}");
-    run.tell(format!("b died: {}", counts(&states[0])));
+    run.report(format!("b died: {}", counts(&states[0])));
     run.to("a", "leave", json!({}))
 }

@@ -1,5 +1,5 @@
 //! Scripts of members of groups, in every client that has them, and runs of Kafka's own tools (`tools`): against a `klamm` of each test's own, and, where
-//! `KLAMM_CONFORMANCE_BOOTSTRAP` names Apache Kafka, against it at the same time; what the scripts tell must be equal.
+//! `KLAMM_CONFORMANCE_BOOTSTRAP` names Apache Kafka, against it at the same time; what the scripts report must be equal.
 #![allow(clippy::disallowed_methods)] // Drives real processes from outside; nothing here is simulated.
 
 mod script;
@@ -8,7 +8,7 @@ use std::{env, thread};
 
 use klamm_conformance::{Server, Tool};
 
-use crate::script::{Script, Told};
+use crate::script::{Script, Supported};
 
 /// One test for each client that takes commands, or for each one that is listed.
 macro_rules! with_each_client {
@@ -43,12 +43,12 @@ mod transactional_offsets;
 mod transactions;
 
 /// Runs `script` with `tool` against both. The libraries in `without` must say that they can't; no other may.
-fn agree(tool: Tool, without: &[Tool], script: fn(&mut Script) -> Told) {
+fn agree(tool: Tool, without: &[Tool], script: fn(&mut Script) -> Supported) {
     let klamm = Server::start_like_oracle(&[]);
     let run = |address: &str| {
         let mut script_run = Script::new(tool, address);
         match script(&mut script_run) {
-            Ok(()) => script_run.told,
+            Ok(()) => script_run.transcript,
             Err(unsupported) => vec![unsupported],
         }
     };

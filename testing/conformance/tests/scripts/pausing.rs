@@ -6,11 +6,11 @@ use std::time::Duration;
 use klamm_conformance::Record;
 use serde_json::json;
 
-use crate::script::{Script, Told, counts, sorted};
+use crate::script::{Script, Supported, counts, sorted};
 
 with_each_client!(script, without: []);
 
-fn script(run: &mut Script) -> Told {
+fn script(run: &mut Script) -> Supported {
     let how = run.eager();
     run.write(3);
     run.join("a", how)?;
@@ -26,13 +26,13 @@ fn script(run: &mut Script) -> Told {
     sleep(Duration::from_millis(500));
     let state = run.state("a");
     let paused = state.records[12..].iter().filter(|(p, _)| [0, 2].contains(p)).count();
-    run.tell(format!(
+    run.report(format!(
         "while paused: {} of the others, {paused} of the paused",
         state.records.len() - 12 - paused
     ));
     run.to("a", "resume", json!({"partitions": [0, 2]}))?;
     let states = run.wait(&["a"], "a reads the rest", |s| s[0].records.len() >= 20);
     assert_eq!(sorted(&states), run.written_from(0), "each record once");
-    run.tell(format!("resumed: {}", counts(&states[0])));
+    run.report(format!("resumed: {}", counts(&states[0])));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A run of a script against one broker: its topic, its group, its members, and what it tells.
+//! A run of a script against one broker: its topic, its group, its members, and what it reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -8,7 +8,7 @@ use klamm_records::{BatchBuilder, Codec, Compression};
 use klamm_testing::{eventually, wait_until};
 use serde_json::{Value, json};
 
-/// How an answer begins that says what a library does not have.
+/// The prefix of a response that names a feature which the library lacks.
 pub(crate) const UNSUPPORTED: &str = "unsupported: ";
 /// The partitions of a script's topic.
 pub(crate) const PARTITIONS: i64 = 4;
@@ -16,12 +16,12 @@ pub(crate) const PARTITIONS: i64 = 4;
 const UNKNOWN_TOPIC_OR_PARTITION: i64 = 3;
 
 /// Ok, or what the library does not have.
-pub(crate) type Told<T = ()> = Result<T, String>;
+pub(crate) type Supported<T = ()> = Result<T, String>;
 
 /// A run.
 pub(crate) struct Script {
     /// The lines that the script reports for comparison.
-    pub(crate) told: Vec<String>,
+    pub(crate) transcript: Vec<String>,
     pub(crate) tool: Tool,
     pub(crate) address: String,
     /// The process that has all members that need not die.
@@ -46,8 +46,8 @@ impl Script {
         let mut client = Client::start(tool, address);
         let (topic, group) = (unique("scripted"), unique("group"));
         create(&mut client, &topic);
-        let (address, written, told) = (address.to_owned(), BTreeMap::new(), vec![]);
-        Script { told, tool, address, client, topic, group, written }
+        let (address, written, transcript) = (address.to_owned(), BTreeMap::new(), vec![]);
+        Script { transcript, tool, address, client, topic, group, written }
     }
 
     /// The strategy that most have; kafkajs has only its own.
@@ -55,8 +55,8 @@ impl Script {
         json!({"strategy": if self.tool == Tool::Kafkajs { "roundrobin" } else { "range" }})
     }
 
-    pub(crate) fn tell(&mut self, line: impl Into<String>) {
-        self.told.push(line.into());
+    pub(crate) fn report(&mut self, line: impl Into<String>) {
+        self.transcript.push(line.into());
     }
 
     /// Another process of the same client, which may die.
@@ -96,7 +96,7 @@ impl Script {
     }
 
     /// A member joins from the script's own process.
-    pub(crate) fn join(&mut self, member: &str, how: Value) -> Told {
+    pub(crate) fn join(&mut self, member: &str, how: Value) -> Supported {
         let command = self.joining(member, how);
         unless_unsupported(&mut self.client, command)
     }
@@ -109,7 +109,7 @@ impl Script {
     }
 
     /// A command to a member.
-    pub(crate) fn to(&mut self, member: &str, what: &str, more: Value) -> Told {
+    pub(crate) fn to(&mut self, member: &str, what: &str, more: Value) -> Supported {
         let mut command = json!({"do": what, "member": member});
         command.as_object_mut().expect("an object").extend(more.as_object().expect("an object").clone());
         unless_unsupported(&mut self.client, command)
@@ -136,7 +136,7 @@ impl Script {
         partitions: &BTreeSet<i64>,
         offset: i64,
         metadata: &str,
-    ) -> Told {
+    ) -> Supported {
         let offsets: Vec<_> =
             partitions.iter().map(|partition| json!([partition, offset, metadata])).collect();
         self.to(member, "commit", json!({"offsets": offsets}))
@@ -145,22 +145,22 @@ impl Script {
     /// Returns the group's commits: partition, offset, metadata.
     pub(crate) fn committed(&mut self) -> Vec<(i64, i64, String)> {
         let command = json!({"do": "committed", "group": self.group, "topic": self.topic});
-        let answer = self.client.tell(command);
+        let response = self.client.call(command);
         let one = |each: &Value| {
             (number(&each[0]), number(&each[1]), each[2].as_str().expect("metadata is text").to_owned())
         };
-        answer["offsets"].as_array().expect("offsets").iter().map(one).collect()
+        response["offsets"].as_array().expect("offsets").iter().map(one).collect()
     }
 }
 
 /// Creates `topic` and waits until the metadata have it: Kafka's follow a little later, and kafkajs does not bear that.
 fn create(client: &mut Client, topic: &str) {
-    match client.ask(json!({"do": "create", "topic": topic, "partitions": PARTITIONS})) {
+    match client.try_call(json!({"do": "create", "topic": topic, "partitions": PARTITIONS})) {
         Err(refusal) if refusal.code == Some(UNKNOWN_TOPIC_OR_PARTITION) => {}
-        answer => drop(answer.expect("a topic")),
+        response => drop(response.expect("a topic")),
     }
     wait_until(&format!("{topic} is in the metadata"), || {
-        let metadata = client.tell(json!({"do": "metadata"}));
+        let metadata = client.call(json!({"do": "metadata"}));
         metadata["topics"][topic].as_array().map(Vec::len) == Some(PARTITIONS as usize)
     });
 }
@@ -183,11 +183,11 @@ pub(crate) fn append_to(raw: &mut Raw, topic: &str, partition: i64, count: i64) 
 /// # Panics
 /// When it failed.
 pub(crate) fn state(client: &mut Client, member: &str) -> State {
-    let answer = client.tell(json!({"do": "state", "member": member}));
-    assert!(answer["error"].is_null(), "{:?}: member {member} failed: {answer}", client.tool());
+    let response = client.call(json!({"do": "state", "member": member}));
+    assert!(response["error"].is_null(), "{:?}: member {member} failed: {response}", client.tool());
     let numbers = |list: &Value| list.as_array().into_iter().flatten().map(number).collect::<BTreeSet<_>>();
     let mut events: Vec<(String, BTreeSet<i64>)> = vec![];
-    for event in answer["events"].as_array().into_iter().flatten() {
+    for event in response["events"].as_array().into_iter().flatten() {
         let (what, partitions) = (event[0].as_str().expect("a name"), numbers(&event[1]));
         match events.last_mut() {
             _ if partitions.is_empty() => {}
@@ -195,19 +195,19 @@ pub(crate) fn state(client: &mut Client, member: &str) -> State {
             _ => events.push((what.to_owned(), partitions)),
         }
     }
-    let records = answer["records"].as_array().into_iter().flatten();
+    let records = response["records"].as_array().into_iter().flatten();
     let records = records.map(|each| (number(&each[0]), number(&each[1]))).collect();
-    State { assigned: numbers(&answer["assigned"]), events, records }
+    State { assigned: numbers(&response["assigned"]), events, records }
 }
 
 /// Polls the members until `reached` accepts their states, and returns these.
 pub(crate) fn wait(
     what: &str,
-    mut ask: impl FnMut() -> Vec<State>,
+    mut read_states: impl FnMut() -> Vec<State>,
     reached: impl Fn(&[State]) -> bool,
 ) -> Vec<State> {
     eventually(|| {
-        let states = ask();
+        let states = read_states();
         if reached(&states) { Ok(states) } else { Err(format!("{what}: {states:?}")) }
     })
 }
@@ -250,8 +250,8 @@ pub(crate) fn counts(state: &State) -> String {
 ///
 /// # Panics
 /// When it failed.
-pub(crate) fn unless_unsupported(client: &mut Client, command: Value) -> Told {
-    match client.ask(command.clone()) {
+pub(crate) fn unless_unsupported(client: &mut Client, command: Value) -> Supported {
+    match client.try_call(command.clone()) {
         Ok(_) => Ok(()),
         Err(refusal) => match refusal.unsupported {
             Some(what) => Err(format!("{UNSUPPORTED}{what}")),

@@ -1,13 +1,13 @@
-//! Seek by time: the offset of a time is asked, and the member goes on from there.
+//! Seek by time: the member looks up the offset of a timestamp, and continues from there.
 
 use klamm_conformance::{Record, Tool};
 use serde_json::json;
 
-use crate::script::{Script, Told};
+use crate::script::{Script, Supported};
 
 with_each_client!(script, without: [Tool::Sarama]);
 
-fn script(run: &mut Script) -> Told {
+fn script(run: &mut Script) -> Supported {
     let how = run.eager();
     let mut records = Record::text(10, "timed");
     let start_ms = records[0].timestamp_ms - 60_000;
@@ -25,7 +25,7 @@ fn script(run: &mut Script) -> Told {
         let states = run.wait(&["a"], "a reads again", |s| s[0].records.len() >= before + count);
         let again: Vec<_> = states[0].records[before..].iter().map(|(_, at)| *at).collect();
         assert_eq!(again, (offset..10).collect::<Vec<_>>());
-        run.tell(format!("from {} ms: {again:?}", (time_ms - start_ms).max(-1)));
+        run.report(format!("from {} ms: {again:?}", (time_ms - start_ms).max(-1)));
     }
     Ok(())
 }

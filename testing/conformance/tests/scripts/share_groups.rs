@@ -1,4 +1,4 @@
-//! Share groups (KIP-932). A member polls and acknowledges only when it is told to, so a script knows who holds which record.
+//! Share groups (KIP-932). A member polls and acknowledges only on command, so a script knows who holds which record.
 
 mod cases;
 mod steps;
@@ -11,7 +11,7 @@ use klamm_protocol::{DescribeShareGroupOffsetsRequest, IncrementalAlterConfigsRe
 use serde_json::{Value, json};
 
 use self::steps::Case;
-use crate::script::{Script, Told};
+use crate::script::{Script, Supported};
 
 /// Every group starts with these. With them, a member that joins has its partitions within a second.
 const GROUP_CONFIGS: [(&str, &str); 3] = [
@@ -37,20 +37,20 @@ mod many_members {
     with_each_client! { super::workers::accept_each_once, [], confluent Confluent franz_go FranzGo java Java }
 }
 
-fn acknowledge(run: &mut Script) -> Told {
+fn acknowledge(run: &mut Script) -> Supported {
     use cases::{ACKNOWLEDGING, CLOSING, DEAD_LETTERS, DELIVERY_LIMIT, LOCK_TIMEOUT};
     play(run, &[ACKNOWLEDGING, DELIVERY_LIMIT, CLOSING, LOCK_TIMEOUT, DEAD_LETTERS])
 }
 
-fn read_odd_logs(run: &mut Script) -> Told {
+fn read_odd_logs(run: &mut Script) -> Supported {
     play(run, &[cases::READ_COMMITTED, cases::READ_UNCOMMITTED, cases::TRIMMED, cases::COMPACTED])
 }
 
-fn limit_and_renew(run: &mut Script) -> Told {
+fn limit_and_renew(run: &mut Script) -> Supported {
     play(run, &[cases::RECORD_LIMIT, cases::RENEWAL])
 }
 
-fn play(run: &mut Script, cases: &[&[&str]]) -> Told {
+fn play(run: &mut Script, cases: &[&[&str]]) -> Supported {
     for steps in cases {
         Case::new().play(run, steps);
     }
@@ -84,7 +84,7 @@ fn configure(raw: &mut Raw, group: &str, configs: &[(&str, &str)]) {
         .collect();
     let resource = AlterConfigsResource { resource_type: GROUP, resource_name: group.into(), configs };
     let response =
-        raw.ask(1, &IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
+        raw.call(1, &IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
     assert!(response.responses[0].error_code.is_ok(), "{response:?}");
     // Kafka's broker applies changes after the response, in their order.
     raw.create(&unique("barrier"), 1, &[]);
@@ -92,8 +92,8 @@ fn configure(raw: &mut Raw, group: &str, configs: &[(&str, &str)]) {
 
 /// The lag of each partition that `group` knows; -1 if it is unknown.
 fn lags(raw: &mut Raw, group: &str) -> Vec<i64> {
-    let asked = DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics: None };
-    let response = raw.ask(1, &DescribeShareGroupOffsetsRequest { groups: vec![asked] });
+    let request = DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics: None };
+    let response = raw.call(1, &DescribeShareGroupOffsetsRequest { groups: vec![request] });
     let topics = response.groups.iter().flat_map(|group| &group.topics);
     topics.flat_map(|topic| &topic.partitions).map(|partition| partition.lag).collect()
 }
@@ -108,12 +108,12 @@ struct Delivery {
 
 /// Returns the deliveries of one poll of `member`, which may be none.
 fn poll(run: &mut Script, member: &str) -> Vec<Delivery> {
-    let answer = run.client.tell(json!({"do": "share_poll", "member": member}));
+    let response = run.client.call(json!({"do": "share_poll", "member": member}));
     let delivery = |record: &Value| {
         let [partition, offset, count] = [0_usize, 1, 2].map(|at| record[at].as_i64().expect("a number"));
         Delivery { partition, offset, count }
     };
-    answer["records"].as_array().expect("records").iter().map(delivery).collect()
+    response["records"].as_array().expect("records").iter().map(delivery).collect()
 }
 
 /// The command that sends `acknowledgements`: each is [partition, offset, type].

@@ -107,7 +107,7 @@ fn all(address: &str, name: &str, runs: &[&str]) -> Vec<Vec<String>> {
     let in_names = |text: &str| {
         text.replace("{t}", &topic).replace("{g}", &group).replace("{d}", &dir.path().display().to_string())
     };
-    // A member of the consumer protocol makes its own id, which has no telling form.
+    // A member of the consumer protocol makes its own id, which has no recognizable form.
     let mut member_id: Option<String> = None;
     let carry_out = |run: &&str| -> Vec<String> {
         let (words, input) = run.split_once(" << ").unwrap_or((run, ""));
@@ -122,9 +122,9 @@ fn all(address: &str, name: &str, runs: &[&str]) -> Vec<Vec<String>> {
                 let protocol = words.get(3).map_or("classic", String::as_str);
                 let how = json!({"do": words[1], "member": "m", "group": group, "topic": words[2], "protocol": protocol});
                 let how = if words[1] == "leave" { json!({"do": "leave", "member": "m"}) } else { how };
-                member.tell(how);
+                member.call(how);
                 while words[1] == "join"
-                    && member.tell(json!({"do": "state", "member": "m"}))["assigned"] == json!([])
+                    && member.call(json!({"do": "state", "member": "m"}))["assigned"] == json!([])
                 {
                     thread::sleep(std::time::Duration::from_millis(100));
                 }
@@ -140,20 +140,21 @@ fn all(address: &str, name: &str, runs: &[&str]) -> Vec<Vec<String>> {
             }
             _ => {}
         }
-        let answer = tools.tell(json!({"do": "tool", "tool": words[0], "args": words[1..], "input": input}));
+        let response =
+            tools.call(json!({"do": "tool", "tool": words[0], "args": words[1..], "input": input}));
         let changes = words.iter().any(|word| matches!(word.as_str(), "--create" | "--alter" | "--delete"));
         if changes && matches!(words[0].as_str(), "topics" | "configs") {
             // Kafka's broker applies changes after the response, in their order: this one is applied once a later topic serves.
             Raw::connect(address).create(&unique("barrier"), 1, &[]);
         }
-        let printed = answer["out"].as_str().expect("text");
+        let printed = response["out"].as_str().expect("text");
         let printed = member_id.as_deref().map_or_else(|| printed.to_owned(), |id| printed.replace(id, "ID"));
         let lines = printed.lines().map(|line| normal(line, address, &topic, &group, dir.path().to_str()));
         let lines = lines.filter(|line| !line.starts_with("at "));
         without_columns(lines.collect())
             .into_iter()
             .filter(|line| !own_only || line.contains("{t}") || line.contains("{g}"))
-            .chain([format!("exit {}", answer["exit"])])
+            .chain([format!("exit {}", response["exit"])])
             .collect()
     };
     runs.iter().map(carry_out).collect()
@@ -162,7 +163,7 @@ fn all(address: &str, name: &str, runs: &[&str]) -> Vec<Vec<String>> {
 /// The id of the one member of a consumer group.
 fn only_member(address: &str, group: &str) -> String {
     let request = ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
-    let described = Raw::connect(address).ask(1, &request);
+    let described = Raw::connect(address).call(1, &request);
     described.groups[0].members[0].member_id.to_string()
 }
 
@@ -257,7 +258,7 @@ fn has_form(pattern: &str, text: &str) -> bool {
 
 #[test]
 #[ignore = "needs clients: ./test main"]
-fn what_differs_by_nature_is_left_out() {
+fn ids_and_addresses_are_normalized() {
     let line = "Topic: t1  TopicId: q7H  at 127.0.0.1:1 rdkafka-12 9223372036854775807";
     let shown = normal(line, "127.0.0.1:1", "t1", "g1", Some("/tmp/x"));
     assert_eq!(shown, "Topic: {t} TopicId: ID at ADDRESS ID 9223372036854775807");

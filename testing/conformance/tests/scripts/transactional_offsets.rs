@@ -4,11 +4,11 @@ use klamm_conformance::{Record, Tool, unique};
 use klamm_testing::eventually;
 use serde_json::json;
 
-use crate::script::{Script, Told, UNSUPPORTED};
+use crate::script::{Script, Supported, UNSUPPORTED};
 
 with_each_client!(script, without: [Tool::FranzGo]);
 
-fn script(run: &mut Script) -> Told {
+fn script(run: &mut Script) -> Supported {
     let (topic, id) = (run.topic.clone(), unique("transactional"));
     for (offset, end) in [(5, "commit"), (7, "abort"), (9, "commit")] {
         let how = json!({
@@ -28,7 +28,7 @@ fn script(run: &mut Script) -> Told {
             committed => Err(format!("{end} {offset}: {committed:?}")),
         });
         let committed = run.committed();
-        run.tell(format!("{end} {offset}: {committed:?}"));
+        run.report(format!("{end} {offset}: {committed:?}"));
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use klamm_conformance::{Read, Record, unique};
 use serde_json::json;
 
-use crate::script::{Script, Told};
+use crate::script::{Script, Supported};
 
 with_each_client!(script, without: []);
 
@@ -11,7 +11,7 @@ fn offsets(records: &[Read]) -> Vec<i64> {
     records.iter().map(|read| read.offset).collect()
 }
 
-fn script(run: &mut Script) -> Told {
+fn script(run: &mut Script) -> Supported {
     let (topic, id) = (run.topic.clone(), unique("transactional"));
     let how = |member, end| json!({"member": member, "transactional_id": id, "end": end});
     let transact = |run: &mut Script, member, count, end| {
@@ -23,7 +23,7 @@ fn script(run: &mut Script) -> Told {
     let committed = run.client.consume_as(&run.topic, "earliest", 4, true);
     assert_eq!(offsets(&committed), [0, 1, 2, 7], "markers take an offset each");
     let all = run.client.consume_as(&run.topic, "earliest", 6, false);
-    run.tell(format!("all: {:?}", offsets(&all)));
+    run.report(format!("all: {:?}", offsets(&all)));
 
     transact(run, "a", 1, "leave").expect("left open");
     transact(run, "b", 1, "commit").expect("the other was aborted");
@@ -31,6 +31,6 @@ fn script(run: &mut Script) -> Told {
     assert!(fenced.is_err(), "it was fenced");
     transact(run, "b", 1, "commit").expect("not disturbed");
     let committed = run.client.consume_as(&run.topic, 7, 3, true);
-    run.tell(format!("committed: {:?}", offsets(&committed)));
+    run.report(format!("committed: {:?}", offsets(&committed)));
     Ok(())
 }

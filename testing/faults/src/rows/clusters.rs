@@ -27,7 +27,7 @@ const GIVES_UP: Duration = Duration::from_secs(10);
 const SMALL_BYTES: u64 = 2 << 30;
 /// A broker with a new disk has all copies within this time.
 const COPIED: Duration = Duration::from_secs(90);
-/// A broker that is asked to stop has ended within this time.
+/// The time within which a broker exits after a graceful stop.
 const STOPS: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -170,7 +170,7 @@ impl Cluster<'_> {
             }
             Fault::FullDisk => {
                 let small = self.small.expect("one has a small disk");
-                let has_it = |broker: &Broker| Path::new(broker.told("--data")).starts_with(small);
+                let has_it = |broker: &Broker| Path::new(broker.argument("--data")).starts_with(small);
                 if let Some(other) = self.others.iter_mut().find(|other| has_it(other)) {
                     swap(&mut trial.broker, other);
                 }
@@ -188,11 +188,11 @@ impl Cluster<'_> {
             }
             Fault::LoseDisk => {
                 trial.kill()?;
-                let data = trial.broker.told("--data").to_owned();
+                let data = trial.broker.argument("--data").to_owned();
                 fs::remove_dir_all(&data).map_err(Stop::io("delete", Path::new(&data)))?;
                 trial.live(away / 4)?;
-                let id = trial.broker.told("--set").trim_start_matches("node.id=");
-                let words = ["cluster", "replace-disk", id, "--seeds", trial.broker.told("--cluster")];
+                let id = trial.broker.argument("--set").trim_start_matches("node.id=");
+                let words = ["cluster", "replace-disk", id, "--seeds", trial.broker.argument("--cluster")];
                 let mut replaced = trial.broker.run(&words)?;
                 trial.broker.start()?;
                 let mut waited = Duration::ZERO;

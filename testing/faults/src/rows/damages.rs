@@ -46,7 +46,7 @@ fn flip(
     history: &[Event],
     (path, end): (&Path, u64),
 ) -> Result<(), Stop> {
-    // The last entries of a file can't be told from a torn write.
+    // The last entries of a file can't be distinguished from a torn write.
     let at = bench.within(0..end * 3 / 4) as usize;
     let bit = 1 << bench.within(0..8);
     let what = format!("byte {at} of {end} of {}", path.display());
@@ -67,8 +67,8 @@ fn flip(
             found.first().map(ToString::to_string)
         }
     };
-    let said = broker.log_since(log);
-    let says = ["damage", "CRC", "corrupt", "chain"].iter().any(|word| said.contains(word));
+    let output = broker.log_since(log);
+    let says = ["damage", "CRC", "corrupt", "chain"].iter().any(|word| output.contains(word));
     println!("    a flip of {what}: {}", wrong.as_deref().unwrap_or("nobody needs it"));
     if let Some(wrong) = wrong.filter(|_| !says) {
         return Err(broker.wrong(&format!("says nothing of damage after a flip of {what}, yet: {wrong}")));

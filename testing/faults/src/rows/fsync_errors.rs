@@ -61,8 +61,8 @@ pub(super) fn run(bench: &mut Bench, count: u32, counts: &mut Counts) -> Result<
                     .broker
                     .wrong(&format!("ended with {status} after a failed sync, not with 1")));
             }
-            let said = trial.broker.log_since(log);
-            if !said.contains("Input/output error") {
+            let output = trial.broker.log_since(log);
+            if !output.contains("Input/output error") {
                 return Err(trial.broker.wrong("ended after a failed sync without saying so"));
             }
             if let Some(mount) = &mount {
@@ -101,7 +101,7 @@ fn until_ended(trial: &mut Trial, trace: &Path, hold: &mut Hold) -> Result<ExitS
         check()?;
         trial.live(Duration::from_millis(200))?;
         let lasts = hold.lasts();
-        // Asked last: strace ends when the broker has ended.
+        // Checked last, because strace exits when the broker has exited.
         if let Some(status) = trial.broker.ended() {
             return Ok(status);
         }
@@ -130,19 +130,19 @@ fn failed(trace: &Path) -> usize {
 /// strace on a process. It lets go with the value.
 struct Hold {
     strace: Child,
-    said: PathBuf,
+    output: PathBuf,
 }
 
 impl Hold {
     /// Returns once strace has the process; from then on each thread's syncs fail from the `from`-th on.
     fn take(pid: u32, trace: &Path, from: u64) -> Result<Self, Stop> {
-        let said = trace.with_extension("said");
-        let errors = File::create(&said).map_err(Stop::io("make", &said))?;
+        let output = trace.with_extension("said");
+        let errors = File::create(&output).map_err(Stop::io("make", &output))?;
         let (which, how) = (format!("trace={SYSCALLS}"), format!("inject={SYSCALLS}:error=EIO:when={from}+"));
         let mut strace = Command::new("strace");
         strace.args(["-qq", "-f", "-p", &pid.to_string(), "-e", &which, "-e", &how, "-o"]).arg(trace);
         let strace = strace.stdin(Stdio::null()).stdout(Stdio::null()).stderr(errors).spawn();
-        let mut hold = Self { strace: strace.map_err(Stop::missing("strace"))?, said };
+        let mut hold = Self { strace: strace.map_err(Stop::missing("strace"))?, output };
         let held = wait_for(HOLD_LIMIT, || {
             let lasts = hold.lasts();
             (lasts.is_err() || is_traced(pid)).then_some(lasts)
@@ -156,8 +156,8 @@ impl Hold {
             // It ends well when the process has ended.
             Ok(status) if status.is_none_or(|status| status.success()) => Ok(()),
             _ => {
-                let said = fs::read_to_string(&self.said).unwrap_or_default();
-                Err(Stop::Missing(format!("strace can't take hold of a running process: {}", said.trim())))
+                let output = fs::read_to_string(&self.output).unwrap_or_default();
+                Err(Stop::Missing(format!("strace can't take hold of a running process: {}", output.trim())))
             }
         }
     }

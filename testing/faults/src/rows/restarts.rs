@@ -127,7 +127,7 @@ fn later_pause(trial: &mut Trial<'_>) -> Result<Duration, Stop> {
 fn ids(trial: &mut Trial<'_>) -> Result<BTreeMap<String, i64>, Stop> {
     let began = Instant::now();
     while began.elapsed() < SHORT_LIMIT {
-        let listed = trial.broker.ask(&["cluster", "brokers", "-o", "json"])?;
+        let listed = trial.broker.output(&["cluster", "brokers", "-o", "json"])?;
         let listed: Vec<serde_json::Value> = serde_json::from_slice(&listed).unwrap_or_default();
         let ids = listed
             .iter()

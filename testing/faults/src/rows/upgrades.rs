@@ -177,7 +177,7 @@ fn enable_bundles(broker: &mut Broker, bundles: &Path) -> Result<(), Stop> {
     if bundles.exists() {
         return Err(broker.wrong("wrote bundles before klamm.put.interval.ms was set"));
     }
-    broker.ask(&["config", "set", "klamm.put.interval.ms=20"])?;
+    broker.output(&["config", "set", "klamm.put.interval.ms=20"])?;
     wait_for(LIMIT, || bundles.exists().then_some(()))?.ok_or_else(|| broker.late("writes no bundles"))
 }
 
@@ -198,16 +198,16 @@ fn start(broker: &mut Broker, binary: &Path) -> Result<(), Stop> {
 
 /// Waits for `/readyz`, as an orchestrator does before it takes the next broker.
 fn await_ready(broker: &mut Broker) -> Result<(), Stop> {
-    let ask = || -> io::Result<String> {
+    let probe = || -> io::Result<String> {
         thread::sleep(10 * STEP);
-        let mut stream = TcpStream::connect(broker.told("--http"))?;
+        let mut stream = TcpStream::connect(broker.argument("--http"))?;
         stream.set_read_timeout(Some(SETTLES))?;
         stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n")?;
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
         Ok(response)
     };
-    let ready = wait_for(LIMIT, || ask().ok().filter(|response| response.starts_with("HTTP/1.1 200")))?;
+    let ready = wait_for(LIMIT, || probe().ok().filter(|response| response.starts_with("HTTP/1.1 200")))?;
     match ready {
         Some(_) => Ok(()),
         None => Err(broker.late(&format!("does not pass /readyz within {LIMIT:?}"))),
@@ -217,7 +217,7 @@ fn await_ready(broker: &mut Broker) -> Result<(), Stop> {
 /// Waits for a shard of that storage class for each broker. An earlier topic would leave a broker without partitions.
 fn await_shards(broker: &mut Broker, class: &str) -> Result<(), Stop> {
     let has_all = || {
-        let listed = broker.ask(&["cluster", "shards", "-o", "json"]).ok()?;
+        let listed = broker.output(&["cluster", "shards", "-o", "json"]).ok()?;
         let listed: Vec<serde_json::Value> = serde_json::from_slice(&listed).ok()?;
         (listed.iter().filter(|shard| shard["holds"].as_str() == Some(class)).count() >= BROKERS)
             .then_some(())

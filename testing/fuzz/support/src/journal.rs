@@ -70,7 +70,7 @@ pub(crate) fn run(input: &[u8]) -> bool {
     journal(input).is_some()
 }
 
-/// With `honest` checksums all entries were written by a shard, though not where and when they lie now. Others may tell a story
+/// With `honest` checksums all entries were written by a shard, though not where and when they lie now. Others may describe a history
 /// that no writer can: of an epoch without its takeover, or a loss that nobody knew of.
 async fn recover(disk: Arc<MemoryDisk>, honest: bool) -> Option<Found> {
     let fatal = Arc::new(AtomicBool::new(false));
@@ -98,7 +98,7 @@ async fn recover(disk: Arc<MemoryDisk>, honest: bool) -> Option<Found> {
     tail.is_ok().then_some(found)
 }
 
-/// Reads all that can be read. Errors are answers too.
+/// Reads all that can be read. Errors are valid results too.
 async fn read(store: &ShardStore) -> Found {
     let mut found = Found::default();
     let mut next = store.journal.head().await.ok().flatten().map_or(Slot(0), |head| head.slot);
@@ -136,10 +136,11 @@ async fn merge(store: &ShardStore) -> Option<()> {
     }
     let before = batches(store, &inputs).await;
     let inputs: Vec<_> = inputs.into_iter().map(|info| info.id).collect();
-    let asked = Merge { inputs, keep, rewrite: BTreeMap::new(), check: |_, _| true };
-    let merged = if asked.inputs.is_empty() { None } else { store.segments.merge(&asked).await.ok()? };
+    let requested = Merge { inputs, keep, rewrite: BTreeMap::new(), check: |_, _| true };
+    let merged =
+        if requested.inputs.is_empty() { None } else { store.segments.merge(&requested).await.ok()? };
     if let Some(merged) = &merged {
-        assert_eq!(Ok(merged.id), asked.output());
+        assert_eq!(Ok(merged.id), requested.output());
         let after = batches(store, std::slice::from_ref(merged)).await;
         assert!(before == after, "what is merged is there as it was");
     }

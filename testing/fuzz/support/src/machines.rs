@@ -20,17 +20,17 @@ const STORED: PartitionId = PartitionId { topic: TopicId([8; 16]), index: 7 };
 
 /// Each record of each machine, and its state as a chunk.
 pub(crate) fn seeds() -> Vec<Seed> {
-    let mut seeds = told::<Cluster>("cluster", 0, cluster());
+    let mut seeds = seeds_of::<Cluster>("cluster", 0, cluster());
     let groups = groups().into_iter().map(GroupOrTransaction::Group);
     let transactions = transactions().into_iter().map(GroupOrTransaction::Transaction);
-    seeds.extend(told::<Coordinators>("groups", 1, groups.chain(transactions).collect()));
-    seeds.extend(told::<Partitions>("partitions", 2, partitions()));
+    seeds.extend(seeds_of::<Coordinators>("groups", 1, groups.chain(transactions).collect()));
+    seeds.extend(seeds_of::<Partitions>("partitions", 2, partitions()));
     let checkpoint = [&[0, 1][..], &7_u64.to_be_bytes(), &2_u32.to_be_bytes(), &[9; 32]].concat();
     seeds.push(("checkpoint", "entry".to_owned(), checkpoint));
     seeds
 }
 
-fn told<M: Machine>(name: &str, number: u8, story: Vec<M::Command>) -> Vec<Seed> {
+fn seeds_of<M: Machine>(name: &str, number: u8, story: Vec<M::Command>) -> Vec<Seed> {
     let (mut machine, mut seeds) = (M::default(), Vec::new());
     for (slot, command) in (0..).zip(story) {
         let record = machine.decide(command, DecideContext { epoch: EPOCH, wall_ms: 5 }).record;

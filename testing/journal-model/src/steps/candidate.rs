@@ -187,7 +187,7 @@ impl Model {
         Step { action: Action::PutTakeover(at, id), next, violation: None }
     }
 
-    /// The candidate learns that its put succeeded, from the answer or by reading the key.
+    /// The candidate learns that its put succeeded, from the response or by reading the key.
     fn in_place(&self, state: &State, at: ProcId) -> Option<Step> {
         let proc = state.procs[at];
         if !state.has(proc.last, Sent::LANDED) && self.keeps(Rule::ReadBack) {

@@ -25,7 +25,7 @@ impl Model {
             if self.may_fail(state, *sent) {
                 let mut lost = *state;
                 lost.faults += 1;
-                // A scan that is under way may have passed the place already: nothing is asked of it.
+                // A scan in progress may have passed that position already, so nothing is required of it.
                 lost.procs.iter_mut().for_each(|proc| proc.required = 0);
                 let mut damaged = lost;
                 *lost.flags(sent.id) &= !Sent::STORED;

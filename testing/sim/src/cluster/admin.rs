@@ -1,4 +1,4 @@
-//! Creates the topics of a run, and asks for producer ids.
+//! Creates the topics of a run, and requests producer ids.
 
 use klamm_checker::Event;
 use klamm_protocol::{CreateTopicsRequest, ErrorCode, InitProducerIdRequest, create_topics::CreatableTopic};
@@ -9,7 +9,7 @@ use crate::{
     model::{Life, Shared},
 };
 
-/// Errors of a cluster that has no controller now, or one that can't write: the same may be asked again.
+/// Retriable errors of a cluster that has no controller now, or one that can't write.
 pub(super) fn passes(error: ErrorCode) -> bool {
     crate::client::passes(error)
         || [
@@ -47,9 +47,9 @@ async fn try_to_create(client: &mut Client, model: &Shared, topic: usize, again:
         ..Default::default()
     }];
     let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
-    let answer = client.ask(7, &request).await?;
-    let response = answer.decode::<CreateTopicsRequest<'_>>()?;
-    let [result] = &response.topics[..] else { return Err(Lost::Answer("not one topic".to_owned())) };
+    let reply = client.call(7, &request).await?;
+    let response = reply.decode::<CreateTopicsRequest<'_>>()?;
+    let [result] = &response.topics[..] else { return Err(Lost::BadResponse("not one topic".to_owned())) };
     let mut model = model.borrow_mut();
     match result.error_code {
         ErrorCode::NONE => {}
@@ -84,11 +84,11 @@ async fn try_for_id(client: &mut Client, model: &Shared) -> Result<Option<(i64, 
         producer_id: -1,
         producer_epoch: -1,
     };
-    let answer = client.ask(4, &request).await?;
-    let response = answer.decode::<InitProducerIdRequest<'_>>()?;
+    let reply = client.call(4, &request).await?;
+    let response = reply.decode::<InitProducerIdRequest<'_>>()?;
     let mut model = model.borrow_mut();
     match response.error_code {
-        ErrorCode::NONE => model.tell(Event::ProducerId { id: response.producer_id }),
+        ErrorCode::NONE => model.record(Event::ProducerId { id: response.producer_id }),
         error if passes(error) => return Ok(None),
         error => model.refuse(format!("no producer id: {error:?}")),
     }

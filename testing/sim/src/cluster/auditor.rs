@@ -1,4 +1,4 @@
-//! Reads what transactions committed, and tells the checker.
+//! Reads the records that transactions committed, and reports them to the checker.
 
 use klamm_checker::{CommittedRead, Event, Part, Txn, TxnEvent};
 use klamm_protocol::{ErrorCode, FetchRequest};
@@ -6,7 +6,7 @@ use klamm_records::{EndTxnMarker, Limits, RecordIter, batches, validate};
 
 use super::transactor::{TOPIC, group, moment};
 use crate::{
-    client::{Answer, Client, Lost},
+    client::{Client, Lost, ResponseFrame},
     guide::Guide,
     model::{Phase, Shared},
 };
@@ -46,7 +46,7 @@ impl Auditor {
             // Others say that it is not the coordinator, or that the group has not heard of an end yet.
             if let Ok(Ok(offsets)) = client.committed(&group(worker), TOPIC, &[0]).await {
                 let event = TxnEvent::GroupOffset { group: group(worker), offset: offsets[0] };
-                return self.model.borrow_mut().tell(Event::Txn(event));
+                return self.model.borrow_mut().record(Event::Txn(event));
             }
             self.guide.pause(50).await;
         }
@@ -81,8 +81,8 @@ impl Auditor {
     ) -> Result<ErrorCode, Lost> {
         loop {
             let begun = self.is_alone.then(|| self.model.borrow().checker.events());
-            let answer = client.fetch(TOPIC, index as i32, *at, 20_000, 1).await?;
-            let mut read = match committed(&answer, self.parts[index], *at)? {
+            let reply = client.fetch(TOPIC, index as i32, *at, 20_000, 1).await?;
+            let mut read = match committed(&reply, self.parts[index], *at)? {
                 Ok(read) => CommittedRead { begun, ..read },
                 Err(error) => return Ok(error),
             };
@@ -96,7 +96,7 @@ impl Auditor {
                 }
             }
             *at = read.next;
-            self.model.borrow_mut().tell(Event::Txn(TxnEvent::Read(read)));
+            self.model.borrow_mut().record(Event::Txn(TxnEvent::Read(read)));
             if is_end {
                 return Ok(ErrorCode::NONE);
             }
@@ -104,28 +104,28 @@ impl Auditor {
     }
 }
 
-/// The committed records of an answer, found as clients find them.
-fn committed(answer: &Answer, part: Part, from: i64) -> Result<Result<CommittedRead, ErrorCode>, Lost> {
-    let response = answer.decode::<FetchRequest<'_>>()?;
-    let told = &response.responses[0].partitions[0];
-    if told.error_code != ErrorCode::NONE {
-        return Ok(Err(told.error_code));
+/// The committed records of a response, found as clients find them.
+fn committed(reply: &ResponseFrame, part: Part, from: i64) -> Result<Result<CommittedRead, ErrorCode>, Lost> {
+    let response = reply.decode::<FetchRequest<'_>>()?;
+    let result = &response.responses[0].partitions[0];
+    if result.error_code != ErrorCode::NONE {
+        return Ok(Err(result.error_code));
     }
-    let bytes = told.records.as_ref().map(|records| records.in_frame(answer.frame())).unwrap_or_default();
+    let bytes = result.records.as_ref().map(|records| records.in_frame(reply.frame())).unwrap_or_default();
     let mut aborted: Vec<_> =
-        told.aborted_transactions.iter().flatten().map(|one| (one.first_offset, one.producer_id)).collect();
+        result.aborted_transactions.iter().flatten().map(|one| (one.first_offset, one.producer_id)).collect();
     aborted.sort_unstable();
     let (mut aborting, mut records, mut next) = (Vec::new(), Vec::new(), from);
     for batch in batches(&bytes) {
         let batch = batch
             .and_then(|raw| validate(raw, &Limits::broker()))
-            .map_err(|error| Lost::Answer(error.to_string()))?;
+            .map_err(|error| Lost::BadResponse(error.to_string()))?;
         let header = batch.header();
         let begun = aborted.iter().take_while(|(first, _)| *first <= header.last_offset()).count();
         aborting.extend(aborted.drain(..begun).map(|(_, producer)| producer));
         let payload = batch.payload();
         for record in RecordIter::new(&payload, header.record_count) {
-            let record = record.map_err(|error| Lost::Answer(error.to_string()))?;
+            let record = record.map_err(|error| Lost::BadResponse(error.to_string()))?;
             if header.attributes.is_control() {
                 if EndTxnMarker::read(&record).is_some_and(|marker| !marker.commit) {
                     aborting.retain(|producer| *producer != header.producer_id);
@@ -137,11 +137,11 @@ fn committed(answer: &Answer, part: Part, from: i64) -> Result<Result<CommittedR
                 continue;
             }
             let value = record.value.and_then(|value| value.first_chunk::<8>());
-            let value = value.ok_or_else(|| Lost::Answer("a record that nobody sent".to_owned()))?;
+            let value = value.ok_or_else(|| Lost::BadResponse("a record that nobody sent".to_owned()))?;
             records.push((offset, Txn::from_bytes(*value)));
         }
         next = header.next_offset();
     }
-    let stable = told.last_stable_offset;
+    let stable = result.last_stable_offset;
     Ok(Ok(CommittedRead { part, begun: None, from, next, stable, is_end: false, records }))
 }

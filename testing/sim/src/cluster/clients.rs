@@ -23,7 +23,7 @@ use super::{
     zones,
 };
 use crate::{
-    Dice, GroupProtocol, Log,
+    GroupProtocol, Log, Rng,
     env::SimNet,
     guide::Guide,
     member::{Kind, Member, Place, Way},
@@ -33,7 +33,7 @@ use crate::{
 
 /// The rack of a broker. In one of four runs each broker has its own, and readers fetch from followers.
 pub(super) fn rack(seed: u64, broker: usize) -> String {
-    if Dice::new(seed, "racks").one_in(4) { format!("rack{broker}") } else { String::new() }
+    if Rng::new(seed, "racks").one_in(4) { format!("rack{broker}") } else { String::new() }
 }
 
 /// The clients of a run. Each kind is on a host of its own.
@@ -48,16 +48,16 @@ pub(super) struct Clients {
 
 impl Clients {
     pub(super) fn guide(&self, name: String) -> Guide {
-        let (log, dice) = (self.log.clone(), Dice::new(self.seed, &name));
-        let net = SimNet::new(Dice::new(self.seed, &format!("{name}'s net")), log.clone());
+        let (log, rng) = (self.log.clone(), Rng::new(self.seed, &name));
+        let net = SimNet::new(Rng::new(self.seed, &format!("{name}'s net")), log.clone());
         let name = if self.has_zones { zones::client_id(self.seed, name) } else { name };
-        Guide { name, brokers: self.brokers, net, log, dice, found: None, streak: 0 }
+        Guide { name, brokers: self.brokers, net, log, rng, found: None, streak: 0 }
     }
 
     /// Starts them; gives their hosts.
-    pub(super) fn start(&self, dice: &mut Dice, sim: &mut turmoil::Sim<'_>) -> Vec<String> {
-        for number in 0..dice.within(1..4) {
-            let partitions = dice.within(1..5) as u32;
+    pub(super) fn start(&self, rng: &mut Rng, sim: &mut turmoil::Sim<'_>) -> Vec<String> {
+        for number in 0..rng.within(1..4) {
+            let partitions = rng.within(1..5) as u32;
             self.model.borrow_mut().add_topic(format!("t{number}"), partitions, Vec::new());
         }
         let topics: Vec<(usize, String, Vec<Part>)> = {
@@ -98,7 +98,7 @@ impl Clients {
                 });
             }
         }
-        for number in 0..dice.within(1..4) {
+        for number in 0..rng.within(1..4) {
             let (_, topic, parts) = &topics[0];
             let (guide, model) = (self.guide(format!("committer{number}")), self.model.clone());
             let (group, topic, parts) = (format!("g{number}"), topic.clone(), parts.clone());
@@ -113,28 +113,28 @@ impl Clients {
             parts: topics[0].2.clone(),
         };
 
-        let topic_churn: Vec<_> = (0..dice.within(0..3))
+        let topic_churn: Vec<_> = (0..rng.within(0..3))
             .map(|number| {
                 let (guide, name) = (self.guide(format!("fleeting{number}")), format!("f{number}"));
                 let (model, until_ms) = (self.model.clone(), self.until_ms);
                 TopicChurn { guide, model, name, until_ms, begun: (Rc::clone(&begun), writers.len()) }
             })
             .collect();
-        let forker = dice.one_in(2).then(|| Forker {
+        let forker = rng.one_in(2).then(|| Forker {
             guide: self.guide("forker".to_owned()),
             model: self.model.clone(),
             topic: topics[0].1.clone(),
             parts: topics[0].2.clone(),
             until_ms: self.until_ms,
         });
-        let reassigner = dice.one_in(2).then(|| Reassigner {
+        let reassigner = rng.one_in(2).then(|| Reassigner {
             guide: self.guide("reassigner".to_owned()),
             model: self.model.clone(),
             topics: topics.iter().map(|(_, name, parts)| (name.clone(), parts.len())).collect(),
             until_ms: self.until_ms,
         });
-        let members = self.members(dice);
-        let (workers, partitions) = (dice.within(0..4) as u32, dice.within(1..5) as i32);
+        let members = self.members(rng);
+        let (workers, partitions) = (rng.within(0..4) as u32, rng.within(1..5) as i32);
         let parts = self.model.borrow_mut().new_parts(partitions as u32);
         let transactors: Vec<_> = (0..workers)
             .map(|worker| Transactor {
@@ -143,11 +143,11 @@ impl Clients {
                 worker,
                 parts: parts.clone(),
                 until_ms: self.until_ms,
-                is_new: dice.one_in(2),
+                is_new: rng.one_in(2),
             })
             .collect();
         let table = Table::default();
-        let keeper = dice.one_in(2).then(|| Keeper {
+        let keeper = rng.one_in(2).then(|| Keeper {
             guide: self.guide("keeper".to_owned()),
             until_ms: self.until_ms,
             table: Rc::clone(&table),
@@ -233,12 +233,12 @@ impl Clients {
     /// Starts the usual clients on topics whose factors change, and those of a topic that keeps factor 1; gives their hosts.
     pub(super) fn start_with_factors(
         &self,
-        dice: &mut Dice,
+        rng: &mut Rng,
         sim: &mut turmoil::Sim<'_>,
         history: &SharedHistory,
         loses_disks: bool,
     ) -> Vec<String> {
-        let mut hosts = self.start(dice, sim);
+        let mut hosts = self.start(rng, sim);
         // The checker allows the usual topics no loss.
         let factors: &'static [i16] = if loses_disks { &[5, 3] } else { &[1, 5, 3] };
         let mut topics = Vec::new();
@@ -281,12 +281,12 @@ impl Clients {
     pub(super) fn start_group(
         &self,
         protocol: GroupProtocol,
-        dice: &mut Dice,
+        rng: &mut Rng,
         sim: &mut turmoil::Sim<'_>,
     ) -> Vec<String> {
-        let topics = dice.within(1..4) as usize;
+        let topics = rng.within(1..4) as usize;
         for number in 0..topics {
-            let partitions = dice.within(1..9) as u32;
+            let partitions = rng.within(1..9) as u32;
             self.model.borrow_mut().add_topic(format!("t{number}"), partitions, Vec::new());
         }
         let (mut guide, model) = (self.guide("consumers".to_owned()), self.model.clone());
@@ -324,29 +324,29 @@ impl Clients {
     }
 
     /// The members of two groups, which read the first topic.
-    fn members(&self, dice: &mut Dice) -> Vec<Member> {
-        let kinds = [(); 2].map(|()| *dice.pick(&[Kind::Eager, Kind::Cooperative]));
-        let count = dice.within(0..6) as u32;
+    fn members(&self, rng: &mut Rng) -> Vec<Member> {
+        let kinds = [(); 2].map(|()| *rng.pick(&[Kind::Eager, Kind::Cooperative]));
+        let count = rng.within(0..6) as u32;
         let member = |at: u32| {
             let (name, group) = (format!("member{at}"), (at % 2) as usize);
             let guide = self.guide(name.clone());
-            let net = SimNet::new(Dice::new(self.seed, &format!("{name}'s other net")), self.log.clone());
+            let net = SimNet::new(Rng::new(self.seed, &format!("{name}'s other net")), self.log.clone());
             let place = Place {
                 name: name.clone(),
                 way: Way::Among(Box::new(guide)),
                 group: format!("m{group}"),
-                is_static: dice.one_in(3),
+                is_static: rng.one_in(3),
                 consumer: 10 + at,
                 kind: kinds[group],
             };
-            let dice = Dice::new(self.seed, &format!("{name}'s moods"));
-            Member::new(place, self.model.clone(), net, self.log.clone(), dice)
+            let rng = Rng::new(self.seed, &format!("{name}'s moods"));
+            Member::new(place, self.model.clone(), net, self.log.clone(), rng)
         };
         (0..count).map(member).collect()
     }
 }
 
-/// Asks for the last restart once that time has passed.
+/// Requests the last restart once that time has passed.
 async fn end_producing(model: &Shared, log: &Log, until_ms: u64) {
     while log.millis() <= until_ms {
         tokio::time::sleep(Duration::from_millis(20)).await;

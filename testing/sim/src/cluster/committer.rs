@@ -48,13 +48,13 @@ impl Committer {
 
     /// A commit of a partition's offset, or a look at them all. Whether the broker is the coordinator.
     async fn step(&mut self, client: &mut Client, offset: &mut i64, looks: bool) -> Result<bool, Lost> {
-        if looks || self.guide.dice.one_in(3) {
+        if looks || self.guide.rng.one_in(3) {
             return self.look(client).await;
         }
         *offset += 1;
-        let index = self.guide.dice.within(0..self.parts.len() as u64) as usize;
+        let index = self.guide.rng.within(0..self.parts.len() as u64) as usize;
         let commit = self.model.borrow_mut().next_commit();
-        self.tell(Event::CommitInvoke {
+        self.record(Event::CommitInvoke {
             commit,
             group: self.group.clone(),
             generation: None,
@@ -63,15 +63,15 @@ impl Committer {
         });
         match self.commit(client, index as i32, *offset).await {
             Ok(ErrorCode::NONE) => {
-                self.tell(Event::CommitOk { commit });
+                self.record(Event::CommitOk { commit });
                 Ok(true)
             }
             Ok(error) => {
-                self.tell(Event::CommitInfo { commit });
+                self.record(Event::CommitInfo { commit });
                 Ok(self.is_coordinator("a commit", error))
             }
             Err(lost) => {
-                self.tell(Event::CommitInfo { commit });
+                self.record(Event::CommitInfo { commit });
                 Err(lost)
             }
         }
@@ -83,7 +83,7 @@ impl Committer {
         match client.committed(&self.group, &self.topic, &indexes).await? {
             Ok(offsets) => {
                 for (part, offset) in self.parts.iter().zip(offsets) {
-                    self.tell(Event::Committed { group: self.group.clone(), part: *part, begun, offset });
+                    self.record(Event::Committed { group: self.group.clone(), part: *part, begun, offset });
                 }
                 Ok(true)
             }
@@ -109,10 +109,12 @@ impl Committer {
             topics: vec![topic],
             ..Default::default()
         };
-        let answer = client.ask(8, &request).await?;
-        let response = answer.decode::<OffsetCommitRequest<'_>>()?;
-        let told = response.topics.first().and_then(|topic| topic.partitions.first());
-        told.map(|told| told.error_code).ok_or_else(|| Lost::Answer("not one partition".to_owned()))
+        let reply = client.call(8, &request).await?;
+        let response = reply.decode::<OffsetCommitRequest<'_>>()?;
+        let result = response.topics.first().and_then(|topic| topic.partitions.first());
+        result
+            .map(|result| result.error_code)
+            .ok_or_else(|| Lost::BadResponse("not one partition".to_owned()))
     }
 
     /// Errors that clients live with end a connection; others no correct broker gives.
@@ -131,7 +133,7 @@ impl Committer {
         false
     }
 
-    fn tell(&self, event: Event) {
-        self.model.borrow_mut().tell(event);
+    fn record(&self, event: Event) {
+        self.model.borrow_mut().record(event);
     }
 }

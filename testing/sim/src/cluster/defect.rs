@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::{Dice, Log, Time, disk::SimDisk, log::DAMAGED_COPIES};
+use crate::{Log, Rng, Time, disk::SimDisk, log::DAMAGED_COPIES};
 
 /// Damage is a run of these bytes. It is longer than the fields of a batch that no checksum covers.
 const DAMAGE: [u8; 32] = [0xda; 32];
@@ -21,11 +21,11 @@ pub(super) enum Defect {
 
 impl Defect {
     /// Called each millisecond until the faults end.
-    pub(super) fn step(&self, dice: &mut Dice, log: &Log) {
+    pub(super) fn step(&self, rng: &mut Rng, log: &Log) {
         match self {
-            Self::Disk(disks) if dice.one_in(DAMAGE_INTERVAL_MS) => damage(&disks[0], dice, log),
-            Self::Clock(clock) if dice.one_in(SKEW_INTERVAL_MS) || log.millis() == 0 => {
-                clock.set_skew(*dice.pick(&SKEWS_MS));
+            Self::Disk(disks) if rng.one_in(DAMAGE_INTERVAL_MS) => damage(&disks[0], rng, log),
+            Self::Clock(clock) if rng.one_in(SKEW_INTERVAL_MS) || log.millis() == 0 => {
+                clock.set_skew(*rng.pick(&SKEWS_MS));
                 log.note("faults", format_args!("broker0's wall clock is {} ms off", clock.skew_ms()));
                 log.count("clock that is off by a month or more", u64::from(clock.skew_ms() != 0));
             }
@@ -52,7 +52,7 @@ impl Defect {
     }
 }
 
-fn damage(disk: &SimDisk, dice: &mut Dice, log: &Log) {
+fn damage(disk: &SimDisk, rng: &mut Rng, log: &Log) {
     let mut files = Vec::<(PathBuf, usize)>::new();
     disk.each_file(|path, bytes| {
         if path.extension().is_some_and(|extension| extension == "value") && bytes.len() > DAMAGE.len() {
@@ -62,8 +62,8 @@ fn damage(disk: &SimDisk, dice: &mut Dice, log: &Log) {
     if files.is_empty() {
         return;
     }
-    let (path, bytes) = dice.pick(&files);
-    let position = dice.within(0..(bytes - DAMAGE.len()) as u64) as usize;
+    let (path, bytes) = rng.pick(&files);
+    let position = rng.within(0..(bytes - DAMAGE.len()) as u64) as usize;
     disk.overwrite(path, position, &DAMAGE);
     log.note("faults", format_args!("disk0 damages {} at {position}", path.display()));
     log.count("damaged file", 1);

@@ -6,7 +6,7 @@ use klamm_client::{Client, Codec, Compression, NewTopic, Record};
 use tokio::time::sleep;
 
 use crate::{
-    Dice, Log, Time,
+    Log, Rng, Time,
     disk::SimDisk,
     guide,
     host::{Control, Host},
@@ -53,7 +53,7 @@ async fn story(client: Client, log: Log, kill: Rc<Cell<Option<i32>>>) -> turmoil
 /// Returns the host of one of three brokers that replicate to their own disks.
 pub(super) fn replicating_host(seed: u64, number: usize, sync_ms: u64, time: &Time, log: &Log) -> Host {
     let name = format!("broker{number}");
-    let disk = SimDisk::new(&name, Dice::new(seed, &name), log.clone()).of(&name).slower(sync_ms);
+    let disk = SimDisk::new(&name, Rng::new(seed, &name), log.clone()).of(&name).slower(sync_ms);
     let mut host = Host::new(seed, number, time.clone(), log.clone(), disk, Control::default());
     host.config.cluster_brokers = [0, 1, 2].map(|number| format!("broker{number}:9093")).join(",");
     host.config.advertised_address = Some(guide::address(number));
@@ -64,7 +64,7 @@ pub(super) fn replicating_host(seed: u64, number: usize, sync_ms: u64, time: &Ti
 }
 
 fn simulate(seed: u64, round_trip: Duration, sync_ms: u64, time: &Time, log: &Log) -> turmoil::Result {
-    let mut sim = network(seed, &mut Dice::new(seed, "network"), Duration::from_secs(150));
+    let mut sim = network(seed, &mut Rng::new(seed, "network"), Duration::from_secs(150));
     let names = [0, 1, 2].map(|number| format!("broker{number}"));
     for (number, name) in names.iter().enumerate() {
         let host = replicating_host(seed, number, sync_ms, time, log);

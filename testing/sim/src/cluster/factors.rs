@@ -1,5 +1,5 @@
 //! Changes the replication factors of topics while clients use them. In the end, each partition must have as many replicas as its topic
-//! asks for, all in sync.
+//! requests, all in sync.
 
 use klamm_protocol::{
     ErrorCode, IncrementalAlterConfigsRequest, MetadataRequest, Uuid,
@@ -33,8 +33,8 @@ pub(super) struct Described {
 pub(super) async fn describe(client: &mut Client, topic: &str) -> Result<Vec<Described>, Lost> {
     let name = Some(topic.to_owned().into());
     let topics = Some(vec![MetadataRequestTopic { topic_id: Uuid::ZERO, name }]);
-    let answer = client.ask(12, &MetadataRequest { topics, ..Default::default() }).await?;
-    let response = answer.decode::<MetadataRequest<'_>>()?;
+    let reply = client.call(12, &MetadataRequest { topics, ..Default::default() }).await?;
+    let response = reply.decode::<MetadataRequest<'_>>()?;
     let mut described = Vec::new();
     for one in response.topics.iter().flat_map(|topic| &topic.partitions) {
         described.push(Described {
@@ -66,8 +66,8 @@ impl FactorChanger {
         while !self.history.borrow().is_over {
             self.guide.pause(PAUSE_MS).await;
             if self.guide.log.millis() < self.until_ms {
-                let at = self.guide.dice.within(0..self.topics.len() as u64) as usize;
-                let (topic, factor) = (self.topics[at].0.clone(), *self.guide.dice.pick(self.factors));
+                let at = self.guide.rng.within(0..self.topics.len() as u64) as usize;
+                let (topic, factor) = (self.topics[at].0.clone(), *self.guide.rng.pick(self.factors));
                 self.topics[at].1 = factor;
                 if self.set(&topic, factor).await {
                     self.guide.log.count("work: replication factors set", 1);
@@ -117,8 +117,8 @@ async fn try_to_set(client: &mut Client, topic: &str, factor: i16) -> Result<Err
         resource_name: topic.to_owned().into(),
         configs: vec![AlterableConfig { name: FACTOR.into(), config_operation: SET, value }],
     }];
-    let answer = client.ask(1, &IncrementalAlterConfigsRequest { resources, validate_only: false }).await?;
-    let response = answer.decode::<IncrementalAlterConfigsRequest<'_>>()?;
-    let [result] = &response.responses[..] else { return Err(Lost::Answer("not one topic".to_owned())) };
+    let reply = client.call(1, &IncrementalAlterConfigsRequest { resources, validate_only: false }).await?;
+    let response = reply.decode::<IncrementalAlterConfigsRequest<'_>>()?;
+    let [result] = &response.responses[..] else { return Err(Lost::BadResponse("not one topic".to_owned())) };
     Ok(result.error_code)
 }

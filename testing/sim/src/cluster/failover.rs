@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::distance::{controller_of, replicating_host};
 use crate::{
-    Dice, Log, Time,
+    Log, Rng, Time,
     library_client::client,
     log::CONTROLLERS,
     outcome::{Counts, watched},
@@ -96,7 +96,7 @@ fn simulate<F>(round_trip: Duration, scenario: fn(World) -> F, time: &Time, log:
 where
     F: Future<Output = turmoil::Result> + 'static,
 {
-    let mut sim = network(SEED, &mut Dice::new(SEED, "network"), Duration::from_secs(180));
+    let mut sim = network(SEED, &mut Rng::new(SEED, "network"), Duration::from_secs(180));
     sim.set_max_message_latency(Duration::from_millis(1));
     let killed = Rc::new(Cell::new(None::<i32>));
     let mut resets = Vec::new();

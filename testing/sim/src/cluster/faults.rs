@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::operator::Wipe;
 use crate::{
-    Dice, Log, Time,
+    Log, Rng, Time,
     disk::{Crash, SimDisk},
     host::Control,
     log::CONTROLLERS,
@@ -70,9 +70,9 @@ impl Host {
     }
 
     /// Ends it at once. If it has a disk, the power may be cut, too.
-    fn crash(&self, sim: &mut turmoil::Sim<'_>, log: &Log, dice: &mut Dice) {
+    fn crash(&self, sim: &mut turmoil::Sim<'_>, log: &Log, rng: &mut Rng) {
         if let Store::Disk(disk) = &self.store {
-            let crash = if dice.one_in(2) { Crash::Kill } else { Crash::PowerCut };
+            let crash = if rng.one_in(2) { Crash::Kill } else { Crash::PowerCut };
             let damage = disk.crash(crash);
             log.note("faults", format_args!("{}: {crash:?}, {damage:?}", self.name));
             log.count("power cut", u64::from(crash == Crash::PowerCut));
@@ -81,7 +81,7 @@ impl Host {
     }
 
     /// Now and then its disk is full for a while, or fails to sync, which ends the broker.
-    fn hurt_disk(&mut self, log: &Log, dice: &mut Dice, now: u64, hurt_ms: u64, is_calm: bool) {
+    fn hurt_disk(&mut self, log: &Log, rng: &mut Rng, now: u64, hurt_ms: u64, is_calm: bool) {
         let Store::Disk(disk) = &self.store else { return };
         if self.full_until.take_if(|until| now >= *until || is_calm).is_some() {
             log.note("faults", format_args!("{} has space again", self.name));
@@ -93,14 +93,14 @@ impl Host {
         if is_calm || self.full_until.is_some() {
             return;
         }
-        if dice.one_in(hurt_ms) {
-            let until = now + dice.within(1..3000);
+        if rng.one_in(hurt_ms) {
+            let until = now + rng.within(1..3000);
             log.note("faults", format_args!("{} has a full disk until {until}", self.name));
             disk.fill(true);
             self.full_until = Some(until);
         }
-        if dice.one_in(hurt_ms) {
-            disk.fail_sync(dice.within(0..20));
+        if rng.one_in(hurt_ms) {
+            disk.fail_sync(rng.within(0..20));
         }
     }
 
@@ -143,7 +143,7 @@ impl Cut {
 
 /// The faults of a run.
 pub(super) struct Faults {
-    dice: Dice,
+    rng: Rng,
     log: Log,
     brokers: Vec<Host>,
     clients: Vec<String>,
@@ -164,18 +164,12 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    pub(super) fn new(
-        mut dice: Dice,
-        log: Log,
-        brokers: Vec<Host>,
-        clients: Vec<String>,
-        wipe: Wipe,
-    ) -> Self {
-        let (crash_ms, cut_ms) = (*dice.pick(&[3000, 8000, 30_000]), *dice.pick(&[1500, 4000, 30_000]));
+    pub(super) fn new(mut rng: Rng, log: Log, brokers: Vec<Host>, clients: Vec<String>, wipe: Wipe) -> Self {
+        let (crash_ms, cut_ms) = (*rng.pick(&[3000, 8000, 30_000]), *rng.pick(&[1500, 4000, 30_000]));
         log.note("faults", format_args!("one crash in {crash_ms} ms, one cut in {cut_ms} ms"));
         let (cuts, is_calm, undisturbed_since, controllers) = (Vec::new(), false, 0, 0);
         Self {
-            dice,
+            rng,
             log,
             brokers,
             clients,
@@ -196,7 +190,7 @@ impl Faults {
         if let Some(lost) = self.wipe.take() {
             let host = &self.brokers[lost];
             if sim.is_host_running(&*host.name) {
-                host.crash(sim, &self.log, &mut self.dice);
+                host.crash(sim, &self.log, &mut self.rng);
             }
             if let Store::Disk(disk) = &host.store {
                 disk.wipe();
@@ -212,8 +206,8 @@ impl Faults {
             }
             return;
         }
-        if self.dice.one_in(self.cut_ms) {
-            let lasts = *self.dice.pick(&CUT_MS);
+        if self.rng.one_in(self.cut_ms) {
+            let lasts = *self.rng.pick(&CUT_MS);
             self.cut(sim, now + lasts, ALL_CUTS);
         }
         if self.has_zones {
@@ -222,15 +216,15 @@ impl Faults {
     }
 
     fn step_zones(&mut self, sim: &mut turmoil::Sim<'_>, now: u64) {
-        if self.dice.one_in(ZONE_LOSS_INTERVAL_MS) {
+        if self.rng.one_in(ZONE_LOSS_INTERVAL_MS) {
             self.lose_zone(sim, now);
         }
-        if self.dice.one_in(DELAY_INTERVAL_MS) {
+        if self.rng.one_in(DELAY_INTERVAL_MS) {
             self.delay_link(sim, now);
         }
         // Delayed references then arrive from a proxy that has crashed.
         if let Some(cut) = self.cuts.iter().find(|cut| cut.is_delay && cut.until == now + 1)
-            && self.dice.one_in(3)
+            && self.rng.one_in(3)
             && sim.is_host_running(&*cut.from)
         {
             self.log.note("faults", format_args!("{} crashes before its messages arrive", cut.from));
@@ -239,33 +233,33 @@ impl Faults {
         }
         // A premature deletion loses records only if the owner crashes before its next checkpoint.
         let deletes = self.log.counted(BUNDLE_DELETES);
-        if std::mem::replace(&mut self.bundle_deletes, deletes) < deletes && self.dice.one_in(6) {
+        if std::mem::replace(&mut self.bundle_deletes, deletes) < deletes && self.rng.one_in(6) {
             self.crash(sim, "bundles were deleted");
         }
     }
 
     /// Crashes all brokers of one zone. They restart together.
     fn lose_zone(&mut self, sim: &mut turmoil::Sim<'_>, now: u64) {
-        let zone = self.dice.within(0..ZONES.len() as u64) as usize;
-        let until = now + self.dice.within(2000..12_000);
+        let zone = self.rng.within(0..ZONES.len() as u64) as usize;
+        let until = now + self.rng.within(2000..12_000);
         self.log.note("faults", format_args!("zone {} is lost until {until}", ZONES[zone]));
         self.log.count("zone lost", 1);
         for host in self.brokers.iter_mut().skip(zone).step_by(ZONES.len()) {
             host.back_at = Some(until);
             if sim.is_host_running(&*host.name) {
-                host.crash(sim, &self.log, &mut self.dice);
+                host.crash(sim, &self.log, &mut self.rng);
             }
         }
     }
 
     /// Holds the messages between two brokers, so that calls can arrive after their timeouts.
     fn delay_link(&mut self, sim: &turmoil::Sim<'_>, now: u64) {
-        let from = self.dice.pick(&self.brokers).name.clone();
-        let to = self.dice.pick(&self.brokers).name.clone();
+        let from = self.rng.pick(&self.brokers).name.clone();
+        let to = self.rng.pick(&self.brokers).name.clone();
         if from == to || self.cuts.iter().any(|cut| cut.is_between(&from, &to)) {
             return;
         }
-        let until = now + self.dice.pick(&CUT_MS);
+        let until = now + self.rng.pick(&CUT_MS);
         self.log.note("faults", format_args!("messages between {from} and {to} are delayed until {until}"));
         self.log.count("delayed link between brokers", 1);
         sim.hold(&*from, &*to);
@@ -289,24 +283,24 @@ impl Faults {
 
     /// A broker crashes at a step of a client.
     pub(super) fn crash(&mut self, sim: &mut turmoil::Sim<'_>, step: &str) {
-        let host = self.dice.pick(&self.brokers);
+        let host = self.rng.pick(&self.brokers);
         if !self.is_calm && sim.is_host_running(&*host.name) {
             self.log.note("faults", format_args!("{} crashes: {step}", host.name));
             self.log.count(&format!("broker crashes: {step}"), 1);
-            host.crash(sim, &self.log, &mut self.dice);
+            host.crash(sim, &self.log, &mut self.rng);
         }
     }
 
     fn befall(&mut self, sim: &mut turmoil::Sim<'_>, number: usize, now: u64) {
         let host = &mut self.brokers[number];
-        host.hurt_disk(&self.log, &mut self.dice, now, self.crash_ms * 2, self.is_calm);
+        host.hurt_disk(&self.log, &mut self.rng, now, self.crash_ms * 2, self.is_calm);
         host.end_cut(&self.log, now);
-        if !self.is_calm && self.dice.one_in(self.cut_ms * 4) {
-            host.cut_from_store(&self.log, now + self.dice.pick(&CUT_MS));
+        if !self.is_calm && self.rng.one_in(self.cut_ms * 4) {
+            host.cut_from_store(&self.log, now + self.rng.pick(&CUT_MS));
         }
         let Host { name, control, clock, back_at, .. } = host;
         if !sim.is_host_running(&**name) {
-            let away = *self.dice.pick(&AWAY_MS);
+            let away = *self.rng.pick(&AWAY_MS);
             let back = *back_at.get_or_insert(now + away);
             if self.is_calm || now >= back {
                 self.log.note("faults", format_args!("{name} starts"));
@@ -322,48 +316,48 @@ impl Faults {
         if self.is_calm {
             return;
         }
-        if self.dice.one_in(self.crash_ms) {
-            let skew = clock.jump(&mut self.dice);
+        if self.rng.one_in(self.crash_ms) {
+            let skew = clock.jump(&mut self.rng);
             self.log.note("faults", format_args!("{name}'s wall clock is {skew} ms off"));
             self.log.count("clock jump", 1);
         }
-        if !self.dice.one_in(self.crash_ms) {
+        if !self.rng.one_in(self.crash_ms) {
             return;
         }
-        if self.dice.one_in(3) {
+        if self.rng.one_in(3) {
             self.log.note("faults", format_args!("{name} is to stop"));
             self.log.count("stop in good order", 1);
             control.stop();
         } else {
             self.log.note("faults", format_args!("{name} crashes"));
             self.log.count("kill", 1);
-            host.crash(sim, &self.log, &mut self.dice);
+            host.crash(sim, &self.log, &mut self.rng);
         }
     }
 
     /// Two brokers, one and all the others, or a broker and a client lose sight of each other, perhaps in one direction only.
     fn cut(&mut self, sim: &turmoil::Sim<'_>, until: u64, kinds: Range<u64>) {
-        let one = self.dice.within(0..self.brokers.len() as u64) as usize;
+        let one = self.rng.within(0..self.brokers.len() as u64) as usize;
         let mut others: Vec<String> = (0..self.brokers.len())
             .filter(|other| *other != one)
             .map(|other| self.brokers[other].name.clone())
             .collect();
-        let kind = match self.dice.within(kinds) {
+        let kind = match self.rng.within(kinds) {
             0 if !others.is_empty() => {
-                others = vec![self.dice.pick(&others).clone()];
+                others = vec![self.rng.pick(&others).clone()];
                 "network partition: two brokers"
             }
             1 if !others.is_empty() => "network partition: one broker and all others",
             _ => {
-                others = vec![self.dice.pick(&self.clients).clone()];
+                others = vec![self.rng.pick(&self.clients).clone()];
                 "client cut off"
             }
         };
-        let one_way = self.dice.one_in(3);
+        let one_way = self.rng.one_in(3);
         self.log.count(kind, 1);
         for other in others {
             let (mut from, mut to) = (self.brokers[one].name.clone(), other);
-            if self.dice.one_in(2) {
+            if self.rng.one_in(2) {
                 std::mem::swap(&mut from, &mut to);
             }
             if self.cuts.iter().any(|cut| cut.is_between(&from, &to)) {
@@ -393,14 +387,14 @@ impl Faults {
         if self.brokers.len() == 1 || !is_shared {
             return;
         }
-        match self.dice.within(0..LASTING) {
+        match self.rng.within(0..LASTING) {
             0 => {
                 self.log.count("brokers that never see each other again", 1);
                 self.cut(sim, u64::MAX, CUTS_OF_BROKERS);
             }
             1 => {
                 self.log.count("broker that never sees the store again", 1);
-                let one = self.dice.within(0..self.brokers.len() as u64) as usize;
+                let one = self.rng.within(0..self.brokers.len() as u64) as usize;
                 self.brokers[one].cut_from_store(&self.log, u64::MAX);
             }
             _ => {}
@@ -427,7 +421,7 @@ impl Faults {
         self.undisturbed_since = now;
         for host in &self.brokers {
             self.log.count(LAST_RESTART, 1);
-            host.crash(sim, &self.log, &mut self.dice);
+            host.crash(sim, &self.log, &mut self.rng);
         }
     }
 }

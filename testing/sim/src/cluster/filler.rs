@@ -82,7 +82,7 @@ impl Filler {
 
     /// Writes more than one disk can take.
     async fn overfill_one_disk(&mut self) {
-        let index = self.guide.dice.within(0..self.disks.len() as u64) as usize;
+        let index = self.guide.rng.within(0..self.disks.len() as u64) as usize;
         self.disks = vec![self.disks.swap_remove(index)];
         self.shrink_disks();
         for _ in 0..BALLAST_RECORDS {
@@ -93,7 +93,7 @@ impl Filler {
 
     /// Another program takes all of each disk but the broker's reserve, or leaves room for some more records.
     fn shrink_disks(&mut self) {
-        let free = *self.guide.dice.pick(&[THRESHOLD_BYTES / 2, THRESHOLD_BYTES * 3 / 2]);
+        let free = *self.guide.rng.pick(&[THRESHOLD_BYTES / 2, THRESHOLD_BYTES * 3 / 2]);
         let capacity = self.disks.iter().map(used_bytes).max().unwrap_or(0) + free;
         self.guide
             .log
@@ -122,7 +122,7 @@ impl Filler {
         let mut client = self.guide.leader(topic, 0).await;
         let response = async {
             client.send(9, &request).await?;
-            writer::answer(&mut client).await
+            writer::receive_result(&mut client).await
         };
         let error = response.await.map_or(ErrorCode::NETWORK_EXCEPTION, |(error, _)| error);
         if error != ErrorCode::NONE {

@@ -126,16 +126,18 @@ impl Forker {
                 all.retain(|(offset, _)| *offset < end);
                 return Ok(true);
             }
-            let fetch = request(&mut self.guide.dice, topic, index as i32, next);
-            let answer = client.ask(11, &fetch).await?;
-            let response = answer.decode::<FetchRequest<'_>>()?;
-            let told = response.responses.first().and_then(|topic| topic.partitions.first());
-            let told = told.ok_or_else(|| Lost::Answer("not one partition".to_owned()))?;
-            if told.error_code.is_err() {
+            let fetch = request(&mut self.guide.rng, topic, index as i32, next);
+            let reply = client.call(11, &fetch).await?;
+            let response = reply.decode::<FetchRequest<'_>>()?;
+            let result = response.responses.first().and_then(|topic| topic.partitions.first());
+            let result = result.ok_or_else(|| Lost::BadResponse("not one partition".to_owned()))?;
+            if result.error_code.is_err() {
                 return Ok(false);
             }
-            let records = told.records.as_ref().map(|records| records.in_frame(answer.frame()));
-            all.extend(values(&records.unwrap_or_default(), self.parts[index], next).map_err(Lost::Answer)?);
+            let records = result.records.as_ref().map(|records| records.in_frame(reply.frame()));
+            all.extend(
+                values(&records.unwrap_or_default(), self.parts[index], next).map_err(Lost::BadResponse)?,
+            );
         }
     }
 }
@@ -150,8 +152,8 @@ async fn try_to_fork(client: &mut Client, source: &str, name: &str) -> Result<Er
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-    let answer = client.ask(7, &request).await?;
-    let response = answer.decode::<CreateTopicsRequest<'_>>()?;
-    let [result] = &response.topics[..] else { return Err(Lost::Answer("not one topic".to_owned())) };
+    let reply = client.call(7, &request).await?;
+    let response = reply.decode::<CreateTopicsRequest<'_>>()?;
+    let [result] = &response.topics[..] else { return Err(Lost::BadResponse("not one topic".to_owned())) };
     Ok(result.error_code)
 }

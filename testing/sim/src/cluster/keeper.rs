@@ -37,10 +37,10 @@ impl Keeper {
         let mut version = 0;
         while self.guide.log.millis() < self.until_ms {
             let mut batch = BatchBuilder::new(Compression::of(Codec::None));
-            for _ in 0..self.guide.dice.within(1..20) {
+            for _ in 0..self.guide.rng.within(1..20) {
                 version += 1;
-                let key = self.guide.dice.within(0..KEYS) as u8;
-                let value = (!self.guide.dice.one_in(5)).then_some(version);
+                let key = self.guide.rng.within(0..KEYS) as u8;
+                let value = (!self.guide.rng.one_in(5)).then_some(version);
                 match value {
                     Some(version) => drop(self.table.borrow_mut().insert(key, version)),
                     None => drop(self.table.borrow_mut().remove(&key)),
@@ -82,8 +82,8 @@ impl Keeper {
             let request =
                 CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
             let mut client = self.guide.any().await;
-            if let Ok(answer) = client.ask(7, &request).await
-                && let Ok(response) = answer.decode::<CreateTopicsRequest<'_>>()
+            if let Ok(reply) = client.call(7, &request).await
+                && let Ok(response) = reply.decode::<CreateTopicsRequest<'_>>()
                 && matches!(response.topics[0].error_code, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS)
             {
                 return;
@@ -99,8 +99,8 @@ impl Keeper {
         let request =
             ProduceRequest { acks: -1, timeout_ms: 1000, topic_data: vec![topic], ..Default::default() };
         let mut client = self.guide.leader(TOPIC, 0).await;
-        let answer = client.ask(9, &request).await.map_err(drop)?;
-        let response = answer.decode::<ProduceRequest<'_>>().map_err(drop)?;
+        let reply = client.call(9, &request).await.map_err(drop)?;
+        let response = reply.decode::<ProduceRequest<'_>>().map_err(drop)?;
         Ok(response.responses[0].partition_responses[0].error_code.is_ok())
     }
 }
@@ -153,20 +153,20 @@ impl KeptReader {
 /// Whether it came to the end.
 async fn read(client: &mut Client, at: &mut Read, until_end: bool) -> Result<bool, Lost> {
     loop {
-        let answer = client.fetch(TOPIC, 0, at.next, 2000, 0).await?;
-        let response = answer.decode::<FetchRequest<'_>>()?;
-        let told = &response.responses[0].partitions[0];
-        if told.error_code != ErrorCode::NONE {
+        let reply = client.fetch(TOPIC, 0, at.next, 2000, 0).await?;
+        let response = reply.decode::<FetchRequest<'_>>()?;
+        let result = &response.responses[0].partitions[0];
+        if result.error_code != ErrorCode::NONE {
             return Ok(false);
         }
         let records =
-            told.records.as_ref().map(|records| records.in_frame(answer.frame())).unwrap_or_default();
+            result.records.as_ref().map(|records| records.in_frame(reply.frame())).unwrap_or_default();
         let from = at.next;
         for batch in batches(&records) {
             let batch = batch.and_then(|raw| validate(raw, &Limits::broker()));
-            let batch = batch.map_err(|error| Lost::Answer(error.to_string()))?;
+            let batch = batch.map_err(|error| Lost::BadResponse(error.to_string()))?;
             for record in RecordIter::new(&batch.payload(), batch.header().record_count) {
-                let record = record.map_err(|error| Lost::Answer(error.to_string()))?;
+                let record = record.map_err(|error| Lost::BadResponse(error.to_string()))?;
                 let key = record.key.map_or(0, |key| key[0]);
                 // A marker stands in for a batch that compaction has emptied.
                 if record.offset(batch.header()) < from || batch.header().attributes.is_control() {

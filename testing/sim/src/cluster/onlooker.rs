@@ -26,12 +26,12 @@ impl Onlooker {
     /// Until the producers are done.
     pub(super) async fn run(mut self) {
         while self.model.borrow().phase != Phase::Reading {
-            let index = self.guide.dice.within(0..self.parts.len() as u64) as usize;
-            let looked = if self.guide.dice.one_in(2) {
+            let index = self.guide.rng.within(0..self.parts.len() as u64) as usize;
+            let looked = if self.guide.rng.one_in(2) {
                 let mut client = self.guide.leader(&self.topic, index as i32).await;
                 self.look_at_log(&mut client, index).await
             } else {
-                let group = self.guide.dice.pick(&self.groups).clone();
+                let group = self.guide.rng.pick(&self.groups).clone();
                 let mut client = self.guide.coordinator(&group).await;
                 self.look_at_group(&mut client, &group).await
             };
@@ -44,10 +44,10 @@ impl Onlooker {
 
     /// Several times: the broker may be replaced meanwhile.
     async fn look_at_log(&mut self, client: &mut Client, index: usize) -> Result<(), Lost> {
-        while self.model.borrow().phase != Phase::Reading && !self.guide.dice.one_in(50) {
+        while self.model.borrow().phase != Phase::Reading && !self.guide.rng.one_in(50) {
             let begun = self.model.borrow().checker.events();
             let Ok(end) = client.log_end(&self.topic, index as i32).await? else { return Ok(()) };
-            self.model.borrow_mut().tell(Event::Poll(Poll {
+            self.model.borrow_mut().record(Event::Poll(Poll {
                 part: self.parts[index],
                 consumer: ONLOOKER,
                 begun: Some(begun),
@@ -61,12 +61,12 @@ impl Onlooker {
 
     async fn look_at_group(&mut self, client: &mut Client, group: &str) -> Result<(), Lost> {
         let indexes: Vec<i32> = (0..self.parts.len() as i32).collect();
-        while self.model.borrow().phase != Phase::Reading && !self.guide.dice.one_in(50) {
+        while self.model.borrow().phase != Phase::Reading && !self.guide.rng.one_in(50) {
             let begun = self.model.borrow().checker.events();
             let Ok(offsets) = client.committed(group, &self.topic, &indexes).await? else { return Ok(()) };
             for (part, offset) in self.parts.iter().zip(offsets) {
                 let group = group.to_owned();
-                self.model.borrow_mut().tell(Event::Committed { group, part: *part, begun, offset });
+                self.model.borrow_mut().record(Event::Committed { group, part: *part, begun, offset });
             }
             self.guide.pause(100).await;
         }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::{
-    Dice, Log, Time,
+    Log, Rng, Time,
     disk::SimDisk,
     env::{SimClock, SimEntropy, SimNet},
 };
@@ -49,7 +49,7 @@ pub(super) struct Changes {
     pub(super) brokers: usize,
     pub(super) until_ms: u64,
     pub(super) log: Log,
-    pub(super) dice: Dice,
+    pub(super) rng: Rng,
     pub(super) net: SimNet,
     pub(super) wipe: Wipe,
     /// Otherwise each disk leaves the cluster before it is emptied.
@@ -60,17 +60,17 @@ pub(super) struct Changes {
 impl Changes {
     /// Changes the cluster until the time is over, and has it whole again then.
     pub(super) async fn run(mut self, time: Time) {
-        let disk = SimDisk::new("operator", Dice::new(0, "operator's disk"), self.log.clone());
+        let disk = SimDisk::new("operator", Rng::new(0, "operator's disk"), self.log.clone());
         let env = Env {
             clock: Arc::new(SimClock(time)),
-            entropy: Arc::new(SimEntropy(Mutex::new(Dice::new(self.dice.within(0..u64::MAX), "operator")))),
+            entropy: Arc::new(SimEntropy(Mutex::new(Rng::new(self.rng.within(0..u64::MAX), "operator")))),
             disk: disk.mount(),
             net: Arc::new(self.net.clone()),
         };
         let seeds = (0..self.brokers).map(|broker| format!("broker{broker}:9093")).collect();
         let operator = Operator::new(env, seeds, "");
         loop {
-            sleep(Duration::from_millis(self.dice.within(500..6000))).await;
+            sleep(Duration::from_millis(self.rng.within(500..6000))).await;
             if self.log.millis() >= self.until_ms {
                 self.history.borrow_mut().is_over = true;
                 return;
@@ -80,8 +80,8 @@ impl Changes {
     }
 
     async fn change(&mut self, operator: &Operator) {
-        let broker = self.dice.within(0..self.brokers as u64) as usize;
-        let (id, is_lost) = (broker as i32 + 1, self.dice.one_in(2) && self.loses_disks);
+        let broker = self.rng.within(0..self.brokers as u64) as usize;
+        let (id, is_lost) = (broker as i32 + 1, self.rng.one_in(2) && self.loses_disks);
         let disks = async || operator.disks().await.unwrap_or_default();
         let Some(last) = disks().await.into_iter().find(|one| one.broker == id) else { return };
         self.log.note("operator", format_args!("broker{broker} gets another disk; lost: {is_lost}"));

@@ -12,7 +12,7 @@ use klamm_client::{Client, Codec, Compression, Isolation, NewTopic, Record, Topi
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    Dice, Log, Time,
+    Log, Rng, Time,
     disk::{Op, SimDisk},
     guide,
     host::{Control, Host},
@@ -64,12 +64,12 @@ fn all_links(brokers: usize) -> impl Iterator<Item = Link> {
 
 impl Scenario {
     fn of(seed: u64) -> Self {
-        let (mut dice, number) = (Dice::new(seed, "scenario"), seed / 2);
+        let (mut rng, number) = (Rng::new(seed, "scenario"), seed / 2);
         let three = |fault| Self { brokers: 3, replicas: 3, fault };
         let victim = (number / 8 % 3) as usize;
         let mut around_victim = |brokers| {
             let near =
-                all_links(brokers).filter(|(from, to)| (*from == victim || *to == victim) && dice.one_in(2));
+                all_links(brokers).filter(|(from, to)| (*from == victim || *to == victim) && rng.one_in(2));
             Vec::from_iter(near.chain([(victim, (victim + 1) % brokers)]))
         };
         match number % 8 {
@@ -81,10 +81,9 @@ impl Scenario {
                     .collect(),
             )),
             0 => three(Fault::SlowLink(victim)),
-            1 => three(Fault::FlappingLinks(
-                around_victim(3),
-                [dice.within(1000..7000), dice.within(500..6000)],
-            )),
+            1 => {
+                three(Fault::FlappingLinks(around_victim(3), [rng.within(1000..7000), rng.within(500..6000)]))
+            }
             2 => three(Fault::Storage(vec![victim])),
             3 => three(Fault::Storage(vec![0, 1, 2])),
             4 => three(Fault::StrandedController),
@@ -93,7 +92,7 @@ impl Scenario {
             _ => Self {
                 brokers: 5,
                 replicas: 5,
-                fault: Fault::Links(all_links(5).filter(|_| dice.one_in(4)).collect()),
+                fault: Fault::Links(all_links(5).filter(|_| rng.one_in(4)).collect()),
             },
         }
     }
@@ -193,14 +192,14 @@ struct World<'a> {
 
 impl World<'_> {
     fn new(seed: u64, Scenario { brokers, replicas, fault }: &Scenario, time: &Time, log: &Log) -> Self {
-        let mut sim = network(seed, &mut Dice::new(seed, "network"), Duration::from_secs(600));
+        let mut sim = network(seed, &mut Rng::new(seed, "network"), Duration::from_secs(600));
         sim.set_max_message_latency(Duration::from_millis(2));
         let store = seed.is_multiple_of(2).then(|| RemoteStore::shared(seed, log.clone()));
         store.iter().for_each(RemoteStore::heal);
         let mut machines = Vec::new();
         for number in 0..*brokers {
             let (name, store) = (format!("broker{number}"), store.as_ref().map(RemoteStore::elsewhere));
-            let disk = SimDisk::new(&name, Dice::new(seed, &name), log.clone()).of(&name);
+            let disk = SimDisk::new(&name, Rng::new(seed, &name), log.clone()).of(&name);
             let way = store.as_ref().map(|store| store.way.clone());
             let mut host =
                 Host::new(seed, number, time.clone(), log.clone(), disk.clone(), Control::default())
@@ -292,7 +291,7 @@ impl World<'_> {
         }
     }
 
-    fn check(&mut self, scenario: &Scenario, mut dice: Dice) -> Result<(), String> {
+    fn check(&mut self, scenario: &Scenario, mut rng: Rng) -> Result<(), String> {
         self.settle()?;
         if matches!(scenario.fault, Fault::Reads(_)) {
             // These records push the oldest one out of memory.
@@ -300,7 +299,7 @@ impl World<'_> {
             self.run_for(1200)?;
             self.seen.needs_reads.set(true);
         }
-        self.run_for(dice.within(0..400))?;
+        self.run_for(rng.within(0..400))?;
         let (fault, controller) = (&scenario.fault, self.seen.controller.get());
         self.log.note("world", format_args!("{fault:?} begins, counted from broker{controller}"));
         let ((duration_ms, takeovers_max), before) = (scenario.limits(), self.log.counted(TAKEOVERS));
@@ -351,7 +350,7 @@ pub fn run(seed: u64) -> Outcome {
     log.tolerate_all();
     watched(log.clone(), || {
         let problem =
-            World::new(seed, &scenario, &time, &log).check(&scenario, Dice::new(seed, "onset")).err();
+            World::new(seed, &scenario, &time, &log).check(&scenario, Rng::new(seed, "onset")).err();
         (Vec::from_iter(problem), Counts { millis: log.millis(), faults: log.counts(), ..Counts::default() })
     })
 }

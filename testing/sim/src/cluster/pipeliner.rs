@@ -14,7 +14,7 @@ use klamm_protocol::{
 };
 use klamm_records::{BatchBuilder, Codec, Compression};
 
-use super::{admin, faults::ZONES, writer::answer};
+use super::{admin, faults::ZONES, writer::receive_result};
 use crate::{
     batch::values,
     client::{Client, Lost, ZONE_TAG, passes},
@@ -105,7 +105,7 @@ impl Pipeliner {
         let mut probe = Client::connect("probe", &address, net, log).await?;
         let owner = guide::leader(&mut probe, TOPIC, 0).await?;
 
-        let (gap_ms, mut sent) = (*self.guide.dice.pick(&GAPS_MS), Vec::new());
+        let (gap_ms, mut sent) = (*self.guide.rng.pick(&GAPS_MS), Vec::new());
         for _ in 0..REQUESTS_PER_CONNECTION {
             let value = self.next;
             self.next.number += 1;
@@ -115,7 +115,7 @@ impl Pipeliner {
         }
         let mut previous = -1;
         for value in sent {
-            let (error, offset) = answer(&mut client).await?;
+            let (error, offset) = receive_result(&mut client).await?;
             if error.is_err() {
                 if !passes(error) && error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
                     self.fail(&format!("{value:?} was refused: {error:?}"));
@@ -155,12 +155,12 @@ impl Pipeliner {
             let fetched = client.fetch(TOPIC, 0, next, 1_000_000, 0).await?;
             let response = fetched.decode::<FetchRequest<'_>>()?;
             let partition = response.responses.first().and_then(|topic| topic.partitions.first());
-            let partition = partition.ok_or_else(|| Lost::Answer("not one partition".to_owned()))?;
+            let partition = partition.ok_or_else(|| Lost::BadResponse("not one partition".to_owned()))?;
             if partition.error_code.is_err() {
                 return Ok(None);
             }
             let records = partition.records.as_ref().map(|records| records.in_frame(fetched.frame()));
-            let records = values(&records.unwrap_or_default(), self.part, next).map_err(Lost::Answer)?;
+            let records = values(&records.unwrap_or_default(), self.part, next).map_err(Lost::BadResponse)?;
             next = records.last().map_or(next, |(offset, _)| offset + 1);
             stored.extend(records);
             self.guide.pause(10).await;

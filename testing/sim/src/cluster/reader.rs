@@ -8,7 +8,7 @@ use klamm_protocol::{
 };
 
 use crate::{
-    Dice,
+    Rng,
     batch::values,
     client::{Client, Lost},
     guide::Guide,
@@ -28,7 +28,7 @@ pub(super) struct Reader {
     pub(super) index: i32,
     /// All is written: it reads everything, and ends.
     pub(super) is_late: bool,
-    /// Its `client.rack`, or empty. The last read names none: it also asks the broker for the log's end.
+    /// Its `client.rack`, or empty. The last read names none: it also requests the log's end from the broker.
     pub(super) rack: String,
 }
 
@@ -67,19 +67,19 @@ impl Reader {
             if !at.is_last && self.model.borrow().phase == Phase::Reading {
                 *at = Position { is_last: true, ..Position::default() };
             }
-            let mut fetch = request(&mut self.guide.dice, &self.topic, self.index, at.next);
+            let mut fetch = request(&mut self.guide.rng, &self.topic, self.index, at.next);
             if !at.is_last {
                 fetch.rack_id = self.rack.clone().into();
             }
-            let answer = client.ask(11, &fetch).await?;
-            let response = answer.decode::<FetchRequest<'_>>()?;
-            let told = response.responses.first().and_then(|topic| topic.partitions.first());
-            let told = told.ok_or_else(|| Lost::Answer("not one partition".to_owned()))?;
-            if told.preferred_read_replica >= 0 {
-                at.preferred = Some(told.preferred_read_replica);
+            let reply = client.call(11, &fetch).await?;
+            let response = reply.decode::<FetchRequest<'_>>()?;
+            let result = response.responses.first().and_then(|topic| topic.partitions.first());
+            let result = result.ok_or_else(|| Lost::BadResponse("not one partition".to_owned()))?;
+            if result.preferred_read_replica >= 0 {
+                at.preferred = Some(result.preferred_read_replica);
                 return Ok(());
             }
-            match told.error_code {
+            match result.error_code {
                 ErrorCode::NONE => {}
                 ErrorCode::NOT_LEADER_OR_FOLLOWER
                 | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
@@ -90,20 +90,21 @@ impl Reader {
                     return Ok(());
                 }
             }
-            let records = told.records.as_ref().map(|records| records.in_frame(answer.frame()));
-            let records = values(&records.unwrap_or_default(), self.part, at.next).map_err(Lost::Answer)?;
-            let asked = at.next;
-            at.next = records.last().map_or(asked, |(offset, _)| offset + 1);
-            let is_at_end = at.next >= told.high_watermark;
-            self.model.borrow_mut().tell(Event::Poll(Poll {
+            let records = result.records.as_ref().map(|records| records.in_frame(reply.frame()));
+            let records =
+                values(&records.unwrap_or_default(), self.part, at.next).map_err(Lost::BadResponse)?;
+            let requested = at.next;
+            at.next = records.last().map_or(requested, |(offset, _)| offset + 1);
+            let is_at_end = at.next >= result.high_watermark;
+            self.model.borrow_mut().record(Event::Poll(Poll {
                 part: self.part,
                 consumer: if at.is_last { LAST } else { READER },
                 last: at.is_last,
-                // A broker that does not know yet that another one leads may answer with what was there before.
+                // A broker that does not know yet that another one leads may respond with stale data.
                 begun: None,
-                asked: Some(asked),
-                high_watermark: Some(told.high_watermark),
-                log_start: Some(told.log_start_offset),
+                asked: Some(requested),
+                high_watermark: Some(result.high_watermark),
+                log_start: Some(result.log_start_offset),
                 records,
             }));
             // Its end may be an old one, too. What ListOffsets says is not.
@@ -111,7 +112,7 @@ impl Reader {
                 let Ok(end) = client.log_end(&self.topic, self.index).await? else { return Ok(()) };
                 at.is_done = at.next >= end;
             }
-            if self.guide.dice.one_in(4) {
+            if self.guide.rng.one_in(4) {
                 self.guide.pause(60).await;
             }
         }
@@ -120,14 +121,14 @@ impl Reader {
 }
 
 /// A fetch of some size.
-pub(super) fn request(dice: &mut Dice, topic: &str, index: i32, offset: i64) -> FetchRequest<'static> {
+pub(super) fn request(rng: &mut Rng, topic: &str, index: i32, offset: i64) -> FetchRequest<'static> {
     let partition = FetchPartition {
         partition: index,
         current_leader_epoch: -1,
         fetch_offset: offset,
         last_fetched_epoch: -1,
         log_start_offset: -1,
-        partition_max_bytes: *dice.pick(&[1, 100_000, 4_000_000]),
+        partition_max_bytes: *rng.pick(&[1, 100_000, 4_000_000]),
         ..Default::default()
     };
     let topics = vec![FetchTopic {
@@ -137,7 +138,7 @@ pub(super) fn request(dice: &mut Dice, topic: &str, index: i32, offset: i64) -> 
     }];
     FetchRequest {
         replica_id: -1,
-        max_wait_ms: *dice.pick(&[0, 50, 500]),
+        max_wait_ms: *rng.pick(&[0, 50, 500]),
         min_bytes: 1,
         max_bytes: 10_000_000,
         session_epoch: -1,

@@ -21,7 +21,7 @@ pub(super) struct Reassigner {
     pub(super) model: Shared,
     /// Topics and how many partitions each has.
     pub(super) topics: Vec<(String, usize)>,
-    /// When the last move is asked for, in virtual milliseconds.
+    /// When the last move is requested, in virtual milliseconds.
     pub(super) until_ms: u64,
 }
 
@@ -31,10 +31,10 @@ impl Reassigner {
         while self.guide.log.millis() < self.until_ms {
             self.guide.pause(PAUSE_MS).await;
             // Often the same partition, which then comes back to where it was.
-            let same = last.take().filter(|_| !self.guide.dice.one_in(6));
+            let same = last.take().filter(|_| !self.guide.rng.one_in(6));
             let (name, index) = same.unwrap_or_else(|| {
-                let (name, partitions) = self.guide.dice.pick(&self.topics).clone();
-                (name, self.guide.dice.within(0..partitions as u64) as i32)
+                let (name, partitions) = self.guide.rng.pick(&self.topics).clone();
+                (name, self.guide.rng.within(0..partitions as u64) as i32)
             });
             last = Some((name.clone(), index));
             let mut client = self.guide.any().await;
@@ -58,17 +58,17 @@ impl Reassigner {
     async fn reassign(&mut self, client: &mut Client, name: String, index: i32) -> Result<ErrorCode, Lost> {
         let topics =
             Some(vec![MetadataRequestTopic { name: Some(name.clone().into()), ..Default::default() }]);
-        let answer = client
-            .ask(12, &MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() })
+        let reply = client
+            .call(12, &MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() })
             .await?;
-        let metadata = answer.decode::<MetadataRequest<'_>>()?;
+        let metadata = reply.decode::<MetadataRequest<'_>>()?;
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let current = partitions.find(|partition| partition.partition_index == index);
         let current = current.map(|partition| partition.replica_nodes.clone()).unwrap_or_default();
         let brokers: Vec<i32> = metadata.brokers.iter().map(|broker| broker.node_id).collect();
-        let near = if self.guide.dice.one_in(4) { &brokers } else { &brokers[..brokers.len().min(2)] };
-        let replicas = (!self.guide.dice.one_in(8)).then(|| {
-            let leader = *self.guide.dice.pick(near);
+        let near = if self.guide.rng.one_in(4) { &brokers } else { &brokers[..brokers.len().min(2)] };
+        let replicas = (!self.guide.rng.one_in(8)).then(|| {
+            let leader = *self.guide.rng.pick(near);
             let others = current.iter().copied().filter(|broker| *broker != leader);
             [leader].into_iter().chain(others).take(current.len().max(1)).collect()
         });
@@ -79,12 +79,14 @@ impl Reassigner {
             allow_replication_factor_change: false,
             ..Default::default()
         };
-        let answer = client.ask(1, &request).await?;
-        let response = answer.decode::<AlterPartitionReassignmentsRequest<'_>>()?;
-        let told = response.responses.first().and_then(|topic| topic.partitions.first());
+        let reply = client.call(1, &request).await?;
+        let response = reply.decode::<AlterPartitionReassignmentsRequest<'_>>()?;
+        let result = response.responses.first().and_then(|topic| topic.partitions.first());
         if response.error_code.is_err() {
             return Ok(response.error_code);
         }
-        told.map(|told| told.error_code).ok_or_else(|| Lost::Answer("not one partition".to_owned()))
+        result
+            .map(|result| result.error_code)
+            .ok_or_else(|| Lost::BadResponse("not one partition".to_owned()))
     }
 }

@@ -4,7 +4,7 @@
 //! reachable when the rolled-back one starts, because otherwise the loss can't be known. So these runs have no other faults.
 
 use crate::{
-    Dice, Log,
+    Log, Rng,
     disk::{Crash, DiskImage, SimDisk},
 };
 
@@ -19,7 +19,7 @@ enum Phase {
 }
 
 pub(super) struct Rollbacks {
-    dice: Dice,
+    rng: Rng,
     log: Log,
     disks: Vec<SimDisk>,
     /// Whether all brokers crash with the victim, so that no leader remembers what it had acknowledged.
@@ -35,9 +35,9 @@ fn host(number: usize) -> String {
 
 impl Rollbacks {
     pub(super) fn new(seed: u64, log: Log, disks: Vec<SimDisk>, until_ms: u64) -> Self {
-        let mut dice = Dice::new(seed, "rollbacks");
-        let (phase, next_phase_ms) = (Phase::Recovering(None), dice.within(500..6000));
-        Self { dice, log, disks, crashes_all: seed % 2 == 1, until_ms, phase, next_phase_ms }
+        let mut rng = Rng::new(seed, "rollbacks");
+        let (phase, next_phase_ms) = (Phase::Recovering(None), rng.within(500..6000));
+        Self { rng, log, disks, crashes_all: seed % 2 == 1, until_ms, phase, next_phase_ms }
     }
 
     /// Called each millisecond, before stopped brokers are restarted.
@@ -59,7 +59,7 @@ impl Rollbacks {
     }
 
     fn copy_disk(&mut self, sim: &turmoil::Sim<'_>) -> Phase {
-        let [victim, lagging] = [(); 2].map(|()| self.dice.within(0..self.disks.len() as u64) as usize);
+        let [victim, lagging] = [(); 2].map(|()| self.rng.within(0..self.disks.len() as u64) as usize);
         self.log.note("faults", format_args!("disk{victim} is copied"));
         if lagging != victim {
             self.log.note("faults", format_args!("broker{lagging} is cut off"));
@@ -67,7 +67,7 @@ impl Rollbacks {
                 sim.partition(host(lagging), host(other));
             }
         }
-        self.next_phase_ms += self.dice.pick(&LOST_MS);
+        self.next_phase_ms += self.rng.pick(&LOST_MS);
         Phase::Losing { victim, image: self.disks[victim].image() }
     }
 
@@ -85,7 +85,7 @@ impl Rollbacks {
         }
         let intact = self.disks[victim].image();
         self.disks[victim].restore(image, true);
-        self.next_phase_ms += self.dice.within(5000..9000);
+        self.next_phase_ms += self.rng.within(5000..9000);
         Phase::Recovering(Some((victim, intact)))
     }
 }

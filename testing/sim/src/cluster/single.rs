@@ -126,24 +126,24 @@ impl SingleClient {
         let sent_ms = self.guide.log.millis();
         let time_ms = WALL_START_MS + i64::try_from(sent_ms).expect("runs are short");
         let by = Writer { id: -1, epoch: -1, sequence: -1 };
-        let batch = Batch::make(self.part, plain(self.part), *next, by, time_ms, &mut self.guide.dice);
+        let batch = Batch::make(self.part, plain(self.part), *next, by, time_ms, &mut self.guide.rng);
         *next += batch.values.count;
         let records = Some(Records::from(batch.bytes.clone()));
         let partition_data = vec![PartitionProduceData { index: self.index, records }];
         let topic_data = vec![TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() }];
         let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
 
-        let answer = client.ask(9, &request).await?;
-        let response = answer.decode::<ProduceRequest<'_>>()?;
-        let told = response.responses.first().and_then(|topic| topic.partition_responses.first());
-        let told = told.ok_or_else(|| Lost::Answer("not one partition".to_owned()))?;
-        match told.error_code {
+        let reply = client.call(9, &request).await?;
+        let response = reply.decode::<ProduceRequest<'_>>()?;
+        let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
+        let result = result.ok_or_else(|| Lost::BadResponse("not one partition".to_owned()))?;
+        match result.error_code {
             ErrorCode::NONE => {
-                Ok(Some(Acked { values: batch.values, offset: told.base_offset, broker, sent_ms }))
+                Ok(Some(Acked { values: batch.values, offset: result.base_offset, broker, sent_ms }))
             }
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => Ok(None),
             error if passes(error) => Ok(None),
-            error => Err(Lost::Answer(format!("{:?} refused: {error:?}", batch.values))),
+            error => Err(Lost::BadResponse(format!("{:?} refused: {error:?}", batch.values))),
         }
     }
 
@@ -153,12 +153,12 @@ impl SingleClient {
         let Ok(end) = client.log_end(TOPIC, self.index).await? else { return Ok(None) };
         let (mut log, mut next) = (BTreeMap::new(), 0);
         while next < end {
-            let answer = client.fetch(TOPIC, self.index, next, 500_000, 0).await?;
-            let response = answer.decode::<FetchRequest<'_>>()?;
-            let told = response.responses.first().and_then(|topic| topic.partitions.first());
-            let told = told.ok_or_else(|| Lost::Answer("not one partition".to_owned()))?;
-            let records = told.records.as_ref().map(|records| records.in_frame(answer.frame()));
-            let records = values(&records.unwrap_or_default(), self.part, next).map_err(Lost::Answer)?;
+            let reply = client.fetch(TOPIC, self.index, next, 500_000, 0).await?;
+            let response = reply.decode::<FetchRequest<'_>>()?;
+            let result = response.responses.first().and_then(|topic| topic.partitions.first());
+            let result = result.ok_or_else(|| Lost::BadResponse("not one partition".to_owned()))?;
+            let records = result.records.as_ref().map(|records| records.in_frame(reply.frame()));
+            let records = values(&records.unwrap_or_default(), self.part, next).map_err(Lost::BadResponse)?;
             // A response with an error has no records.
             let Some(&(last, _)) = records.last() else { return Ok(None) };
             next = last + 1;

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::distance::controller_of;
 use crate::{
-    Dice, Log, Time,
+    Log, Rng, Time,
     disk::SimDisk,
     guide,
     host::{Control, Host},
@@ -71,14 +71,14 @@ async fn write(client: Client, brokers: usize, log: Log, seen: Rc<Seen>) -> turm
 impl World<'_> {
     /// Runs until the shards are spread and written to.
     fn new(brokers: usize, time: &Time, log: &Log) -> Self {
-        let mut sim = network(SEED, &mut Dice::new(SEED, "network"), Duration::from_secs(600));
+        let mut sim = network(SEED, &mut Rng::new(SEED, "network"), Duration::from_secs(600));
         let store = RemoteStore::shared(SEED, log.clone());
         store.heal();
         let mut ways = Vec::new();
         for number in 0..brokers {
             let (name, store) = (name(number), store.elsewhere());
             ways.push(store.way.clone());
-            let disk = SimDisk::new(&name, Dice::new(SEED, &name), log.clone()).of(&name);
+            let disk = SimDisk::new(&name, Rng::new(SEED, &name), log.clone()).of(&name);
             let host = Host::new(SEED, number, time.clone(), log.clone(), disk, Control::default());
             let mut host = host.with_remote(Some(store));
             host.config.node_id = Some(number as i64 + 1);

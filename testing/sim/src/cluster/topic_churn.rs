@@ -34,7 +34,7 @@ impl TopicChurn {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         while !self.is_over() {
-            let partitions = self.guide.dice.within(1..4) as u32;
+            let partitions = self.guide.rng.within(1..4) as u32;
             let topic = self.model.borrow_mut().add_topic(self.name.clone(), partitions, Vec::new());
             let id = self.create(partitions as i32).await;
             self.model.borrow_mut().topics[topic].life = Life::Live;
@@ -52,7 +52,7 @@ impl TopicChurn {
     /// Writes into all partitions, and reads them.
     async fn fill(&mut self, topic: usize) {
         let parts = self.model.borrow().topics[topic].parts.clone();
-        let until_ms = self.guide.log.millis() + self.guide.dice.within(1..3000);
+        let until_ms = self.guide.log.millis() + self.guide.rng.within(1..3000);
         let (mut writers, mut readers) = (Vec::new(), Vec::new());
         for (index, part) in (0..).zip(parts) {
             let (guide, model, topic) =
@@ -119,18 +119,18 @@ pub(super) async fn try_to_create(
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-    let answer = client.ask(7, &request).await?;
-    let response = answer.decode::<CreateTopicsRequest<'_>>()?;
-    let [result] = &response.topics[..] else { return Err(Lost::Answer("not one topic".to_owned())) };
+    let reply = client.call(7, &request).await?;
+    let response = reply.decode::<CreateTopicsRequest<'_>>()?;
+    let [result] = &response.topics[..] else { return Err(Lost::BadResponse("not one topic".to_owned())) };
     Ok((result.error_code, result.topic_id))
 }
 
 pub(super) async fn try_to_delete(client: &mut Client, topic_id: Uuid) -> Result<ErrorCode, Lost> {
     let topics = vec![DeleteTopicState { name: None, topic_id }];
     let request = DeleteTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
-    let answer = client.ask(6, &request).await?;
-    let response = answer.decode::<DeleteTopicsRequest<'_>>()?;
-    let [result] = &response.responses[..] else { return Err(Lost::Answer("not one topic".to_owned())) };
+    let reply = client.call(6, &request).await?;
+    let response = reply.decode::<DeleteTopicsRequest<'_>>()?;
+    let [result] = &response.responses[..] else { return Err(Lost::BadResponse("not one topic".to_owned())) };
     Ok(result.error_code)
 }
 
@@ -138,7 +138,7 @@ pub(super) async fn try_to_delete(client: &mut Client, topic_id: Uuid) -> Result
 async fn find(client: &mut Client, name: &str) -> Result<Option<Uuid>, Lost> {
     let topics =
         Some(vec![MetadataRequestTopic { topic_id: Uuid::ZERO, name: Some(name.to_owned().into()) }]);
-    let answer = client.ask(12, &MetadataRequest { topics, ..Default::default() }).await?;
-    let response = answer.decode::<MetadataRequest<'_>>()?;
+    let reply = client.call(12, &MetadataRequest { topics, ..Default::default() }).await?;
+    let response = reply.decode::<MetadataRequest<'_>>()?;
     Ok(response.topics.first().filter(|topic| topic.error_code.is_ok()).map(|topic| topic.topic_id))
 }

@@ -22,7 +22,7 @@ use crate::{
 
 /// The topic that transactions write to.
 pub(super) const TOPIC: &str = "x";
-/// A request that gets no answer is sent so often.
+/// A request that gets no response is sent so often.
 const TRIES: usize = 3;
 
 /// The group of a worker's offsets.
@@ -43,8 +43,8 @@ pub(super) async fn create(guide: &mut Guide, partitions: i32) {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        if let Ok(answer) = client.ask(7, &request).await
-            && let Ok(response) = answer.decode::<CreateTopicsRequest<'_>>()
+        if let Ok(reply) = client.call(7, &request).await
+            && let Ok(response) = reply.decode::<CreateTopicsRequest<'_>>()
             && matches!(response.topics[0].error_code, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS)
         {
             return;
@@ -90,8 +90,8 @@ impl Transactor {
                 }
             }
             // Clients go on after an error, or they crash and come back.
-            before = self.guide.dice.one_in(2).then_some(me.producer);
-            if self.guide.dice.one_in(3) {
+            before = self.guide.rng.one_in(2).then_some(me.producer);
+            if self.guide.rng.one_in(3) {
                 let me = self.begin(before.take()).await;
                 self.write_late(old, me.producer).await;
                 before = Some(me.producer);
@@ -111,15 +111,15 @@ impl Transactor {
                 producer_epoch,
             };
             let mut client = self.guide.transactions(&self.id()).await;
-            if let Ok(answer) = client.ask(4, &request).await
-                && let Ok(told) = answer.decode::<InitProducerIdRequest<'_>>()
+            if let Ok(reply) = client.call(4, &request).await
+                && let Ok(result) = reply.decode::<InitProducerIdRequest<'_>>()
             {
-                match told.error_code {
+                match result.error_code {
                     ErrorCode::NONE => {
-                        let producer = (told.producer_id, told.producer_epoch);
+                        let producer = (result.producer_id, result.producer_epoch);
                         return Identity { producer, sequences: BTreeMap::new() };
                     }
-                    // It can't go on as who it was: its transaction took too long, or an answer was lost.
+                    // It can't go on as who it was: its transaction took too long, or a response was lost.
                     ErrorCode::PRODUCER_FENCED => was = None,
                     _ => {}
                 }
@@ -131,9 +131,9 @@ impl Transactor {
     /// One transaction. Whether the worker may go on as it is.
     async fn transact(&mut self, me: &mut Identity, number: u32) -> bool {
         let (of, mut records) = (Txn { writer: self.worker, number }, 0);
-        for _ in 0..self.guide.dice.within(1..5) {
+        for _ in 0..self.guide.rng.within(1..5) {
             let partition = self.partition();
-            let count = self.guide.dice.within(1..6) as u32;
+            let count = self.guide.rng.within(1..6) as u32;
             if !self.is_new && !self.add(me, partition).await {
                 return false;
             }
@@ -141,50 +141,50 @@ impl Transactor {
                 return false;
             }
             records += u64::from(count);
-            self.tell(TxnEvent::Sent { of, part: self.parts[partition as usize], count });
+            self.record(TxnEvent::Sent { of, part: self.parts[partition as usize], count });
             self.guide.pause(20).await;
         }
-        if self.guide.dice.one_in(2) {
+        if self.guide.rng.one_in(2) {
             if !self.commit_offset(me, number).await {
                 return false;
             }
-            self.tell(TxnEvent::Offset { of, group: group(self.worker) });
+            self.record(TxnEvent::Offset { of, group: group(self.worker) });
         }
-        let commits = !self.guide.dice.one_in(4);
+        let commits = !self.guide.rng.one_in(4);
         if commits {
-            self.tell(TxnEvent::CommitInvoke { of });
+            self.record(TxnEvent::CommitInvoke { of });
         }
         let is_over = self.end(me, commits).await;
         if is_over && commits {
-            self.tell(TxnEvent::CommitOk { of });
+            self.record(TxnEvent::CommitOk { of });
             self.model.borrow_mut().operations += records + 1;
         }
         is_over
     }
 
-    fn tell(&self, event: TxnEvent) {
-        self.model.borrow_mut().tell(Event::Txn(event));
+    fn record(&self, event: TxnEvent) {
+        self.model.borrow_mut().record(Event::Txn(event));
     }
 
     fn partition(&mut self) -> i32 {
-        self.guide.dice.within(0..self.parts.len() as u64) as i32
+        self.guide.rng.within(0..self.parts.len() as u64) as i32
     }
 
-    /// Asks a few times, as clients do. None if there was no answer, or none that lets the worker go on.
-    async fn ask<R: klamm_protocol::Request>(
+    /// Retries a few times, as clients do. Returns `None` without a response that lets the worker continue.
+    async fn call<R: klamm_protocol::Request>(
         &mut self,
-        of: Asked,
+        of: Destination,
         version: i16,
         request: &R,
         code: impl Fn(&R::Response<'_>) -> ErrorCode,
     ) -> Option<ErrorCode> {
         for _ in 0..TRIES {
             let mut client = match of {
-                Asked::Leader(partition) => self.guide.leader(TOPIC, partition).await,
-                Asked::Transactions => self.guide.transactions(&self.id()).await,
-                Asked::Group => self.guide.coordinator(&group(self.worker)).await,
+                Destination::Leader(partition) => self.guide.leader(TOPIC, partition).await,
+                Destination::Transactions => self.guide.transactions(&self.id()).await,
+                Destination::Group => self.guide.coordinator(&group(self.worker)).await,
             };
-            match tell(&mut client, version, request, &code).await {
+            match call_once(&mut client, version, request, &code).await {
                 Ok(code) if code.is_retriable() => {}
                 Ok(code) => return Some(code),
                 Err(lost) => self.model.borrow_mut().lost(&self.guide.name, &lost),
@@ -203,10 +203,10 @@ impl Transactor {
             v3_and_below_topics: vec![topic],
             ..Default::default()
         };
-        let told = self.ask(Asked::Transactions, 3, &request, |told| {
-            told.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        let result = self.call(Destination::Transactions, 3, &request, |result| {
+            result.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
         });
-        told.await == Some(ErrorCode::NONE)
+        result.await == Some(ErrorCode::NONE)
     }
 
     fn batch(&self, me: &Identity, number: u32, partition: i32, count: u32) -> ProduceRequest<'static> {
@@ -237,9 +237,9 @@ impl Transactor {
     async fn write(&mut self, me: &mut Identity, number: u32, partition: i32, count: u32) -> bool {
         let request = self.batch(me, number, partition, count);
         let version = self.produce_version();
-        let told = self.ask(Asked::Leader(partition), version, &request, produced).await;
+        let result = self.call(Destination::Leader(partition), version, &request, produced).await;
         *me.sequences.entry(partition).or_default() += count as i32;
-        told == Some(ErrorCode::NONE)
+        result == Some(ErrorCode::NONE)
     }
 
     /// A request of who the worker was comes late. It must have no effect.
@@ -250,7 +250,9 @@ impl Transactor {
         let partition = self.partition();
         let request = self.batch(&old, 0, partition, 1);
         let version = self.produce_version();
-        if self.ask(Asked::Leader(partition), version, &request, produced).await == Some(ErrorCode::NONE) {
+        if self.call(Destination::Leader(partition), version, &request, produced).await
+            == Some(ErrorCode::NONE)
+        {
             let what = format!("{}: {:?} wrote after {now:?} had begun", self.id(), old.producer);
             self.model.borrow_mut().refuse(what);
         }
@@ -265,7 +267,7 @@ impl Transactor {
                 producer_epoch,
                 group_id: group(self.worker).into(),
             };
-            if self.ask(Asked::Transactions, 3, &request, |told| told.error_code).await
+            if self.call(Destination::Transactions, 3, &request, |result| result.error_code).await
                 != Some(ErrorCode::NONE)
             {
                 return false;
@@ -288,8 +290,9 @@ impl Transactor {
             ..Default::default()
         };
         let version = if self.is_new { 5 } else { 3 };
-        let told = self.ask(Asked::Group, version, &request, |told| told.topics[0].partitions[0].error_code);
-        told.await == Some(ErrorCode::NONE)
+        let result = self
+            .call(Destination::Group, version, &request, |result| result.topics[0].partitions[0].error_code);
+        result.await == Some(ErrorCode::NONE)
     }
 
     async fn end(&mut self, me: &mut Identity, commits: bool) -> bool {
@@ -300,17 +303,17 @@ impl Transactor {
             committed: commits,
         };
         let next = Rc::new(RefCell::new(me.producer));
-        let told = {
+        let result = {
             let next = Rc::clone(&next);
-            self.ask(Asked::Transactions, if self.is_new { 5 } else { 3 }, &request, move |told| {
-                if told.error_code.is_ok() && told.producer_id >= 0 {
-                    *next.borrow_mut() = (told.producer_id, told.producer_epoch);
+            self.call(Destination::Transactions, if self.is_new { 5 } else { 3 }, &request, move |result| {
+                if result.error_code.is_ok() && result.producer_id >= 0 {
+                    *next.borrow_mut() = (result.producer_id, result.producer_epoch);
                 }
-                told.error_code
+                result.error_code
             })
             .await
         };
-        if told != Some(ErrorCode::NONE) {
+        if result != Some(ErrorCode::NONE) {
             return false;
         }
         if self.is_new {
@@ -322,24 +325,24 @@ impl Transactor {
 
 /// Whom a request is for.
 #[derive(Debug, Clone, Copy)]
-enum Asked {
+enum Destination {
     Leader(i32),
     Transactions,
     Group,
 }
 
-fn produced(told: &klamm_protocol::ProduceResponse<'_>) -> ErrorCode {
-    told.responses[0].partition_responses[0].error_code
+fn produced(result: &klamm_protocol::ProduceResponse<'_>) -> ErrorCode {
+    result.responses[0].partition_responses[0].error_code
 }
 
-async fn tell<R: klamm_protocol::Request>(
+async fn call_once<R: klamm_protocol::Request>(
     client: &mut Client,
     version: i16,
     request: &R,
     code: impl Fn(&R::Response<'_>) -> ErrorCode,
 ) -> Result<ErrorCode, Lost> {
-    let answer = client.ask(version, request).await?;
-    Ok(code(&answer.decode::<R>()?))
+    let reply = client.call(version, request).await?;
+    Ok(code(&reply.decode::<R>()?))
 }
 
 /// Waits a moment for others.

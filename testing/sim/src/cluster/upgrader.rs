@@ -24,11 +24,11 @@ impl Upgrader {
     /// Goes on until the time is over.
     pub(super) async fn run(mut self) {
         loop {
-            tokio::time::sleep(Duration::from_millis(self.guide.dice.within(100..2000))).await;
+            tokio::time::sleep(Duration::from_millis(self.guide.rng.within(100..2000))).await;
             if self.guide.log.millis() >= self.until_ms {
                 return;
             }
-            if self.guide.dice.one_in(2) {
+            if self.guide.rng.one_in(2) {
                 self.restart();
             } else if !self.releases.is_raised() {
                 self.try_to_raise().await;
@@ -39,11 +39,11 @@ impl Upgrader {
     /// Mostly a broker with the old release.
     fn restart(&mut self) {
         let mut hosts: Vec<_> = self.hosts.iter().collect();
-        if !self.guide.dice.one_in(4) {
+        if !self.guide.rng.one_in(4) {
             hosts.retain(|(name, _)| self.releases.is_old(name));
         }
         if !hosts.is_empty() {
-            let (name, control) = *self.guide.dice.pick(&hosts);
+            let (name, control) = *self.guide.rng.pick(&hosts);
             self.guide.log.note(&self.guide.name, format_args!("{name} is to stop"));
             self.guide.log.count("stop in good order", 1);
             control.stop();
@@ -51,7 +51,7 @@ impl Upgrader {
     }
 
     async fn try_to_raise(&mut self) {
-        let is_dry_run = self.guide.dice.one_in(4);
+        let is_dry_run = self.guide.rng.one_in(4);
         let mut client = self.guide.any().await;
         // A dry run is not counted: if it raised the level, that would be a raise without a request.
         if is_dry_run {
@@ -68,7 +68,7 @@ impl Upgrader {
                 self.releases.raise_decided(false);
                 self.guide.log.count("work: raises that an old broker blocked", 1);
             }
-            Err(Lost::Answer(why)) => self.guide.log.fault(format!("{}: {why}", self.guide.name)),
+            Err(Lost::BadResponse(why)) => self.guide.log.fault(format!("{}: {why}", self.guide.name)),
             // It may have taken effect.
             Ok(_) | Err(_) => {}
         }
@@ -83,7 +83,7 @@ async fn raise(client: &mut Client, validate_only: bool) -> Result<ErrorCode, Lo
     };
     let request =
         UpdateFeaturesRequest { feature_updates: vec![update], validate_only, ..Default::default() };
-    let answer = client.ask(2, &request).await?;
-    let response = answer.decode::<UpdateFeaturesRequest<'_>>()?;
+    let reply = client.call(2, &request).await?;
+    let response = reply.decode::<UpdateFeaturesRequest<'_>>()?;
     Ok(response.error_code)
 }

@@ -14,7 +14,7 @@ use super::{
     zones,
 };
 use crate::{
-    Dice, GroupProtocol, Log, Time,
+    GroupProtocol, Log, Rng, Time,
     disk::SimDisk,
     env::SimNet,
     guide,
@@ -132,11 +132,11 @@ fn run_with(seed: u64, kept: Kept, scenario: Scenario) -> Outcome {
 fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -> (Vec<String>, Counts) {
     let is_upgrading = scenario == Scenario::Upgrades;
     let has_zones = scenario == Scenario::Zones;
-    let mut dice = Dice::new(seed, "cluster");
-    let mut sim = network(seed, &mut dice, DURATION_MAX);
+    let mut rng = Rng::new(seed, "cluster");
+    let mut sim = network(seed, &mut rng, DURATION_MAX);
     let brokers = match kept {
-        Kept::InOneStore => dice.within(1..BROKERS_MAX + 1) as usize,
-        Kept::OnTheirDisks => *dice.pick(&[1, 2, 3, 3, 3, 3, 5]),
+        Kept::InOneStore => rng.within(1..BROKERS_MAX + 1) as usize,
+        Kept::OnTheirDisks => *rng.pick(&[1, 2, 3, 3, 3, 3, 5]),
     };
     let brokers = match scenario {
         Scenario::Upgrades => brokers.clamp(2, 3),
@@ -144,20 +144,20 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         Scenario::Factors if seed % 4 == 3 => 3,
         Scenario::Factors => 5,
         Scenario::Rollbacks => brokers.max(3),
-        Scenario::Zones => *dice.pick(&[3, 4, 4, 5]),
+        Scenario::Zones => *rng.pick(&[3, 4, 4, 5]),
         Scenario::OneFullDisk | Scenario::FullDisks | Scenario::Damage { .. } | Scenario::WrongClock => 3,
         Scenario::Usual | Scenario::Group(_) | Scenario::ShareGroups => brokers,
     };
-    let calm_at = dice.within(10_000..40_000);
+    let calm_at = rng.within(10_000..40_000);
     log.note("world", format_args!("{brokers} brokers, calm at {calm_at}"));
     #[cfg(feature = "planted")]
-    if dice.one_in(2) {
+    if rng.one_in(2) {
         log.count("run whose calls between brokers come again later", 1);
         klamm_model::enable_duplicate_calls();
     }
     crate::objects::combine_in_some_runs(seed, log);
     let remote = (kept == Kept::InOneStore).then(|| RemoteStore::shared(seed, log.clone()));
-    let releases = is_upgrading.then(|| Releases::new(Dice::new(seed, "releases"), log.clone(), calm_at));
+    let releases = is_upgrading.then(|| Releases::new(Rng::new(seed, "releases"), log.clone(), calm_at));
     let (mut hosts, mut controls) = (Vec::new(), Vec::new());
     for number in 0..brokers {
         let (mut host, target) = broker(seed, number, brokers, time, log, remote.as_ref());
@@ -169,7 +169,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
             | Scenario::Factors
             | Scenario::Registry
             | Scenario::Rollbacks => {}
-            // As in Kafka, a broker that believes a wrong clock refuses timestamps that seem to be in the future.
+            // As in Kafka, a broker that trusts a wrong clock refuses timestamps that seem to be in the future.
             Scenario::WrongClock => host.config.log_message_timestamp_after_max_ms = i64::MAX,
             Scenario::OneFullDisk | Scenario::FullDisks => {
                 host.config.klamm_disk_min_free_bytes = Some(filler::THRESHOLD_BYTES.cast_signed());
@@ -196,13 +196,13 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         | Scenario::FullDisks
         | Scenario::OneFullDisk
         | Scenario::Damage { .. }
-        | Scenario::WrongClock => clients.start(&mut dice, &mut sim),
-        Scenario::Group(protocol) => clients.start_group(protocol, &mut dice, &mut sim),
+        | Scenario::WrongClock => clients.start(&mut rng, &mut sim),
+        Scenario::Group(protocol) => clients.start_group(protocol, &mut rng, &mut sim),
         Scenario::ShareGroups => clients.start_share_group(&mut sim),
         Scenario::Registry => clients.start_registry(&mut sim),
-        Scenario::Factors => clients.start_with_factors(&mut dice, &mut sim, &history, loses_disks),
+        Scenario::Factors => clients.start_with_factors(&mut rng, &mut sim, &history, loses_disks),
         Scenario::Zones => {
-            let mut names = clients.start(&mut dice, &mut sim);
+            let mut names = clients.start(&mut rng, &mut sim);
             let guide = clients.guide("pipeliners".to_owned());
             names.push(pipeliner::start(&mut sim, guide, clients.model.clone(), calm_at));
             names
@@ -239,18 +239,18 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
     } else if kept == Kept::OnTheirDisks
         && brokers > 2
         && rollbacks.is_none()
-        && (has_factors || matches!(scenario, Scenario::Damage { .. }) || dice.one_in(2))
+        && (has_factors || matches!(scenario, Scenario::Damage { .. }) || rng.one_in(2))
     {
-        let net = SimNet::new(Dice::new(seed, "operator's net"), log.clone());
-        let (dice, log, wipe) = (Dice::new(seed, "operator"), log.clone(), wipe.clone());
-        let changes = Changes { brokers, until_ms: calm_at, log, dice, net, wipe, loses_disks, history };
+        let net = SimNet::new(Rng::new(seed, "operator's net"), log.clone());
+        let (rng, log, wipe) = (Rng::new(seed, "operator"), log.clone(), wipe.clone());
+        let changes = Changes { brokers, until_ms: calm_at, log, rng, net, wipe, loses_disks, history };
         let time = time.clone();
         sim.client("operator", async move {
             changes.run(time).await;
             Ok(())
         });
     }
-    let mut faults = Faults::new(Dice::new(seed, "faults"), log.clone(), hosts, names, wipe.clone());
+    let mut faults = Faults::new(Rng::new(seed, "faults"), log.clone(), hosts, names, wipe.clone());
     faults.has_zones = has_zones;
 
     if matches!(
@@ -305,7 +305,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         }
         faults.step(&mut sim, now);
         if let Some(defect) = defect.as_ref().filter(|_| now < calm_at) {
-            defect.step(&mut dice, log);
+            defect.step(&mut rng, log);
         }
         if is_wrong(&model) || has_lost_last_copy() {
             break;
@@ -336,7 +336,7 @@ fn broker(
     remote: Option<&RemoteStore>,
 ) -> (Host, faults::Host) {
     let (name, control) = (format!("broker{number}"), Control::default());
-    let disk = SimDisk::new(&format!("disk{number}"), Dice::new(seed, "disk"), log.clone()).of(&name);
+    let disk = SimDisk::new(&format!("disk{number}"), Rng::new(seed, "disk"), log.clone()).of(&name);
     let clock = time.elsewhere();
     let host = Host::new(seed, number, clock.clone(), log.clone(), disk.clone(), control.clone());
     let remote = remote.map(RemoteStore::elsewhere);
@@ -352,7 +352,7 @@ fn broker(
         host.config.klamm_journal_file_bytes = host.config.klamm_journal_file_bytes.max(128 << 10);
     }
     // Runs are short and write little. Load moves shards only where there are more of them than brokers.
-    host.config.klamm_shards_min = *Dice::new(seed, "shards").pick(&[Some(1), None, Some(6)]);
+    host.config.klamm_shards_min = *Rng::new(seed, "shards").pick(&[Some(1), None, Some(6)]);
     (host.config.klamm_balance_interval_ms, host.config.klamm_balance_min_bytes) = (1000, 1);
     host.config.advertised_address = Some(guide::address(number));
     host.config.peer_listen = "0.0.0.0:9093".to_owned();

@@ -1,4 +1,4 @@
-//! The idempotent producer of one partition. What has no answer it sends again, in order and with the same sequence numbers, to
+//! The idempotent producer of one partition. What has no response it sends again, in order and with the same sequence numbers, to
 //! whichever broker leads the partition then.
 
 use std::{cell::Cell, collections::VecDeque, rc::Rc};
@@ -20,7 +20,7 @@ use crate::{
 
 /// As every Kafka client bounds it for idempotence.
 pub(super) const IN_FLIGHT_MAX: usize = 5;
-/// The longest pause before an answer is read, in milliseconds.
+/// The longest pause before a response is read, in milliseconds.
 const PAUSE_MS: u64 = 100;
 
 /// The producer of a partition.
@@ -32,7 +32,7 @@ pub(super) struct Writer {
     pub(super) index: i32,
     /// When it sends the last new batch, in virtual milliseconds.
     pub(super) until_ms: u64,
-    /// Batches without an answer.
+    /// Batches without a response.
     pub(super) in_flight_max: usize,
     /// How many writers have something acknowledged.
     pub(super) begun: Rc<Cell<usize>>,
@@ -42,15 +42,15 @@ pub(super) struct Writer {
 struct Sent {
     id: (i64, i16),
     values: u32,
-    unanswered: VecDeque<Batch>,
+    requeue: VecDeque<Batch>,
 }
 
 impl Writer {
     /// Until everything is acknowledged.
     pub(super) async fn run(mut self) {
         let id = admin::producer_id(&mut self.guide, &self.model).await;
-        let mut sent = Sent { id, values: 0, unanswered: VecDeque::new() };
-        while self.may_go_on() || !sent.unanswered.is_empty() {
+        let mut sent = Sent { id, values: 0, requeue: VecDeque::new() };
+        while self.may_go_on() || !sent.requeue.is_empty() {
             let mut client = self.guide.leader(&self.topic, self.index).await;
             if let Err(lost) = self.write(&mut client, &mut sent).await {
                 self.model.borrow_mut().lost(&self.guide.name, &lost);
@@ -65,19 +65,18 @@ impl Writer {
 
     /// Returns when the broker does not lead any more, or all is acknowledged.
     async fn write(&mut self, client: &mut Client, sent: &mut Sent) -> Result<(), Lost> {
-        for batch in &sent.unanswered {
+        for batch in &sent.requeue {
             client.send(9, &self.request(batch)).await?;
         }
         loop {
-            while self.may_go_on() && sent.unanswered.len() < self.in_flight_max && !self.guide.dice.one_in(3)
-            {
+            while self.may_go_on() && sent.requeue.len() < self.in_flight_max && !self.guide.rng.one_in(3) {
                 let batch = self.next(sent);
                 let request = self.request(&batch);
                 // From here on it may arrive, even if sending fails.
-                sent.unanswered.push_back(batch);
+                sent.requeue.push_back(batch);
                 client.send(9, &request).await?;
             }
-            if sent.unanswered.is_empty() {
+            if sent.requeue.is_empty() {
                 if !self.may_go_on() {
                     return Ok(());
                 }
@@ -86,17 +85,17 @@ impl Writer {
             }
             // Brokers change more often than records need to come.
             self.guide.pause(PAUSE_MS).await;
-            let (error, offset) = answer(client).await?;
-            let values = sent.unanswered[0].values;
+            let (error, offset) = receive_result(client).await?;
+            let values = sent.requeue[0].values;
             match error {
                 ErrorCode::NONE => {
-                    sent.unanswered.pop_front();
+                    sent.requeue.pop_front();
                     if values.first == 0 {
                         self.begun.set(self.begun.get() + 1);
                     }
                     let mut model = self.model.borrow_mut();
                     model.acked += 1;
-                    model.tell(Event::SendOk { values, offset });
+                    model.record(Event::SendOk { values, offset });
                 }
                 // This broker does not know the topic yet.
                 ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => return Ok(()),
@@ -114,9 +113,9 @@ impl Writer {
         let by = By { id: sent.id.0, epoch: sent.id.1, sequence };
         let time_ms = WALL_START_MS + i64::try_from(self.guide.log.millis()).expect("runs are short");
         let sender = idempotent(self.part);
-        let batch = Batch::make(self.part, sender, sent.values, by, time_ms, &mut self.guide.dice);
+        let batch = Batch::make(self.part, sender, sent.values, by, time_ms, &mut self.guide.rng);
         sent.values += batch.values.count;
-        self.model.borrow_mut().tell(Event::SendInvoke(batch.values));
+        self.model.borrow_mut().record(Event::SendInvoke(batch.values));
         batch
     }
 
@@ -133,10 +132,10 @@ impl Writer {
     }
 }
 
-pub(super) async fn answer(client: &mut Client) -> Result<(ErrorCode, i64), Lost> {
-    let answer = client.receive().await?;
-    let response = answer.decode::<ProduceRequest<'_>>()?;
-    let told = response.responses.first().and_then(|topic| topic.partition_responses.first());
-    let told = told.ok_or_else(|| Lost::Answer("not one partition".to_owned()))?;
-    Ok((told.error_code, told.base_offset))
+pub(super) async fn receive_result(client: &mut Client) -> Result<(ErrorCode, i64), Lost> {
+    let reply = client.receive().await?;
+    let response = reply.decode::<ProduceRequest<'_>>()?;
+    let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
+    let result = result.ok_or_else(|| Lost::BadResponse("not one partition".to_owned()))?;
+    Ok((result.error_code, result.base_offset))
 }

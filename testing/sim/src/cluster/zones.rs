@@ -7,7 +7,7 @@ use super::{
     faults::{Faults, ZONES},
     pipeliner::PROXIED_BATCHES,
 };
-use crate::{Dice, Log, Time, client::ZONE_TAG, objects::BUNDLE_PUTS, stores::RemoteStore};
+use crate::{Log, Rng, Time, client::ZONE_TAG, objects::BUNDLE_PUTS, stores::RemoteStore};
 
 /// An idle cluster deletes all its bundles within this time.
 const CLEANUP_MS_MAX: u64 = 20 * 60_000;
@@ -27,8 +27,8 @@ pub(super) fn configure(config: &mut Config, seed: u64, broker: usize) {
 
 /// Adds a zone to the ids of three clients in four.
 pub(super) fn client_id(seed: u64, name: String) -> String {
-    let mut dice = Dice::new(seed, &format!("{name}'s zone"));
-    if dice.one_in(4) { name } else { format!("{name},{ZONE_TAG}{}", dice.pick(&ZONES)) }
+    let mut rng = Rng::new(seed, &format!("{name}'s zone"));
+    if rng.one_in(4) { name } else { format!("{name},{ZONE_TAG}{}", rng.pick(&ZONES)) }
 }
 
 /// Checks that the finished workload used bundles and proxies, and that the idle cluster leaks no bundle.

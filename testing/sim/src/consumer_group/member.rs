@@ -52,9 +52,9 @@ pub(super) struct Member<'a> {
 
 impl<'a> Member<'a> {
     pub(super) fn new(group: &'a Group, mut guide: Guide) -> Self {
-        let version = *guide.dice.pick(&[0, 1, 1]);
-        let instance = guide.dice.one_in(3).then(|| guide.name.clone());
-        let assignor = *guide.dice.pick(&[None, None, Some("uniform"), Some("range")]);
+        let version = *guide.rng.pick(&[0, 1, 1]);
+        let instance = guide.rng.one_in(3).then(|| guide.name.clone());
+        let assignor = *guide.rng.pick(&[None, None, Some("uniform"), Some("range")]);
         let mut member = Self {
             group,
             guide,
@@ -102,7 +102,7 @@ impl<'a> Member<'a> {
 
     /// Takes a random action between two heartbeats. Returns whether the member keeps its connection.
     async fn act(&mut self, client: &mut Client) -> Result<bool, Lost> {
-        match self.guide.dice.within(0..300) {
+        match self.guide.rng.within(0..300) {
             0..3 => return self.leave(client).await.map(|()| false),
             3 => {
                 self.count("consumer dies");
@@ -119,7 +119,7 @@ impl<'a> Member<'a> {
             24..70 => {
                 let indexes = self.indexes(&self.owned);
                 if !indexes.is_empty() {
-                    let index = *self.guide.dice.pick(&indexes);
+                    let index = *self.guide.rng.pick(&indexes);
                     self.commit(client, self.epoch, index).await?;
                 }
             }
@@ -138,15 +138,15 @@ impl<'a> Member<'a> {
             self.owned.clone_from(&self.assigned);
             self.sends_owned = true;
         }
-        self.tell_invoke(sent_epoch);
+        self.record_invoke(sent_epoch);
         let request = self.request();
         client.send(self.version, &request).await?;
-        if has_faults && !revoked.is_empty() && self.guide.dice.one_in(20) {
+        if has_faults && !revoked.is_empty() && self.guide.rng.one_in(20) {
             self.group.base.model.borrow_mut().crash_wish = Some("a revocation is confirmed");
         }
-        let answer = client.receive().await?;
-        let response = answer.decode::<ConsumerGroupHeartbeatRequest<'_>>()?;
-        if has_faults && response.assignment.is_some() && self.guide.dice.one_in(8) {
+        let reply = client.receive().await?;
+        let response = reply.decode::<ConsumerGroupHeartbeatRequest<'_>>()?;
+        if has_faults && response.assignment.is_some() && self.guide.rng.one_in(8) {
             self.count("response with an assignment lost");
             return Ok(false);
         }
@@ -204,11 +204,16 @@ impl<'a> Member<'a> {
             self.guide.log.note(&self.guide.name, format_args!("is assigned {assigned:?} in epoch {epoch}"));
         }
         if self.owned != self.assigned && self.revoke_at.is_none() {
-            let delay_max = if self.guide.dice.one_in(15) { STALL_MS_MAX } else { 500 };
-            self.revoke_at = Some(self.guide.log.millis() + self.guide.dice.within(0..delay_max));
+            let delay_max = if self.guide.rng.one_in(15) { STALL_MS_MAX } else { 500 };
+            self.revoke_at = Some(self.guide.log.millis() + self.guide.rng.within(0..delay_max));
         }
         let (group, member) = (GROUP.to_owned(), self.id());
-        self.group.base.tell(Event::Consumer(ConsumerEvent::HeartbeatOk { group, member, epoch, assigned }));
+        self.group.base.record(Event::Consumer(ConsumerEvent::HeartbeatOk {
+            group,
+            member,
+            epoch,
+            assigned,
+        }));
     }
 
     fn failed(&mut self, error: ErrorCode) {
@@ -260,14 +265,14 @@ impl<'a> Member<'a> {
         Ok(())
     }
 
-    /// Closes in good order. It asks once, as a client that closes does.
+    /// Closes gracefully. It sends one request, as a closing client does.
     async fn leave(&mut self, client: &mut Client) -> Result<(), Lost> {
-        let comes_back = self.instance.is_some() && !self.guide.dice.one_in(4);
+        let comes_back = self.instance.is_some() && !self.guide.rng.one_in(4);
         let request = self.bare_request(if comes_back { LEAVE_STATIC } else { LEAVE });
         self.count("work: consumers that left");
         self.restart();
-        let answer = client.ask(self.version, &request).await?;
-        let error = answer.decode::<ConsumerGroupHeartbeatRequest<'_>>()?.error_code;
+        let reply = client.call(self.version, &request).await?;
+        let error = reply.decode::<ConsumerGroupHeartbeatRequest<'_>>()?.error_code;
         if error.is_err() && !self.is_fenced(error) {
             self.group.base.expect_retriable("leaving", error);
         }
@@ -278,7 +283,7 @@ impl<'a> Member<'a> {
     /// Its process ends, and the next one has another member id.
     fn restart(&mut self) {
         self.drop_membership();
-        self.tell_invoke(LEAVE);
+        self.record_invoke(LEAVE);
         self.restarts += 1;
     }
 
@@ -290,10 +295,10 @@ impl<'a> Member<'a> {
 
     /// Chooses its topics anew, mostly with the first one among them.
     fn subscribe(&mut self) {
-        let dice = &mut self.guide.dice;
+        let rng = &mut self.guide.rng;
         let mut topics: BTreeSet<String> =
-            (0..TOPIC_NAMES).filter(|_| dice.one_in(2)).map(|number| format!("t{number}")).collect();
-        if topics.is_empty() || dice.one_in(2) {
+            (0..TOPIC_NAMES).filter(|_| rng.one_in(2)).map(|number| format!("t{number}")).collect();
+        if topics.is_empty() || rng.one_in(2) {
             topics.insert(self.group.base.topic.clone());
         }
         self.topics = topics.into_iter().collect();
@@ -313,9 +318,14 @@ impl<'a> Member<'a> {
         partitions.iter().filter(|(id, _)| *id == self.group.topic_id).map(|(_, index)| *index).collect()
     }
 
-    fn tell_invoke(&self, epoch: i32) {
+    fn record_invoke(&self, epoch: i32) {
         let (group, member, owned) = (GROUP.to_owned(), self.id(), self.parts(&self.owned));
-        self.group.base.tell(Event::Consumer(ConsumerEvent::HeartbeatInvoke { group, member, epoch, owned }));
+        self.group.base.record(Event::Consumer(ConsumerEvent::HeartbeatInvoke {
+            group,
+            member,
+            epoch,
+            owned,
+        }));
     }
 
     fn count(&self, what: &str) {

@@ -38,7 +38,7 @@ pub(super) struct Ledger {
     pub(super) index: i32,
     pub(super) keeps: Keeps,
     pub(super) sent: Vec<Sent>,
-    /// Where the log began when it was last asked.
+    /// The last reported log start.
     pub(super) start: i64,
 }
 
@@ -61,13 +61,13 @@ impl Ledger {
         self.live().iter().map(|sent| sent.bytes.len() as u64).sum()
     }
 
-    /// Takes in where the log starts. It was asked for between two times; quiet, if the broker had the time to look at
+    /// Takes in where the log starts. It was requested between two times; quiet, if the broker had the time to look at
     /// all that was sent.
     pub(super) fn starts(
         &mut self,
         start: i64,
-        asked_ms: i64,
-        told_ms: i64,
+        request_ms: i64,
+        response_ms: i64,
         is_quiet: bool,
     ) -> Result<(), String> {
         let name = self.name();
@@ -84,13 +84,13 @@ impl Ledger {
             Keeps::All => Ok(()),
             Keeps::Hours(hours) => {
                 let age_ms = hours * 3_600_000;
-                if let Some(young) = gone.last().filter(|sent| sent.time_ms >= told_ms - age_ms) {
+                if let Some(young) = gone.last().filter(|sent| sent.time_ms >= response_ms - age_ms) {
                     return Err(format!(
                         "{name}: offset {} of {} ms went too early",
                         young.last, young.time_ms
                     ));
                 }
-                let oldest_ms = asked_ms - age_ms - INTERVAL_MS as i64 - SLACK_MS;
+                let oldest_ms = request_ms - age_ms - INTERVAL_MS as i64 - SLACK_MS;
                 match self.live().first().filter(|sent| sent.new_until_ms < oldest_ms) {
                     Some(old) => {
                         let too_old_ms = oldest_ms - old.new_until_ms;

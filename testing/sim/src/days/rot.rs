@@ -1,15 +1,15 @@
 //! Which bits are flipped: of anything that is durable, but for the end of the active journal file, where a flipped bit
-//! can't be told from a torn write that nobody was answered for.
+//! can't be distinguished from a torn write that was never acknowledged.
 
 use std::path::PathBuf;
 
-use crate::{Dice, disk::SimDisk};
+use crate::{Rng, disk::SimDisk};
 
 /// The end of an active file that is spared, in bytes: more than two entries.
 const SPARED_BYTES: usize = 48 << 10;
 
 /// Flips a bit of some file, each kind of file as likely as any other; says of which kind.
-pub(super) fn flip(disk: &SimDisk, dice: &mut Dice) -> &'static str {
+pub(super) fn flip(disk: &SimDisk, rng: &mut Rng) -> &'static str {
     let mut files: Vec<(&'static str, PathBuf, usize)> = Vec::new();
     disk.each_file(|path, bytes| {
         let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
@@ -30,9 +30,9 @@ pub(super) fn flip(disk: &SimDisk, dice: &mut Dice) -> &'static str {
     let mut kinds: Vec<_> = files.iter().map(|(kind, ..)| *kind).collect();
     kinds.sort_unstable();
     kinds.dedup();
-    let kind = *dice.pick(&kinds);
+    let kind = *rng.pick(&kinds);
     files.retain(|(known, ..)| *known == kind);
-    let (_, path, bytes) = dice.pick(&files);
-    disk.flip(path, dice.within(0..*bytes as u64) as usize, dice.within(0..8) as u32);
+    let (_, path, bytes) = rng.pick(&files);
+    disk.flip(path, rng.within(0..*bytes as u64) as usize, rng.within(0..8) as u32);
     kind
 }

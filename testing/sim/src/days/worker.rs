@@ -1,5 +1,5 @@
 //! The only client of these days: creates the topics, sends a batch a minute to each partition (idempotent, until it is
-//! acknowledged), asks for crashes while one is on its way, and checks.
+//! acknowledged), requests crashes while one is on its way, and checks.
 
 mod checking;
 mod producing;
@@ -14,18 +14,18 @@ use klamm_protocol::{
 };
 
 use super::{
-    INTERVAL_MS, Told,
+    INTERVAL_MS, Signals,
     ledger::{Keeps, Ledger},
 };
 use crate::{
-    Dice, Log,
+    Log, Rng,
     client::{Client, Lost},
     disk::SimDisk,
     env::{SimNet, WALL_START_MS},
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// How long the worker waits for an answer; each takes two steps of the simulation.
+/// How long the worker waits for a response; each takes two steps of the simulation.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The broker is looked at after so many minutes each time.
 const CHECK_MINUTES: u64 = 120;
@@ -52,9 +52,9 @@ const TOPICS: [(&str, i32, Keeps, u64, u64); 7] = [
 pub(super) struct Worker {
     net: SimNet,
     log: Log,
-    dice: Dice,
+    rng: Rng,
     disk: SimDisk,
-    told: Rc<Told>,
+    signals: Rc<Signals>,
     client: Option<Client>,
     producer: (i64, i16),
     ledgers: Vec<Ledger>,
@@ -66,15 +66,15 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(net: SimNet, log: Log, dice: Dice, disk: SimDisk, told: Rc<Told>) -> Self {
+    pub(super) fn new(net: SimNet, log: Log, rng: Rng, disk: SimDisk, signals: Rc<Signals>) -> Self {
         let (client, producer, ledgers) = (None, (-1, -1), Vec::new());
         let (records, crashes, checks, worst_percent) = (0, 0, 0, 0);
         Self {
             net,
             log,
-            dice,
+            rng,
             disk,
-            told,
+            signals,
             client,
             producer,
             ledgers,
@@ -95,17 +95,17 @@ impl Worker {
         for minute in 1..=hours * 60 {
             tokio::time::sleep(MINUTE).await;
             let may_crash = minute % CHECK_MINUTES > 0 && minute >= crashed + CRASH_PAUSE_MINUTES;
-            let crashes = may_crash && self.dice.one_in(CRASH_ONE_IN);
+            let crashes = may_crash && self.rng.one_in(CRASH_ONE_IN);
             if crashes {
                 crashed = minute;
-                self.ask_starts(false).await?;
+                self.check_log_starts(false).await?;
                 self.crashes += 1;
-                self.told.crash.set(true);
+                self.signals.crash.set(true);
             }
             self.produce(minute).await?;
             if crashes {
                 // No log begins below where it did.
-                self.ask_starts(false).await?;
+                self.check_log_starts(false).await?;
             }
             if minute == DELETE_MINUTE {
                 self.delete().await.map_err(|lost| lost.to_string())?;
@@ -120,7 +120,7 @@ impl Worker {
         }
         let Self { records, crashes, checks, worst_percent, .. } = self;
         let gone: i64 = self.ledgers.iter().map(|ledger| ledger.start).sum();
-        *self.told.summary.borrow_mut() = format!(
+        *self.signals.summary.borrow_mut() = format!(
             "{records} records sent, {gone} of them went by retention, {crashes} crashes, {checks} checks, \
              segments took at most {worst_percent} % of the batches"
         );
@@ -159,8 +159,8 @@ impl Worker {
             }
         });
         let request = CreateTopicsRequest { topics: topics.into(), timeout_ms: 30_000, ..Default::default() };
-        let answer = self.client().await.ask(7, &request).await?;
-        for topic in answer.decode::<CreateTopicsRequest<'_>>()?.topics {
+        let reply = self.client().await.call(7, &request).await?;
+        for topic in reply.decode::<CreateTopicsRequest<'_>>()?.topics {
             expect("creates a topic", topic.error_code)?;
         }
         let request = InitProducerIdRequest {
@@ -169,10 +169,10 @@ impl Worker {
             producer_id: -1,
             producer_epoch: -1,
         };
-        let answer = self.client().await.ask(4, &request).await?;
-        let told = answer.decode::<InitProducerIdRequest<'_>>()?;
-        expect("gives a producer id", told.error_code)?;
-        self.producer = (told.producer_id, told.producer_epoch);
+        let reply = self.client().await.call(4, &request).await?;
+        let result = reply.decode::<InitProducerIdRequest<'_>>()?;
+        expect("gives a producer id", result.error_code)?;
+        self.producer = (result.producer_id, result.producer_epoch);
         for (topic, partitions, keeps, ..) in TOPICS {
             let ledger = |index| Ledger { topic, index, keeps, sent: Vec::new(), start: 0 };
             self.ledgers.extend((0..partitions).map(ledger));
@@ -183,8 +183,8 @@ impl Worker {
     async fn delete(&mut self) -> Result<(), Lost> {
         let topics = vec![DeleteTopicState { name: Some(DELETED.into()), ..Default::default() }];
         let request = DeleteTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
-        let answer = self.client().await.ask(6, &request).await?;
-        for topic in answer.decode::<DeleteTopicsRequest<'_>>()?.responses {
+        let reply = self.client().await.call(6, &request).await?;
+        for topic in reply.decode::<DeleteTopicsRequest<'_>>()?.responses {
             expect("deletes a topic", topic.error_code)?;
         }
         self.ledgers.retain(|ledger| ledger.topic != DELETED);
@@ -195,6 +195,6 @@ impl Worker {
 fn expect(what: &str, error: ErrorCode) -> Result<(), Lost> {
     match error {
         ErrorCode::NONE => Ok(()),
-        error => Err(Lost::Answer(format!("the broker that {what} says {error:?}"))),
+        error => Err(Lost::BadResponse(format!("the broker that {what} says {error:?}"))),
     }
 }

@@ -1,6 +1,6 @@
 //! The bytes of one file: what is durable, what readers see, and the writes between the two, in order.
 
-use crate::Dice;
+use crate::Rng;
 
 /// The unit that a disk writes atomically, in bytes.
 pub(super) const SECTOR_BYTES: usize = 512;
@@ -76,15 +76,15 @@ impl Content {
         self.seen.clone_from(&self.durable);
     }
 
-    /// Decides about every unsynced write; tells what became of each that was not empty.
-    pub(super) fn cut_power(&mut self, dice: &mut Dice) -> Vec<Fate> {
+    /// Decides the fate of every unsynced write, and returns those of the writes that were not empty.
+    pub(super) fn cut_power(&mut self, rng: &mut Rng) -> Vec<Fate> {
         let mut fates = Vec::new();
         for write in std::mem::take(&mut self.unsynced).into_iter().filter(|write| !write.bytes.is_empty()) {
-            let fate = *dice.pick(&[Fate::Lost, Fate::Kept, Fate::Torn]);
+            let fate = *rng.pick(&[Fate::Lost, Fate::Kept, Fate::Torn]);
             match fate {
                 Fate::Lost => {}
                 Fate::Kept => put(&mut self.durable, write.position, &write.bytes),
-                Fate::Torn => tear(&mut self.durable, &write, dice),
+                Fate::Torn => tear(&mut self.durable, &write, rng),
             }
             fates.push(fate);
         }
@@ -94,16 +94,15 @@ impl Content {
 }
 
 /// Writes some sectors of a write: a part before a seeded place, after it, or each by a throw.
-fn tear(durable: &mut Vec<u8>, write: &Unsynced, dice: &mut Dice) {
+fn tear(durable: &mut Vec<u8>, write: &Unsynced, rng: &mut Rng) {
     let end = write.position + write.bytes.len();
     let sectors = write.position / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES);
-    let (how, place) =
-        (dice.within(0..3), dice.within(sectors.start as u64..sectors.end as u64 + 1) as usize);
+    let (how, place) = (rng.within(0..3), rng.within(sectors.start as u64..sectors.end as u64 + 1) as usize);
     for sector in sectors {
         let kept = match how {
             0 => sector < place,
             1 => sector >= place,
-            _ => dice.one_in(2),
+            _ => rng.one_in(2),
         };
         if kept {
             let from = (sector * SECTOR_BYTES).max(write.position);

@@ -10,7 +10,7 @@ use std::{
 use parking_lot::Mutex;
 
 use super::content::{Content, Fate};
-use crate::{Dice, Log};
+use crate::{Log, Rng};
 
 /// An operation of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,7 +95,7 @@ pub(super) struct State {
     pub(super) sync_ms_min: u64,
     pub(super) hanging: Option<Op>,
     pace: Pace,
-    dice: Dice,
+    rng: Rng,
     name: String,
     pub(super) log: Log,
     /// No space is left until somebody frees some.
@@ -121,8 +121,8 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn new(name: &str, mut dice: Dice, log: Log) -> Self {
-        let sync_ms_max = *dice.pick(&[2, 8, 25, 80]);
+    pub(super) fn new(name: &str, mut rng: Rng, log: Log) -> Self {
+        let sync_ms_max = *rng.pick(&[2, 8, 25, 80]);
         Self {
             files: BTreeMap::new(),
             folders: BTreeSet::new(),
@@ -134,7 +134,7 @@ impl State {
             sync_ms_min: 0,
             hanging: None,
             pace: Pace { sync_ms_max, change_ms_max: sync_ms_max.min(5) },
-            dice,
+            rng,
             name: name.to_owned(),
             log,
             full: false,
@@ -179,7 +179,7 @@ impl State {
         self.hurt(self.is_hurt || wanting);
     }
 
-    /// There is no space for what was asked. A spell that is met is a fault, and one however often it is.
+    /// Refuses a call for lack of space. A full period counts as one fault, however many calls it refuses.
     fn refuse_space(&mut self) -> io::Error {
         self.log.count(FULL, u64::from(!self.spell_met));
         self.log.count("work: calls without space", 1);
@@ -206,9 +206,9 @@ impl State {
             }
         }
         let pause = match op {
-            Op::List | Op::Open | Op::Read => u64::from(self.dice.one_in(8)),
-            Op::Sync => self.sync_ms_min + self.dice.within(0..self.pace.sync_ms_max + 1),
-            _ => self.dice.within(0..self.pace.change_ms_max + 1),
+            Op::List | Op::Open | Op::Read => u64::from(self.rng.one_in(8)),
+            Op::Sync => self.sync_ms_min + self.rng.within(0..self.pace.sync_ms_max + 1),
+            _ => self.rng.within(0..self.pace.change_ms_max + 1),
         };
         let changes = !matches!(op, Op::List | Op::Open | Op::Read);
         let name = path.to_string_lossy();
@@ -221,7 +221,7 @@ impl State {
                 self.frozen = true;
                 self.log.count(&format!("{AT_A_FILE}{on}"), u64::from(!on.is_empty()));
                 // A sync that is done leaves nothing to lose.
-                dies = self.dice.one_in(if wanted == Some(Op::Sync) { 4 } else { 2 });
+                dies = self.rng.one_in(if wanted == Some(Op::Sync) { 4 } else { 2 });
                 self.log.note(
                     &self.name,
                     format_args!("stands still, with{} that effect", if dies { "" } else { "out" }),
@@ -252,7 +252,7 @@ impl State {
 
     /// How long an operation takes after its effect, in milliseconds.
     pub(super) fn end(&mut self) -> u64 {
-        u64::from(self.dice.one_in(4))
+        u64::from(self.rng.one_in(4))
     }
 
     /// Makes the names in the folder of a path durable.
@@ -286,12 +286,12 @@ impl State {
             return damage;
         }
         for name in std::mem::take(&mut self.unsynced_names) {
-            if self.dice.one_in(2) {
+            if self.rng.one_in(2) {
                 self.files.remove(&name);
             }
         }
         for (path, content) in &self.files {
-            for fate in content.lock().cut_power(&mut self.dice) {
+            for fate in content.lock().cut_power(&mut self.rng) {
                 self.log.note(&self.name, format_args!("{fate:?}: a write into {}", path.display()));
                 match fate {
                     Fate::Lost => damage.lost += 1,

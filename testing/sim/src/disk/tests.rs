@@ -4,7 +4,7 @@ use super::{content::SECTOR_BYTES, *};
 use crate::Time;
 
 fn disk(seed: u64) -> SimDisk {
-    SimDisk::new("disk", Dice::new(seed, "disk"), Log::new(Time::default()))
+    SimDisk::new("disk", Rng::new(seed, "disk"), Log::new(Time::default()))
 }
 
 fn path(name: &str) -> PathBuf {
@@ -167,7 +167,7 @@ async fn a_trap_stops_the_disk_and_half_done_replacements_are_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_outlives_its_mount_reaches_nothing() {
+async fn handles_of_a_crashed_mount_have_no_effect() {
     let disk = disk(1);
     let mount = folder(&disk).await;
     let file = create(&mount, "a").await;
@@ -200,7 +200,7 @@ async fn opening() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disk_with_so_many_bytes_left_refuses_more_and_takes_what_was_freed() {
+async fn a_limited_disk_refuses_excess_and_reuses_freed_space() {
     let disk = disk(1);
     let mount = folder(&disk).await;
     let (a, b) = (create(&mount, "a").await, create(&mount, "b").await);
@@ -234,7 +234,7 @@ async fn a_full_disk_has_no_space_for_writes_either() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fault_excuses_what_names_it_until_the_next_start() {
+async fn a_fault_excuses_its_errors_until_the_next_mount() {
     let disk = disk(1);
     let file = create(&folder(&disk).await, "a").await;
     let full = io::Error::from(io::ErrorKind::StorageFull).to_string();
@@ -260,7 +260,7 @@ async fn a_fault_excuses_what_names_it_until_the_next_start() {
 #[tokio::test(start_paused = true)]
 async fn a_spell_without_space_is_one_fault() {
     let log = Log::new(Time::default());
-    let disk = SimDisk::new("disk", Dice::new(1, "disk"), log.clone());
+    let disk = SimDisk::new("disk", Rng::new(1, "disk"), log.clone());
     let mount = folder(&disk).await;
     let spells = || log.counts().get("full disk").copied();
     disk.fill(true);

@@ -21,7 +21,7 @@ impl Ephemeral {
         if self.lanes.is_empty() {
             self.chore = Some(Chore::Create { again: false });
         } else if phase == Phase::Producing
-            && self.dice.one_in(400)
+            && self.rng.one_in(400)
             && self.lanes.iter().all(|lane| lane.open.is_none())
         {
             self.chore = Some(Chore::Delete { again: false });
@@ -40,9 +40,9 @@ impl Ephemeral {
 
     async fn create(&mut self, client: &mut Client, again: bool) -> Result<(), Lost> {
         if !again {
-            let parts = self.model.borrow_mut().new_parts(self.dice.within(1..4) as u32);
+            let parts = self.model.borrow_mut().new_parts(self.rng.within(1..4) as u32);
             for part in &parts {
-                self.model.borrow_mut().tell(Event::Ephemeral { part: *part });
+                self.model.borrow_mut().record(Event::Ephemeral { part: *part });
             }
             self.lanes = parts.into_iter().map(Lane::new).collect();
         }
@@ -56,9 +56,11 @@ impl Ephemeral {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        let answer = client.ask(7, &request).await?;
-        let response = answer.decode::<CreateTopicsRequest<'_>>()?;
-        let [result] = &response.topics[..] else { return Err(Lost::Answer("not one topic".to_owned())) };
+        let reply = client.call(7, &request).await?;
+        let response = reply.decode::<CreateTopicsRequest<'_>>()?;
+        let [result] = &response.topics[..] else {
+            return Err(Lost::BadResponse("not one topic".to_owned()));
+        };
         match result.error_code {
             ErrorCode::NONE => {}
             ErrorCode::TOPIC_ALREADY_EXISTS if again => {}
@@ -76,18 +78,20 @@ impl Ephemeral {
         if !again {
             self.model.borrow_mut().deleted = true;
             for lane in &self.lanes {
-                self.model.borrow_mut().tell(Event::DeleteInvoke { part: lane.part });
+                self.model.borrow_mut().record(Event::DeleteInvoke { part: lane.part });
             }
         }
         self.chore = Some(Chore::Delete { again: true });
         let topics = vec![DeleteTopicState { name: Some(TOPIC.into()), ..Default::default() }];
         let request = DeleteTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
-        let answer = client.ask(6, &request).await?;
-        let response = answer.decode::<DeleteTopicsRequest<'_>>()?;
-        let [result] = &response.responses[..] else { return Err(Lost::Answer("not one topic".to_owned())) };
+        let reply = client.call(6, &request).await?;
+        let response = reply.decode::<DeleteTopicsRequest<'_>>()?;
+        let [result] = &response.responses[..] else {
+            return Err(Lost::BadResponse("not one topic".to_owned()));
+        };
         match result.error_code {
             ErrorCode::NONE => {}
-            // The second is Kafka's answer, too, while the earlier deletion is under way.
+            // The second is Kafka's response, too, while the earlier deletion is under way.
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID if again => {}
             error if passes(error) => return Ok(()),
             error => self.refuse(format!("{TOPIC} is not deleted: {error:?}")),
@@ -103,8 +107,8 @@ impl Ephemeral {
     /// Gets a new producer id. Open batches keep the old one, because the log may have them under it.
     pub(super) async fn new_producer(&mut self, client: &mut Client) -> Result<(), Lost> {
         let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-        let answer = client.ask(4, &request).await?;
-        let response = answer.decode::<InitProducerIdRequest<'_>>()?;
+        let reply = client.call(4, &request).await?;
+        let response = reply.decode::<InitProducerIdRequest<'_>>()?;
         match response.error_code {
             ErrorCode::NONE => {}
             error if passes(error) => return Ok(()),
@@ -116,7 +120,7 @@ impl Ephemeral {
         let id = response.producer_id;
         self.producer = Some((id, response.producer_epoch));
         self.lanes.iter_mut().for_each(|lane| lane.first = lane.sent);
-        self.model.borrow_mut().tell(Event::ProducerId { id });
+        self.model.borrow_mut().record(Event::ProducerId { id });
         Ok(())
     }
 }

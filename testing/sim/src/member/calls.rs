@@ -53,8 +53,8 @@ impl Member {
         let begun = Some(self.model.borrow().checker.events());
         client.send(7, &request).await?;
         self.at("JoinGroup sent")?;
-        let answer = client.receive().await?;
-        let response = answer.decode::<JoinGroupRequest<'_>>()?;
+        let reply = client.receive().await?;
+        let response = reply.decode::<JoinGroupRequest<'_>>()?;
         match response.error_code {
             ErrorCode::NONE => {}
             ErrorCode::MEMBER_ID_REQUIRED => {
@@ -68,11 +68,12 @@ impl Member {
         // In a cluster, it may come from a broker that does not know that it was replaced: only assignments are durable.
         if let Way::To(_) = self.way {
             let (group, member) = (self.group.clone(), self.known_as());
-            self.tell(Event::Joined { group, generation: self.generation, member, begun, owned: parts });
+            self.record(Event::Joined { group, generation: self.generation, member, begun, owned: parts });
         }
         let leads = response.leader == response.member_id;
         let members = response.members.iter().filter(|_| leads).map(|one| {
-            let owned = owned(&one.metadata).ok_or_else(|| Lost::Answer("a member's metadata".to_owned()))?;
+            let owned =
+                owned(&one.metadata).ok_or_else(|| Lost::BadResponse("a member's metadata".to_owned()))?;
             Ok((one.member_id.to_string(), owned))
         });
         let joined = Joined { members: members.collect::<Result<_, Lost>>()? };
@@ -83,7 +84,7 @@ impl Member {
     pub(super) async fn sync(&mut self, client: &mut Client, joined: Joined) -> Result<Vec<Part>, End> {
         let (topic, count) = (self.topic(), self.model.borrow().topics[0].parts.len() as i32);
         let (ids, brought): (Vec<String>, Vec<Owned>) = joined.members.into_iter().unzip();
-        let taken = self.dice.one_in(3).then(|| self.dice.within(0..count as u64) as i32);
+        let taken = self.rng.one_in(3).then(|| self.rng.within(0..count as u64) as i32);
         let shares = share(self.kind, &brought, count, taken);
         let assignments = ids.into_iter().zip(shares).map(|(id, indexes)| SyncGroupRequestAssignment {
             member_id: id.into(),
@@ -101,19 +102,20 @@ impl Member {
         self.at("before SyncGroup")?;
         client.send(5, &request).await?;
         self.at("SyncGroup sent")?;
-        let answer = client.receive().await?;
-        let response = answer.decode::<SyncGroupRequest<'_>>()?;
+        let reply = client.receive().await?;
+        let response = reply.decode::<SyncGroupRequest<'_>>()?;
         if response.error_code != ErrorCode::NONE {
             return Err(self.refused("syncing", response.error_code));
         }
-        let indexes = assigned(&response.assignment).ok_or_else(|| Lost::Answer("a share".to_owned()))?;
+        let indexes =
+            assigned(&response.assignment).ok_or_else(|| Lost::BadResponse("a share".to_owned()))?;
         let parts: Vec<Part> = {
             let all = &self.model.borrow().topics[0].parts;
             indexes.into_iter().map(|index| all[index as usize]).collect()
         };
         let member = self.known_as();
-        let (group, parts_told) = (self.group.clone(), parts.clone());
-        self.tell(Event::Assigned { group, generation: self.generation, member, parts: parts_told });
+        let (group, assigned_parts) = (self.group.clone(), parts.clone());
+        self.record(Event::Assigned { group, generation: self.generation, member, parts: assigned_parts });
         self.at("SyncGroup answered")?;
         Ok(parts)
     }
@@ -125,8 +127,8 @@ impl Member {
             member_id: self.id.clone().into(),
             group_instance_id: self.instance.clone().map(Into::into),
         };
-        let answer = client.ask(4, &request).await?;
-        Ok(answer.decode::<HeartbeatRequest<'_>>()?.error_code)
+        let reply = client.call(4, &request).await?;
+        Ok(reply.decode::<HeartbeatRequest<'_>>()?.error_code)
     }
 
     /// Returns the group's committed offsets for these partitions; 0 if there is none.
@@ -137,10 +139,10 @@ impl Member {
         }
         let indexes: Vec<i32> = parts.iter().map(|part| self.index(*part)).collect();
         let begun = self.model.borrow().checker.events();
-        let told = client.committed(&self.group, &self.topic(), &indexes).await?;
-        let told = told.map_err(|error| self.refused("fetching offsets", error))?;
-        for (part, offset) in parts.iter().zip(told) {
-            self.tell(Event::Committed { group: self.group.clone(), part: *part, begun, offset });
+        let result = client.committed(&self.group, &self.topic(), &indexes).await?;
+        let result = result.map_err(|error| self.refused("fetching offsets", error))?;
+        for (part, offset) in parts.iter().zip(result) {
+            self.record(Event::Committed { group: self.group.clone(), part: *part, begun, offset });
             positions.insert(*part, offset.unwrap_or(0));
         }
         Ok(positions)
@@ -184,11 +186,17 @@ impl Member {
             let commit = self.model.borrow_mut().next_commit();
             numbers.push(commit);
             let (group, generation) = (self.group.clone(), Some(self.generation));
-            self.tell(Event::CommitInvoke { commit, group, generation, part: *part, offset: Some(*offset) });
+            self.record(Event::CommitInvoke {
+                commit,
+                group,
+                generation,
+                part: *part,
+                offset: Some(*offset),
+            });
         }
-        let told = self.ask_commit(client, &request).await;
-        let all = |event: fn(u64) -> Event| numbers.iter().for_each(|commit| self.tell(event(*commit)));
-        match told {
+        let result = self.send_commit(client, &request).await;
+        let all = |event: fn(u64) -> Event| numbers.iter().for_each(|commit| self.record(event(*commit)));
+        match result {
             Ok(ErrorCode::NONE) => {
                 all(|commit| Event::CommitOk { commit });
                 committed.extend(news);
@@ -214,20 +222,22 @@ impl Member {
         }
     }
 
-    async fn ask_commit(
+    async fn send_commit(
         &mut self,
         client: &mut Client,
         request: &OffsetCommitRequest<'_>,
     ) -> Result<ErrorCode, End> {
         client.send(8, request).await?;
         self.at("OffsetCommit sent")?;
-        let answer = client.receive().await?;
-        let response = answer.decode::<OffsetCommitRequest<'_>>()?;
+        let reply = client.receive().await?;
+        let response = reply.decode::<OffsetCommitRequest<'_>>()?;
         let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|one| one.error_code);
         let codes: Vec<ErrorCode> = codes.collect();
-        let asked = request.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>();
-        if codes.len() != asked {
-            return Err(Lost::Answer(format!("{} of {asked} commits are answered", codes.len())).into());
+        let requested = request.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>();
+        if codes.len() != requested {
+            return Err(
+                Lost::BadResponse(format!("{} of {requested} commits are answered", codes.len())).into()
+            );
         }
         Ok(codes.iter().copied().find(|code| code.is_err()).unwrap_or_default())
     }
@@ -244,8 +254,8 @@ impl Member {
         };
         client.send(4, &request).await?;
         self.at("LeaveGroup sent")?;
-        let answer = client.receive().await?;
-        let response = answer.decode::<LeaveGroupRequest<'_>>()?;
+        let reply = client.receive().await?;
+        let response = reply.decode::<LeaveGroupRequest<'_>>()?;
         let error = response.members.first().map_or(response.error_code, |member| member.error_code);
         self.id.clear();
         self.is_out = true;
@@ -257,16 +267,17 @@ impl Member {
         if positions.is_empty() {
             return Ok(());
         }
-        let mut asked: Vec<(Part, i64)> = positions.iter().map(|(part, offset)| (*part, *offset)).collect();
+        let mut requested: Vec<(Part, i64)> =
+            positions.iter().map(|(part, offset)| (*part, *offset)).collect();
         let (mut leader, topic) = (None, self.topic());
         if let Way::Among(guide) = &mut self.way {
-            let part = *guide.dice.pick(&asked);
-            asked = vec![part];
+            let part = *guide.rng.pick(&requested);
+            requested = vec![part];
             let index = index(&self.model, part.0);
             leader = Some(guide.leader(&topic, index).await);
         }
         let client = leader.as_mut().unwrap_or(client);
-        let partitions = asked.iter().map(|(part, offset)| FetchPartition {
+        let partitions = requested.iter().map(|(part, offset)| FetchPartition {
             partition: self.index(*part),
             current_leader_epoch: -1,
             fetch_offset: *offset,
@@ -289,17 +300,17 @@ impl Member {
             topics,
             ..Default::default()
         };
-        // A broker that does not know yet that another one leads may answer with what was there before.
+        // A broker that does not know yet that another one leads may respond with stale data.
         let begun = matches!(self.way, Way::To(_)).then(|| self.model.borrow().checker.events());
-        let answer = client.ask(11, &request).await?;
-        let response = answer.decode::<FetchRequest<'_>>()?;
-        let told = response.responses.first().map(|topic| &topic.partitions[..]).unwrap_or_default();
+        let reply = client.call(11, &request).await?;
+        let response = reply.decode::<FetchRequest<'_>>()?;
+        let result = response.responses.first().map(|topic| &topic.partitions[..]).unwrap_or_default();
         let mut gone = Vec::new();
-        for (part, offset) in asked {
+        for (part, offset) in requested {
             let index = self.index(part);
-            let told = told.iter().find(|told| told.partition_index == index);
-            let told = told.ok_or_else(|| Lost::Answer(format!("nothing about {part:?}")))?;
-            match told.error_code {
+            let result = result.iter().find(|result| result.partition_index == index);
+            let result = result.ok_or_else(|| Lost::BadResponse(format!("nothing about {part:?}")))?;
+            match result.error_code {
                 ErrorCode::NONE => {}
                 ErrorCode::OFFSET_OUT_OF_RANGE => {
                     gone.push((part, index, offset));
@@ -307,29 +318,29 @@ impl Member {
                 }
                 error => return Err(self.refused("a fetch", error)),
             }
-            let records = told.records.as_ref().map(|records| records.in_frame(answer.frame()));
-            let records = values(&records.unwrap_or_default(), part, offset).map_err(Lost::Answer)?;
+            let records = result.records.as_ref().map(|records| records.in_frame(reply.frame()));
+            let records = values(&records.unwrap_or_default(), part, offset).map_err(Lost::BadResponse)?;
             positions.insert(part, records.last().map_or(offset, |(offset, _)| offset + 1));
-            self.tell(Event::Poll(Poll {
+            self.record(Event::Poll(Poll {
                 part,
                 consumer: self.consumer,
                 begun,
                 asked: Some(offset),
-                high_watermark: Some(told.high_watermark),
-                log_start: Some(told.log_start_offset),
+                high_watermark: Some(result.high_watermark),
+                log_start: Some(result.log_start_offset),
                 last: false,
                 records,
             }));
         }
-        for (part, index, asked) in gone {
+        for (part, index, requested) in gone {
             let log_start = client.log_start(&self.topic(), index).await?;
             let log_start = log_start.map_err(|error| self.refused("listing offsets", error))?;
-            if log_start <= asked {
-                let what = format!("{part:?}: {asked} is out of range, it starts at {log_start}");
-                return Err(Lost::Answer(what).into());
+            if log_start <= requested {
+                let what = format!("{part:?}: {requested} is out of range, it starts at {log_start}");
+                return Err(Lost::BadResponse(what).into());
             }
             positions.insert(part, log_start);
-            self.tell(Event::Seek { consumer: self.consumer, part });
+            self.record(Event::Seek { consumer: self.consumer, part });
         }
         Ok(())
     }

@@ -52,7 +52,7 @@ impl Member {
         holding.committed.retain(|part, _| holding.positions.contains_key(part));
         let positions = self.committed(client, &added).await?;
         for part in &added {
-            self.tell(Event::Seek { consumer: self.consumer, part: *part });
+            self.record(Event::Seek { consumer: self.consumer, part: *part });
         }
         holding.committed.extend(positions.clone());
         holding.positions.extend(positions);
@@ -60,16 +60,16 @@ impl Member {
             self.at("before joining without them")?;
             return Err(End::Again);
         }
-        for _ in 0..self.dice.within(3..60) {
+        for _ in 0..self.rng.within(3..60) {
             if self.model.borrow().phase != Phase::Producing {
                 break;
             }
-            tokio::time::sleep(Duration::from_millis(self.dice.within(1..120))).await;
+            tokio::time::sleep(Duration::from_millis(self.rng.within(1..120))).await;
             match self.heartbeat(client).await? {
                 ErrorCode::NONE => {}
                 ErrorCode::REBALANCE_IN_PROGRESS => {
                     // It may go on for a while.
-                    if self.dice.one_in(2) {
+                    if self.rng.one_in(2) {
                         self.read(client, &mut holding.positions).await?;
                         self.commit(client, &mut holding.committed, &holding.positions).await?;
                     }
@@ -78,11 +78,11 @@ impl Member {
                 error => return Err(self.refused("a heartbeat", error)),
             }
             self.read(client, &mut holding.positions).await?;
-            if self.dice.one_in(3) {
+            if self.rng.one_in(3) {
                 self.commit(client, &mut holding.committed, &holding.positions).await?;
             }
         }
-        if self.dice.one_in(2) && self.instance.is_none() {
+        if self.rng.one_in(2) && self.instance.is_none() {
             self.leave(client).await?;
         }
         Ok(())

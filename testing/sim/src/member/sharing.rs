@@ -12,7 +12,7 @@ use klamm_protocol::{
     },
 };
 
-/// The version of subscriptions that tell the generation of what is owned.
+/// The version of subscriptions that include the generation of the owned partitions.
 const VERSION: i16 = 2;
 
 /// How a group shares; all its members alike.
@@ -116,22 +116,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_is_understood() {
-        for told in [of(-1, &[]), of(7, &[0, 2])] {
-            assert_eq!(owned(&subscription("t", &told)), Some(told));
+    fn subscriptions_and_assignments_round_trip() {
+        for result in [of(-1, &[]), of(7, &[0, 2])] {
+            assert_eq!(owned(&subscription("t", &result)), Some(result));
         }
         assert_eq!(assigned(&assignment("t", &[1, 2])), Some(vec![1, 2]));
         assert_eq!((assigned(b""), assigned(b"\0")), (Some(vec![]), None));
     }
 
     #[test]
-    fn eager_groups_share_anew() {
+    fn eager_groups_reassign_all_partitions() {
         let members = [of(1, &[0, 1, 2]), of(-1, &[])];
         assert_eq!(share(Kind::Eager, &members, 3, None), [vec![0, 2], vec![1]]);
     }
 
     #[test]
-    fn what_moves_is_nobodys_for_a_generation() {
+    fn a_moving_partition_is_unassigned_for_a_generation() {
         let taken = share(Kind::Cooperative, &[of(1, &[0, 1])], 3, Some(1));
         assert_eq!(taken, [vec![0, 2]]);
         let share = |members: &[Owned], count| share(Kind::Cooperative, members, count, None);

@@ -42,16 +42,16 @@ const CACHE_BYTES: u64 = 1 << 30;
 /// A client's request to a broker.
 pub(super) enum Call {
     /// A command for a shard.
-    Ask { shard: usize, command: Command, answer: oneshot::Sender<Answer<Reply>> },
+    Command { shard: usize, command: Command, response: oneshot::Sender<Response<Reply>> },
     /// Batches of a partition.
-    Read { shard: usize, partition: PartitionId, from: i64, answer: oneshot::Sender<Answer<Read>> },
+    Read { shard: usize, partition: PartitionId, from: i64, response: oneshot::Sender<Response<Read>> },
 }
 
-/// An answer.
-pub(super) struct Answer<T> {
+/// A response.
+pub(super) struct Response<T> {
     /// None: the broker does not serve the shard, or stopped serving it with the call under way.
-    pub(super) told: Option<T>,
-    /// Whether the broker was the last that had taken the shard over, when it answered. An answer of an owner that does not know yet
+    pub(super) result: Option<T>,
+    /// Whether the broker was the last that had taken the shard over, when it responded. A response of an owner that does not know yet
     /// that it was replaced may be old.
     pub(super) newest: bool,
 }
@@ -101,7 +101,7 @@ impl Broker {
         settings: &Settings,
         truth: &Truth,
     ) -> Self {
-        let (calls, asked) = mpsc::unbounded_channel();
+        let (calls, receiver) = mpsc::unbounded_channel();
         let (mut permits, mut served) = (Vec::new(), Vec::new());
         let cache = BlockCache::new(CACHE_BYTES);
         let mut blobs = ObjectBlobs::new(Arc::clone(store), Path::from("cluster/blob"));
@@ -158,7 +158,7 @@ impl Broker {
             let all = served.iter().map(|served| Arc::clone(&served.partitions)).collect();
             tokio::spawn(tier(all, interval, truth.clone()));
         }
-        tokio::spawn(serve(asked, served, truth.clone(), settings.fetch_bytes));
+        tokio::spawn(serve(receiver, served, truth.clone(), settings.fetch_bytes));
         Self { calls, permits, shards }
     }
 
@@ -173,7 +173,7 @@ impl Broker {
     }
 
     /// Whether it serves the shard as the last that took it over, or is about to. One that was replaced, and does not know
-    /// since nothing is appended there, may answer for ever.
+    /// since nothing is appended there, may respond for ever.
     pub(super) fn is_at_it(&self, shard: usize, truth: &Truth) -> bool {
         match self.state(shard) {
             ShardState::Serving(epoch) => truth.is_newest(shard, epoch),
@@ -196,26 +196,26 @@ async fn tier(all: Vec<Arc<Partitions>>, interval: Duration, truth: Truth) {
 
 /// Takes calls up in their order.
 async fn serve(
-    mut asked: mpsc::UnboundedReceiver<Call>,
+    mut receiver: mpsc::UnboundedReceiver<Call>,
     served: Vec<Served>,
     truth: Truth,
     fetch_bytes: usize,
 ) {
     let served: Arc<[Served]> = served.into();
-    while let Some(call) = asked.recv().await {
+    while let Some(call) = receiver.recv().await {
         let (served, truth) = (Arc::clone(&served), truth.clone());
         // Tasks begin in the order in which they are spawned.
         tokio::spawn(async move {
             match call {
-                Call::Ask { shard, command, answer } => {
-                    let told = served[shard].ask(command).await;
-                    let newest = told.is_some() && served[shard].is_newest(shard, &truth);
-                    let _ = answer.send(Answer { told, newest });
+                Call::Command { shard, command, response } => {
+                    let result = served[shard].call(command).await;
+                    let newest = result.is_some() && served[shard].is_newest(shard, &truth);
+                    let _ = response.send(Response { result, newest });
                 }
-                Call::Read { shard, partition, from, answer } => {
-                    let told = served[shard].read(partition, from, fetch_bytes).await;
-                    let newest = told.is_some() && served[shard].is_newest(shard, &truth);
-                    let _ = answer.send(Answer { told, newest });
+                Call::Read { shard, partition, from, response } => {
+                    let result = served[shard].read(partition, from, fetch_bytes).await;
+                    let newest = result.is_some() && served[shard].is_newest(shard, &truth);
+                    let _ = response.send(Response { result, newest });
                 }
             }
         });
@@ -227,7 +227,7 @@ impl Served {
         matches!(self.shard.state(), ShardState::Serving(epoch) if truth.is_newest(number, epoch))
     }
 
-    async fn ask(&self, command: Command) -> Option<Reply> {
+    async fn call(&self, command: Command) -> Option<Reply> {
         if !matches!(self.shard.state(), ShardState::Serving(_)) {
             return None;
         }

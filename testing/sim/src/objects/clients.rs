@@ -1,4 +1,4 @@
-//! The clients: for each partition an idempotent and a plain producer, and one reader of all. Who gets no answer, or is told that the
+//! The clients: for each partition an idempotent and a plain producer, and one reader of all. A client that gets no response, or learns that the
 //! broker does not serve the shard, tries again, at another broker by and by.
 
 use std::{cell::Cell, collections::VecDeque, rc::Rc, sync::Arc, time::Duration};
@@ -15,15 +15,15 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::broker::{Answer, Call, Read};
+use super::broker::{Call, Read, Response};
 use crate::{
-    Dice, Log,
+    Log, Rng,
     batch::{Batch, Writer, values},
     env::WALL_START_MS,
     model::{Phase, Shared, idempotent, plain},
 };
 
-/// How long a client waits for an answer.
+/// How long a client waits for a response.
 const PATIENCE: Duration = Duration::from_millis(1500);
 /// Batches in flight, as Kafka's clients have.
 const IN_FLIGHT_MAX: u64 = 5;
@@ -42,9 +42,9 @@ pub(super) struct Client {
     pub(super) name: String,
     pub(super) model: Shared,
     pub(super) log: Log,
-    pub(super) dice: Dice,
+    pub(super) rng: Rng,
     pub(super) brokers: Brokers,
-    /// Whom it asks next.
+    /// The broker that gets its next request.
     pub(super) broker: usize,
     pub(super) stage: Rc<Stage>,
 }
@@ -89,42 +89,42 @@ impl Client {
         self.log.note(&self.name, what);
     }
 
-    /// Sends a call; what comes back is the answer to wait for. None: nobody is there.
+    /// Sends a call, and returns the receiver of its response, or `None` if no broker is there.
     fn send<T>(
         &mut self,
-        call: impl FnOnce(oneshot::Sender<Answer<T>>) -> Call,
-    ) -> Option<oneshot::Receiver<Answer<T>>> {
-        let (answer, receiver) = oneshot::channel();
+        call: impl FnOnce(oneshot::Sender<Response<T>>) -> Call,
+    ) -> Option<oneshot::Receiver<Response<T>>> {
+        let (response, receiver) = oneshot::channel();
         let brokers = self.brokers.lock();
-        brokers[self.broker].as_ref()?.send(call(answer)).ok()?;
+        brokers[self.broker].as_ref()?.send(call(response)).ok()?;
         Some(receiver)
     }
 
-    fn ask(&mut self, shard: usize, command: Command) -> Option<oneshot::Receiver<Answer<Reply>>> {
-        self.send(|answer| Call::Ask { shard, command, answer })
+    fn call(&mut self, shard: usize, command: Command) -> Option<oneshot::Receiver<Response<Reply>>> {
+        self.send(|response| Call::Command { shard, command, response })
     }
 
     /// Returns the response, and whether it came from the newest owner.
-    async fn wait<T>(&self, answer: Option<oneshot::Receiver<Answer<T>>>) -> Option<(T, bool)> {
-        let Answer { told, newest } = timeout(PATIENCE, answer?).await.ok()?.ok()?;
-        Some((told?, newest))
+    async fn wait<T>(&self, response: Option<oneshot::Receiver<Response<T>>>) -> Option<(T, bool)> {
+        let Response { result, newest } = timeout(PATIENCE, response?).await.ok()?.ok()?;
+        Some((result?, newest))
     }
 
     /// After a failure: mostly another broker, after a while.
     async fn elsewhere(&mut self) {
-        if !self.dice.one_in(4) {
-            self.broker = self.dice.within(0..self.brokers.lock().len() as u64) as usize;
+        if !self.rng.one_in(4) {
+            self.broker = self.rng.within(0..self.brokers.lock().len() as u64) as usize;
         }
-        sleep(Duration::from_millis(self.dice.within(1..100))).await;
+        sleep(Duration::from_millis(self.rng.within(1..100))).await;
     }
 
     /// Makes the partitions of a shard.
     pub(super) async fn create(mut self, shard: usize) {
         loop {
             let partitions = (0..PARTITIONS as i32).map(|index| (index, 0, i64::MAX)).collect();
-            let asked =
-                self.ask(shard, Command::Create { topic: topic(shard), partitions, forgotten_below: 0 });
-            if let Some((Reply::Done, true)) = self.wait(asked).await {
+            let requested =
+                self.call(shard, Command::Create { topic: topic(shard), partitions, forgotten_below: 0 });
+            if let Some((Reply::Done, true)) = self.wait(requested).await {
                 return;
             }
             self.elsewhere().await;
@@ -136,7 +136,7 @@ impl Client {
     }
 
     async fn rest(&mut self) {
-        let pause = *self.dice.pick(&[0, 1, 5, 30, 200]);
+        let pause = *self.rng.pick(&[0, 1, 5, 30, 200]);
         sleep(Duration::from_millis(pause)).await;
     }
 
@@ -153,7 +153,7 @@ impl Client {
         let mut waiting: VecDeque<(u64, Batch)> = VecDeque::new();
         let (mut next, mut number, mut acked_end) = (0, 0, 0);
         while !self.is_over() || !waiting.is_empty() {
-            let most = self.dice.within(1..IN_FLIGHT_MAX + 1);
+            let most = self.rng.within(1..IN_FLIGHT_MAX + 1);
             while !self.is_over() && waiting.front().is_none_or(|(oldest, _)| number < oldest + most) {
                 let writer = Writer { id: 1000 + i64::from(part.0), epoch: 0, sequence: next as i32 };
                 let batch = self.batch(part, sender, next, writer);
@@ -161,14 +161,14 @@ impl Client {
                 waiting.push_back((number, batch));
                 number += 1;
             }
-            let mut asked = Vec::new();
+            let mut requested = Vec::new();
             for (_, batch) in &waiting {
-                self.model.borrow_mut().tell(Event::SendInvoke(batch.values));
-                asked.push(self.ask(shard, command(part, &batch.bytes)));
+                self.model.borrow_mut().record(Event::SendInvoke(batch.values));
+                requested.push(self.call(shard, command(part, &batch.bytes)));
             }
             let (sent, mut failed) = (std::mem::take(&mut waiting), false);
-            for ((number, batch), asked) in sent.into_iter().zip(asked) {
-                match self.wait(asked).await {
+            for ((number, batch), requested) in sent.into_iter().zip(requested) {
+                match self.wait(requested).await {
                     Some((Reply::Produced(Ok(produced)), _)) => {
                         acked_end = produced.next_offset;
                         self.acked(batch.values, produced.base_offset);
@@ -186,7 +186,7 @@ impl Client {
             }
             if failed {
                 self.elsewhere().await;
-            } else if self.dice.one_in(30) && acked_end > 0 {
+            } else if self.rng.one_in(30) && acked_end > 0 {
                 self.trim(part, acked_end).await;
             }
             self.rest().await;
@@ -196,7 +196,7 @@ impl Client {
 
     fn batch(&mut self, part: Part, sender: u32, first: u32, writer: Writer) -> Batch {
         let time_ms = WALL_START_MS + self.log.millis() as i64;
-        Batch::make(part, sender, first, writer, time_ms, &mut self.dice)
+        Batch::make(part, sender, first, writer, time_ms, &mut self.rng)
     }
 
     fn acked(&self, values: Values, offset: i64) {
@@ -204,17 +204,18 @@ impl Client {
             "{:?} {}+{} acknowledged at {offset}",
             values.part, values.first, values.count
         ));
-        self.model.borrow_mut().tell(Event::SendOk { values, offset });
+        self.model.borrow_mut().record(Event::SendOk { values, offset });
     }
 
     /// DeleteRecords up to some acknowledged offset.
     async fn trim(&mut self, part: Part, end: i64) {
-        let to = self.dice.within(0..end as u64 + 1) as i64;
-        self.model.borrow_mut().tell(Event::TrimInvoke { part, below: to });
-        let asked = self.ask(shard_of(part), Command::MoveLogStart { partition: id(part), to: Some(to) });
-        match self.wait(asked).await {
+        let to = self.rng.within(0..end as u64 + 1) as i64;
+        self.model.borrow_mut().record(Event::TrimInvoke { part, below: to });
+        let requested =
+            self.call(shard_of(part), Command::MoveLogStart { partition: id(part), to: Some(to) });
+        match self.wait(requested).await {
             Some((Reply::Moved(Ok(log_start)), true)) => {
-                self.model.borrow_mut().tell(Event::TrimOk { part, log_start });
+                self.model.borrow_mut().record(Event::TrimOk { part, log_start });
             }
             None | Some((Reply::Moved(Ok(_) | Err(MoveLogStartError::OutOfRange)), false)) => {}
             Some((reply, newest)) => self.refuse(format!("{part:?} to {to} ({newest}): {reply:?}")),
@@ -224,15 +225,15 @@ impl Client {
     /// A plain producer: sends a batch until it is acknowledged, and may so send it twice.
     pub(super) async fn produce_plain(mut self, part: Part) {
         let (sender, mut next) = (plain(part), 0);
-        self.model.borrow_mut().tell(Event::Plain { writer: sender });
+        self.model.borrow_mut().record(Event::Plain { writer: sender });
         while !self.is_over() {
             let writer = Writer { id: -1, epoch: -1, sequence: -1 };
             let batch = self.batch(part, sender, next, writer);
             next += batch.values.count;
             loop {
-                self.model.borrow_mut().tell(Event::SendInvoke(batch.values));
-                let asked = self.ask(shard_of(part), command(part, &batch.bytes));
-                let told = match self.wait(asked).await {
+                self.model.borrow_mut().record(Event::SendInvoke(batch.values));
+                let requested = self.call(shard_of(part), command(part, &batch.bytes));
+                let result = match self.wait(requested).await {
                     Some((Reply::Produced(Ok(produced)), _)) => {
                         self.acked(batch.values, produced.base_offset);
                         break;
@@ -245,7 +246,7 @@ impl Client {
                         Event::Refused { what: format!("{:?} ({newest}): {reply:?}", batch.values) }
                     }
                 };
-                self.model.borrow_mut().tell(told);
+                self.model.borrow_mut().record(result);
                 self.elsewhere().await;
             }
             self.rest().await;
@@ -257,11 +258,11 @@ impl Client {
     pub(super) async fn read(mut self, parts: u32) {
         let mut next = vec![0; parts as usize];
         while self.model.borrow().phase < Phase::Reading {
-            let part = Part(self.dice.within(0..u64::from(parts)) as u32);
+            let part = Part(self.rng.within(0..u64::from(parts)) as u32);
             let position = &mut next[part.0 as usize];
-            if *position > 0 && self.dice.one_in(30) {
-                *position = self.dice.within(0..*position as u64) as i64;
-                self.model.borrow_mut().tell(Event::Seek { consumer: READER, part });
+            if *position > 0 && self.rng.one_in(30) {
+                *position = self.rng.within(0..*position as u64) as i64;
+                self.model.borrow_mut().record(Event::Seek { consumer: READER, part });
             }
             match self.poll(part, *position, false).await {
                 Some((to, _)) => next[part.0 as usize] = to,
@@ -283,15 +284,15 @@ impl Client {
         self.note(format_args!("has read everything"));
     }
 
-    /// One read; gives where to go on, and whether the end was reached. An owner that was replaced may tell less than there
+    /// One read; gives where to go on, and whether the end was reached. An owner that was replaced may report less than there
     /// is, but nothing else.
-    async fn poll(&mut self, part: Part, asked: i64, last: bool) -> Option<(i64, bool)> {
+    async fn poll(&mut self, part: Part, requested: i64, last: bool) -> Option<(i64, bool)> {
         let begun = self.model.borrow().checker.events();
-        let sent = self.send(|answer| Call::Read {
+        let sent = self.send(|response| Call::Read {
             shard: shard_of(part),
             partition: id(part),
-            from: asked,
-            answer,
+            from: requested,
+            response,
         });
         let (Read { batches, log_start, high_watermark }, newest) = self.wait(sent).await?;
         if last && !newest {
@@ -303,41 +304,41 @@ impl Client {
             consumer,
             last,
             begun: newest.then_some(begun),
-            asked: Some(asked),
+            asked: Some(requested),
             high_watermark: newest.then_some(high_watermark),
             log_start: newest.then_some(log_start),
             records: Vec::new(),
         };
         let bytes = match batches {
             Ok(bytes) => bytes,
-            Err(ReadError::OutOfRange) if newest && log_start > asked => {
+            Err(ReadError::OutOfRange) if newest && log_start > requested => {
                 let mut model = self.model.borrow_mut();
-                model.tell(Event::Seek { consumer, part });
-                model.tell(Event::Poll(Poll { asked: Some(log_start), ..poll }));
+                model.record(Event::Seek { consumer, part });
+                model.record(Event::Poll(Poll { asked: Some(log_start), ..poll }));
                 return Some((log_start, false));
             }
-            // Out of range at an old owner; or the store did not answer; or a log start that moved under the read.
-            Err(ReadError::OutOfRange) if !newest || asked < high_watermark => return None,
+            // Out of range at an old owner; or the store did not respond; or a log start that moved under the read.
+            Err(ReadError::OutOfRange) if !newest || requested < high_watermark => return None,
             // The store loses and changes nothing.
             Err(ReadError::Storage(why)) if !why.contains("damaged") => {
-                self.note(format_args!("{part:?} from {asked} on: {why}"));
+                self.note(format_args!("{part:?} from {requested} on: {why}"));
                 return None;
             }
             Err(error) => {
-                self.refuse(format!("{part:?} from {asked} on: {error}"));
+                self.refuse(format!("{part:?} from {requested} on: {error}"));
                 return None;
             }
         };
-        let records = match values(&bytes, part, asked) {
+        let records = match values(&bytes, part, requested) {
             Ok(records) => records,
             Err(what) => {
                 self.refuse(format!("{part:?}: {what}"));
                 return None;
             }
         };
-        let to = records.last().map_or(asked, |(offset, _)| offset + 1);
-        self.note(format_args!("{part:?} read {asked}..{to} of {high_watermark} ({newest})"));
-        self.model.borrow_mut().tell(Event::Poll(Poll { records, ..poll }));
+        let to = records.last().map_or(requested, |(offset, _)| offset + 1);
+        self.note(format_args!("{part:?} read {requested}..{to} of {high_watermark} ({newest})"));
+        self.model.borrow_mut().record(Event::Poll(Poll { records, ..poll }));
         Some((to, to >= high_watermark))
     }
 }

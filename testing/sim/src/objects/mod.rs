@@ -23,5 +23,5 @@ pub(crate) use store::{BUNDLE_DELETES, BUNDLE_PUTS, Lie, Objects, Way};
 pub use world::run;
 pub(crate) use world::{combine_in_some_runs, pace};
 
-/// How counts begin that tell what was done, and are no faults.
+/// The prefix of counts that report work, not faults.
 pub const DONE: &str = "shards: ";

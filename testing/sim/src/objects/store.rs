@@ -34,9 +34,9 @@ use tokio::sync::oneshot;
 
 use super::{
     DONE,
-    fault_profile::{Answer, FaultProfile},
+    fault_profile::{FaultProfile, Response},
 };
-use crate::{Dice, Log};
+use crate::{Log, Rng};
 
 /// Names in a page of a listing.
 const PAGE: usize = 40;
@@ -67,7 +67,7 @@ pub(crate) enum Lie {
 
 /// A request to the store.
 #[derive(Debug, Clone)]
-enum Ask {
+enum Request {
     Put { name: String, bytes: Bytes, create: bool },
     Get { name: String, range: Option<Range<u64>> },
     List { prefix: String, after: String },
@@ -76,7 +76,7 @@ enum Ask {
 
 /// The result of executing a request.
 #[derive(Debug, Clone)]
-enum Told {
+enum Outcome {
     Done,
     Exists,
     Missing,
@@ -89,21 +89,21 @@ enum Told {
 /// A call on its way.
 struct Call {
     client: usize,
-    ask: Ask,
-    told: Vec<Told>,
-    answer: Option<Answer>,
+    request: Request,
+    outcome: Vec<Outcome>,
+    response: Option<Response>,
     cut: bool,
     reply: Option<oneshot::Sender<Reply>>,
-    /// Effects and answers to come.
+    /// Effects and responses to come.
     left: usize,
 }
 
-type Reply = std::result::Result<(Told, bool), &'static str>;
+type Reply = std::result::Result<(Outcome, bool), &'static str>;
 
 #[derive(Clone, Copy)]
 enum Due {
     Effect,
-    Answer,
+    Response,
 }
 
 struct State {
@@ -116,7 +116,7 @@ struct State {
     calls: BTreeMap<u64, Call>,
     /// By time, then in a seeded order.
     agenda: BTreeMap<(u64, u64, u64), (u64, Due)>,
-    order: Dice,
+    order: Rng,
     next: u64,
     planned: u64,
     now: u64,
@@ -126,7 +126,7 @@ struct State {
 #[derive(Clone)]
 pub(crate) struct Objects(Arc<Mutex<State>>);
 
-/// The way from a machine to the store. While it is cut, neither calls nor answers come through.
+/// The way from a machine to the store. While it is cut, neither calls nor responses come through.
 #[derive(Clone, Default)]
 pub(crate) struct Way(Arc<AtomicBool>);
 
@@ -151,7 +151,7 @@ pub(crate) struct Client {
     way: Way,
 }
 
-impl Ask {
+impl Request {
     fn what(&self) -> &'static str {
         match self {
             Self::Put { .. } => "put",
@@ -165,19 +165,19 @@ impl Ask {
 impl Objects {
     /// A store for brokers that compete, with frequent faults.
     pub(super) fn new(seed: u64, log: Log) -> Self {
-        let fault_profile = FaultProfile::rough(Dice::new(seed, "weather"), log.clone());
-        let store = Self::with(fault_profile, Dice::new(seed, "order"), log);
-        store.0.lock().written_ms = Dice::new(seed, "rate limit").one_in(3).then(BTreeMap::new);
+        let fault_profile = FaultProfile::rough(Rng::new(seed, "weather"), log.clone());
+        let store = Self::with(fault_profile, Rng::new(seed, "order"), log);
+        store.0.lock().written_ms = Rng::new(seed, "rate limit").one_in(3).then(BTreeMap::new);
         store
     }
 
     /// The store of one whole broker, with rare faults.
     pub(crate) fn mild(seed: u64, number: usize, log: Log) -> Self {
-        let dice = |part: &str| Dice::new(seed, &format!("{part} {number}"));
-        Self::with(FaultProfile::mild(dice("weather"), log.clone()), dice("order"), log)
+        let rng = |part: &str| Rng::new(seed, &format!("{part} {number}"));
+        Self::with(FaultProfile::mild(rng("weather"), log.clone()), rng("order"), log)
     }
 
-    fn with(fault_profile: FaultProfile, order: Dice, log: Log) -> Self {
+    fn with(fault_profile: FaultProfile, order: Rng, log: Log) -> Self {
         Self(Arc::new(Mutex::new(State {
             fault_profile,
             log,
@@ -198,7 +198,7 @@ impl Objects {
         Arc::new(Client { store: self.clone(), client, way })
     }
 
-    /// Whether it answers little or nothing now.
+    /// Whether it sends few or no responses now.
     pub(crate) fn is_out(&self) -> bool {
         let state = self.0.lock();
         state.fault_profile.is_bad(state.now)
@@ -245,8 +245,8 @@ impl Objects {
 }
 
 impl State {
-    fn begin(&mut self, client: usize, ask: Ask, reply: oneshot::Sender<Reply>) {
-        let what = ask.what();
+    fn begin(&mut self, client: usize, request: Request, reply: oneshot::Sender<Reply>) {
+        let what = request.what();
         self.log.count(&format!("{DONE}calls, {what}"), 1);
         let fate = self.fault_profile.fate(self.now, what);
         let id = self.next;
@@ -254,23 +254,24 @@ impl State {
         for at in &fate.effects {
             self.plan(*at, id, Due::Effect);
         }
-        if let Some((at, _)) = fate.answer {
-            self.plan(at, id, Due::Answer);
+        if let Some((at, _)) = fate.response {
+            self.plan(at, id, Due::Response);
         }
-        let left = fate.effects.len() + usize::from(fate.answer.is_some());
-        let answer = fate.answer.map(|(_, answer)| answer);
-        // Without an answer the caller waits until its own deadline: the sender is kept.
-        let call = Call { client, ask, told: Vec::new(), answer, cut: fate.cut, reply: Some(reply), left };
+        let left = fate.effects.len() + usize::from(fate.response.is_some());
+        let response = fate.response.map(|(_, response)| response);
+        // Without a response the caller waits until its own deadline: the sender is kept.
+        let call =
+            Call { client, request, outcome: Vec::new(), response, cut: fate.cut, reply: Some(reply), left };
         self.calls.insert(id, call);
     }
 
     fn plan(&mut self, after: u64, id: u64, due: Due) {
         let order = self.order.within(0..1 << 32);
         self.planned += 1;
-        // An effect comes before an answer of the same moment.
+        // An effect comes before a response of the same moment.
         let order = match due {
             Due::Effect => order,
-            Due::Answer => order + (1 << 32),
+            Due::Response => order + (1 << 32),
         };
         self.agenda.insert((self.now + after, order, self.planned), (id, due));
     }
@@ -280,70 +281,70 @@ impl State {
         call.left -= 1;
         match due {
             Due::Effect => {
-                let told = self.carry_out(&call);
-                call.told.push(told);
+                let outcome = self.carry_out(&call);
+                call.outcome.push(outcome);
             }
-            Due::Answer => {
-                let reply = match call.answer.expect("it is due") {
-                    Answer::Of(number) => {
-                        let told = call.told[number].clone();
+            Due::Response => {
+                let reply = match call.response.expect("it is due") {
+                    Response::Of(number) => {
+                        let outcome = call.outcome[number].clone();
                         // Only the response for an existing object has a body.
-                        let cut = call.cut && matches!(told, Told::Object { .. });
+                        let cut = call.cut && matches!(outcome, Outcome::Object { .. });
                         self.log.count("object get: body cut short", u64::from(cut));
-                        Ok((told, cut))
+                        Ok((outcome, cut))
                     }
-                    Answer::Status(status) => Err(status),
-                    Answer::Conflict if matches!(call.ask, Ask::Put { create: true, .. }) => {
-                        Ok((Told::Conflict, false))
+                    Response::Status(status) => Err(status),
+                    Response::Conflict if matches!(call.request, Request::Put { create: true, .. }) => {
+                        Ok((Outcome::Conflict, false))
                     }
-                    Answer::Conflict => Err("503 Service Unavailable"),
+                    Response::Conflict => Err("503 Service Unavailable"),
                 };
                 if let Some(caller) = call.reply.take() {
-                    // Whoever asked may have given up.
+                    // The caller may have given up.
                     let _ = caller.send(reply);
                 }
             }
         }
-        let unanswered = call.answer.is_none() && call.reply.as_ref().is_some_and(|reply| !reply.is_closed());
-        if call.left > 0 || unanswered {
+        let requeue = call.response.is_none() && call.reply.as_ref().is_some_and(|reply| !reply.is_closed());
+        if call.left > 0 || requeue {
             self.calls.insert(id, call);
         }
     }
 
-    fn carry_out(&mut self, call: &Call) -> Told {
-        match &call.ask {
-            Ask::Put { name, bytes, create } => {
+    fn carry_out(&mut self, call: &Call) -> Outcome {
+        match &call.request {
+            Request::Put { name, bytes, create } => {
                 if *create && self.is_raced(call.client, name) {
                     self.log.count(&format!("{DONE}races of two owners for a name"), 1);
                     if self.fault_profile.says_conflict() {
-                        return Told::Conflict;
+                        return Outcome::Conflict;
                     }
                 }
                 if !self.admits(name) {
-                    return Told::RateLimited;
+                    return Outcome::RateLimited;
                 }
                 if *create && self.objects.contains_key(name) {
-                    return Told::Exists;
+                    return Outcome::Exists;
                 }
                 self.log.note("objects", format_args!("Put {name} {}", bytes.len()));
                 self.log.count(BUNDLE_PUTS, u64::from(is_bundle(name, bytes)));
                 self.objects.insert(name.clone(), bytes.clone());
-                Told::Done
+                Outcome::Done
             }
-            Ask::Get { name, range } => match self.objects.get(name) {
-                None => Told::Missing,
+            Request::Get { name, range } => match self.objects.get(name) {
+                None => Outcome::Missing,
                 Some(_) if matches!(self.lie, Some(Lie::NotFound(part)) if name.contains(part)) => {
                     self.log.count("object get: false 404", 1);
-                    Told::Missing
+                    Outcome::Missing
                 }
                 Some(bytes) => {
                     let size = bytes.len() as u64;
                     let range = range.clone().unwrap_or(0..size);
                     let end = range.end.min(size) as usize;
-                    Told::Object { bytes: bytes.slice((range.start as usize).min(end)..end), size }
+                    Outcome::Object { bytes: bytes.slice((range.start as usize).min(end)..end), size }
                 }
             },
-            Ask::List { prefix, after } => {
+            Request::List { prefix, after } => {
                 let from = after.max(prefix).clone();
                 let names = self.objects.range(from..).take_while(|(name, _)| name.starts_with(prefix));
                 let count = match self.lie {
@@ -352,9 +353,9 @@ impl State {
                 };
                 self.log.count("object list: cut short", u64::from(count < PAGE));
                 let names = names.filter(|(name, _)| *name > after).take(count);
-                Told::Names(names.map(|(name, bytes)| (name.clone(), bytes.len() as u64)).collect())
+                Outcome::Names(names.map(|(name, bytes)| (name.clone(), bytes.len() as u64)).collect())
             }
-            Ask::Delete { names } => {
+            Request::Delete { names } => {
                 let (admitted, limited): (Vec<_>, Vec<_>) = names
                     .iter()
                     .cloned()
@@ -363,7 +364,7 @@ impl State {
                 let has_bundles = admitted.iter().any(|name| name.starts_with(BUNDLES_PREFIX));
                 self.log.count(BUNDLE_DELETES, u64::from(has_bundles));
                 admitted.iter().for_each(|name| drop(self.objects.remove(name)));
-                if limited.is_empty() { Told::Done } else { Told::RateLimited }
+                if limited.is_empty() { Outcome::Done } else { Outcome::RateLimited }
             }
         }
     }
@@ -382,32 +383,34 @@ impl State {
     /// Whether another client's put of the same name is on its way.
     fn is_raced(&self, client: usize, of: &str) -> bool {
         self.calls.values().any(|call| {
-            let same = matches!(&call.ask, Ask::Put { name, create: true, .. } if name == of);
-            same && call.client != client && call.told.is_empty()
+            let same = matches!(&call.request, Request::Put { name, create: true, .. } if name == of);
+            same && call.client != client && call.outcome.is_empty()
         })
     }
 }
 
 impl Client {
-    async fn call(&self, ask: Ask) -> Result<(Told, bool)> {
-        let (reply, answer) = oneshot::channel();
-        let name = match &ask {
-            Ask::Put { name, .. } | Ask::Get { name, .. } => name.clone(),
-            Ask::List { prefix, .. } => prefix.clone(),
-            Ask::Delete { .. } => String::new(),
+    async fn call(&self, request: Request) -> Result<(Outcome, bool)> {
+        let (reply, response) = oneshot::channel();
+        let name = match &request {
+            Request::Put { name, .. } | Request::Get { name, .. } => name.clone(),
+            Request::List { prefix, .. } => prefix.clone(),
+            Request::Delete { .. } => String::new(),
         };
         self.way.pass().await;
-        self.store.0.lock().begin(self.client, ask, reply);
-        let answer = answer.await;
+        self.store.0.lock().begin(self.client, request, reply);
+        let response = response.await;
         self.way.pass().await;
-        match answer {
-            Ok(Ok((Told::Exists, _))) => {
+        match response {
+            Ok(Ok((Outcome::Exists, _))) => {
                 Err(Error::AlreadyExists { path: name, source: "412 Precondition Failed".into() })
             }
-            Ok(Ok((Told::Missing, _))) => Err(Error::NotFound { path: name, source: "404".into() }),
-            Ok(Ok((Told::Conflict, _))) => Err(Error::AlreadyExists { path: name, source: CONFLICT.into() }),
-            Ok(Ok((Told::RateLimited, _))) => Err(failed(RATE_LIMITED)),
-            Ok(Ok(told)) => Ok(told),
+            Ok(Ok((Outcome::Missing, _))) => Err(Error::NotFound { path: name, source: "404".into() }),
+            Ok(Ok((Outcome::Conflict, _))) => {
+                Err(Error::AlreadyExists { path: name, source: CONFLICT.into() })
+            }
+            Ok(Ok((Outcome::RateLimited, _))) => Err(failed(RATE_LIMITED)),
+            Ok(Ok(outcome)) => Ok(outcome),
             Ok(Err(status)) => Err(failed(status)),
             Err(_) => pending().await,
         }
@@ -419,7 +422,7 @@ impl Client {
             let (client, prefix) = (client.clone(), prefix.clone());
             async move {
                 let Some(after) = after else { return Ok::<_, Error>(None) };
-                let (Told::Names(names), _) = client.call(Ask::List { prefix, after }).await? else {
+                let (Outcome::Names(names), _) = client.call(Request::List { prefix, after }).await? else {
                     unreachable!("a listing gives names");
                 };
                 let next = names.last().filter(|_| names.len() == PAGE).map(|(name, _)| name.clone());
@@ -465,7 +468,7 @@ impl ObjectStore for Client {
         let mut bytes = BytesMut::with_capacity(payload.content_length());
         payload.iter().for_each(|piece| bytes.extend_from_slice(piece));
         let create = options.mode == PutMode::Create;
-        self.call(Ask::Put { name: location.to_string(), bytes: bytes.freeze(), create }).await?;
+        self.call(Request::Put { name: location.to_string(), bytes: bytes.freeze(), create }).await?;
         Ok(PutResult { e_tag: None, version: None, extensions: Default::default() })
     }
 
@@ -475,8 +478,8 @@ impl ObjectStore for Client {
             Some(GetRange::Bounded(range)) => Some(range),
             Some(_) => return Err(failed("501 Not Implemented")),
         };
-        let told = self.call(Ask::Get { name: location.to_string(), range: range.clone() }).await?;
-        let (Told::Object { bytes, size }, cut) = told else { unreachable!("a get gives an object") };
+        let outcome = self.call(Request::Get { name: location.to_string(), range: range.clone() }).await?;
+        let (Outcome::Object { bytes, size }, cut) = outcome else { unreachable!("a get gives an object") };
         let range = range.unwrap_or(0..size);
         let body = match cut {
             false => vec![Ok(bytes)],
@@ -502,7 +505,7 @@ impl ObjectStore for Client {
                     Err(error) => return vec![Err(error)],
                 };
                 let names = paths.iter().map(Path::to_string).collect();
-                match client.call(Ask::Delete { names }).await {
+                match client.call(Request::Delete { names }).await {
                     Ok(_) => paths.into_iter().map(Ok).collect(),
                     Err(error) => vec![Err(error)],
                 }

@@ -35,7 +35,7 @@ impl Truth {
         Self { log, shards: Arc::new(Mutex::new((0..shards).map(|_| Known::default()).collect())) }
     }
 
-    /// A takeover is in a free slot. Told before its owner knows. An earlier epoch's came late, into a slot that was
+    /// A takeover is in a free slot. Reported before its owner knows. An earlier epoch's came late, into a slot that was
     /// trimmed meanwhile; its owner must find out.
     pub(super) fn acquired(&self, shard: usize, epoch: Epoch) {
         let known = &mut self.shards.lock()[shard];
@@ -59,7 +59,7 @@ impl Truth {
     }
 }
 
-/// A view that compares what it is told with the truth.
+/// A view that compares its updates with the truth.
 pub(super) struct Witness {
     truth: Truth,
     shard: usize,

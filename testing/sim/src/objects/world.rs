@@ -1,5 +1,5 @@
 //! One run: a seed decides everything. Each broker has a runtime of its own on virtual time, which stands still while
-//! the broker is paused: when it goes on, all its timers are late and all its answers are there.
+//! the broker is paused: when it goes on, all its timers are late and all its responses are there.
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
@@ -22,7 +22,7 @@ use super::{
     witness::Truth,
 };
 use crate::{
-    Dice, Log, Time,
+    Log, Rng, Time,
     disk::SimDisk,
     env::{SimClock, SimEntropy, SimNet},
     model::{Model, Phase, Shared},
@@ -51,14 +51,14 @@ struct Process {
     /// When what is planned for it happens: a start, or the end of a pause.
     until: u64,
     paused_since: Option<u64>,
-    /// Tells the log whose lines are written, as turmoil's spans do.
+    /// Sets the host whose lines the log gets, as turmoil's spans do.
     span: tracing::Span,
 }
 
 struct World {
     log: Log,
     time: Time,
-    dice: Dice,
+    rng: Rng,
     settings: Settings,
     store: Objects,
     truth: Truth,
@@ -90,42 +90,42 @@ pub(crate) fn combine_in_some_runs(seed: u64, log: &Log) {
 }
 
 /// The pace of a local disk, or one like an object store's, with shorter times and smaller entries.
-pub(crate) fn pace(dice: &mut Dice) -> Pace {
-    if dice.one_in(3) {
+pub(crate) fn pace(rng: &mut Rng) -> Pace {
+    if rng.one_in(3) {
         return Pace::LOCAL;
     }
     Pace {
-        interval: Duration::from_millis(*dice.pick(&[2, 10, 50])),
-        entry_bytes: *dice.pick(&[1 << 10, 8 << 10, 64 << 10]),
-        in_flight_max: *dice.pick(&[1, 3, 8]),
-        file_age_max: Some(Duration::from_millis(*dice.pick(&[200, 800, 3000]))),
-        file_entries_max: *dice.pick(&[30, 300, 3000]),
+        interval: Duration::from_millis(*rng.pick(&[2, 10, 50])),
+        entry_bytes: *rng.pick(&[1 << 10, 8 << 10, 64 << 10]),
+        in_flight_max: *rng.pick(&[1, 3, 8]),
+        file_age_max: Some(Duration::from_millis(*rng.pick(&[200, 800, 3000]))),
+        file_entries_max: *rng.pick(&[30, 300, 3000]),
     }
 }
 
 impl World {
     fn new(seed: u64, time: Time, log: &Log) -> Self {
-        let mut dice = Dice::new(seed, "world");
+        let mut rng = Rng::new(seed, "world");
         let store = Objects::new(seed, log.clone());
         combine_in_some_runs(seed, log);
         let settings = Settings {
-            shards: dice.within(1..4) as usize,
-            file_bytes: *dice.pick(&[2 << 10, 8 << 10, 64 << 10, 1 << 20]),
-            tail_bytes: *dice.pick(&[0, 64 << 10, 16 << 20]),
-            fetch_bytes: *dice.pick(&[1, 50_000, 1 << 20]),
-            deadline: Duration::from_millis(*dice.pick(&[200, 500, 3000])),
-            sends_again: dice.one_in(2),
-            pace: pace(&mut dice),
-            tiering: dice.one_in(2).then(|| Duration::from_millis(*dice.pick(&[100, 1000]))),
+            shards: rng.within(1..4) as usize,
+            file_bytes: *rng.pick(&[2 << 10, 8 << 10, 64 << 10, 1 << 20]),
+            tail_bytes: *rng.pick(&[0, 64 << 10, 16 << 20]),
+            fetch_bytes: *rng.pick(&[1, 50_000, 1 << 20]),
+            deadline: Duration::from_millis(*rng.pick(&[200, 500, 3000])),
+            sends_again: rng.one_in(2),
+            pace: pace(&mut rng),
+            tiering: rng.one_in(2).then(|| Duration::from_millis(*rng.pick(&[100, 1000]))),
         };
-        let brokers = dice.within(2..5) as usize;
+        let brokers = rng.within(2..5) as usize;
         let process = |number: usize| Process {
             running: None,
             env: Env {
                 clock: Arc::new(SimClock(time.clone())),
-                entropy: Arc::new(SimEntropy(Mutex::new(Dice::new(seed, &format!("entropy {number}"))))),
-                disk: SimDisk::new("disk", Dice::new(seed, "disk"), log.clone()).mount(),
-                net: Arc::new(SimNet::new(Dice::new(seed, "net"), log.clone())),
+                entropy: Arc::new(SimEntropy(Mutex::new(Rng::new(seed, &format!("entropy {number}"))))),
+                disk: SimDisk::new("disk", Rng::new(seed, "disk"), log.clone()).mount(),
+                net: Arc::new(SimNet::new(Rng::new(seed, "net"), log.clone())),
             },
             store: store.client(number, Way::default()),
             until: 0,
@@ -133,7 +133,7 @@ impl World {
             span: tracing::info_span!(target: "turmoil", "node", name = format!("broker{number}")),
         };
         let processes = (0..brokers).map(process).collect();
-        let calm_at = dice.within(6_000..25_000);
+        let calm_at = rng.within(6_000..25_000);
         log.note("world", format_args!("{brokers} brokers, calm at {calm_at}"));
         let world = Self {
             log: log.clone(),
@@ -149,9 +149,9 @@ impl World {
             settings,
             calm_at,
             calm: false,
-            crash_ms: *dice.pick(&[1500, 5000, 20_000]),
-            pause_ms: *dice.pick(&[1500, 5000, 20_000]),
-            dice,
+            crash_ms: *rng.pick(&[1500, 5000, 20_000]),
+            pause_ms: *rng.pick(&[1500, 5000, 20_000]),
+            rng,
         };
         world.start_clients(seed);
         world
@@ -159,7 +159,7 @@ impl World {
 
     fn start_clients(&self, seed: u64) {
         let client = |name: String| Client {
-            dice: Dice::new(seed, &name),
+            rng: Rng::new(seed, &name),
             name,
             model: Rc::clone(&self.model),
             log: self.log.clone(),
@@ -248,10 +248,10 @@ impl World {
                 runtime.block_on(advance(Duration::from_millis(now - since)));
             }
             _ if self.calm => {}
-            _ if self.dice.one_in(self.crash_ms) => self.crash(number, now),
-            None if self.dice.one_in(self.pause_ms) => {
+            _ if self.rng.one_in(self.crash_ms) => self.crash(number, now),
+            None if self.rng.one_in(self.pause_ms) => {
                 process.paused_since = Some(now);
-                process.until = now + *self.dice.pick(&[20, 300, 2000, 8000]);
+                process.until = now + *self.rng.pick(&[20, 300, 2000, 8000]);
                 self.log.count("pause", 1);
                 self.log.note("world", format_args!("broker {number} stands still until {}", process.until));
             }
@@ -277,7 +277,7 @@ impl World {
         let process = &mut self.processes[number];
         process.running = None;
         process.paused_since = None;
-        process.until = now + *self.dice.pick(&[1, 50, 1000, 5000]);
+        process.until = now + *self.rng.pick(&[1, 50, 1000, 5000]);
     }
 
     /// Those that could take a shard over.
@@ -302,18 +302,18 @@ impl World {
         if able.is_empty() {
             return;
         }
-        let whim = !self.calm && self.dice.one_in(2000);
+        let whim = !self.calm && self.rng.one_in(2000);
         if able.iter().any(|number| self.broker(*number).is_at_it(shard, &self.truth)) && !whim {
             self.vacant[shard] = None;
             return;
         }
-        let wait = self.dice.within(0..1000);
+        let wait = self.rng.within(0..1000);
         if now < *self.vacant[shard].get_or_insert(now + wait) && !whim {
             return;
         }
-        let candidates = if self.dice.one_in(4) { 2 } else { 1 };
+        let candidates = if self.rng.one_in(4) { 2 } else { 1 };
         for _ in 0..candidates {
-            let number = *self.dice.pick(&able);
+            let number = *self.rng.pick(&able);
             self.log.note("world", format_args!("broker {number} may take shard {shard}"));
             self.broker(number).permit(shard);
         }

@@ -1,6 +1,6 @@
-//! The producer's actions between batches, when nothing is in flight: it asks for new producer ids, creates
+//! The producer's actions between batches, when nothing is in flight: it requests new producer ids, creates
 //! and deletes topics, adds partitions, changes the retention and the storage class. It repeats each request until it is
-//! answered. From the second time on, the change may already have happened.
+//! acknowledged. From the second time on, the change may already have happened.
 
 use klamm_checker::{Event, Part};
 use klamm_protocol::{
@@ -68,7 +68,7 @@ impl Producer {
             return;
         }
         let live = self.model.borrow().live();
-        let what = match self.dice.within(0..200) {
+        let what = match self.rng.within(0..200) {
             _ if self.writer.is_none() => 0,
             _ if live.is_empty() => 1,
             what => what,
@@ -78,17 +78,15 @@ impl Producer {
             1..5 if live.len() < TOPICS_MAX => Some(self.plan_topic()),
             // The first topic is the groups': it stays.
             5..10 if live.len() > 1 => {
-                Some(Chore::Delete { topic: *self.dice.pick(&live[1..]), again: false })
+                Some(Chore::Delete { topic: *self.rng.pick(&live[1..]), again: false })
             }
             10..18 => self.plan_trim(),
-            18..21 if live.len() > 1 => {
-                Some(Chore::Grow { topic: *self.dice.pick(&live[1..]), again: false })
-            }
+            18..21 if live.len() > 1 => Some(Chore::Grow { topic: *self.rng.pick(&live[1..]), again: false }),
             21..24 if live.len() > 1 => {
-                let topic = *self.dice.pick(&live[1..]);
+                let topic = *self.rng.pick(&live[1..]);
                 let (name, values) =
-                    self.dice.pick(&[("retention.ms", 200..8000), ("retention.bytes", 0..400_000)]).clone();
-                Some(Chore::Alter { topic, name, value: self.dice.within(values) })
+                    self.rng.pick(&[("retention.ms", 200..8000), ("retention.bytes", 0..400_000)]).clone();
+                Some(Chore::Alter { topic, name, value: self.rng.within(values) })
             }
             24..48 if self.model.borrow().has_remote => Some(self.plan_move(&live)),
             _ => None,
@@ -96,27 +94,27 @@ impl Producer {
     }
 
     fn plan_move(&mut self, live: &[usize]) -> Chore {
-        if self.dice.one_in(2) {
-            let within = *self.dice.pick(&MOVE_MS);
-            self.crash_at = Some(self.log.millis() + self.dice.within(0..within));
+        if self.rng.one_in(2) {
+            let within = *self.rng.pick(&MOVE_MS);
+            self.crash_at = Some(self.log.millis() + self.rng.within(0..within));
         }
-        let (topic, class) = (*self.dice.pick(live), *self.dice.pick(&["disk", "object"]));
+        let (topic, class) = (*self.rng.pick(live), *self.rng.pick(&["disk", "object"]));
         Chore::Move { topic, class }
     }
 
     fn plan_topic(&mut self) -> Chore {
         let mut model = self.model.borrow_mut();
         let name = loop {
-            let name = format!("t{}", self.dice.within(0..NAMES));
+            let name = format!("t{}", self.rng.within(0..NAMES));
             if model.topics.iter().all(|topic| topic.life == Life::Deleted || topic.name != name) {
                 break name;
             }
         };
-        let partitions = self.dice.within(1..4) as u32;
-        let configs = match self.dice.within(0..8) {
+        let partitions = self.rng.within(1..4) as u32;
+        let configs = match self.rng.within(0..8) {
             _ if model.topics.is_empty() => vec![],
-            0 => vec![("retention.ms", self.dice.within(200..8000).to_string())],
-            1 => vec![("retention.bytes", self.dice.within(0..400_000).to_string())],
+            0 => vec![("retention.ms", self.rng.within(200..8000).to_string())],
+            1 => vec![("retention.bytes", self.rng.within(0..400_000).to_string())],
             _ => vec![],
         };
         Chore::Create { topic: model.add_topic(name, partitions, configs), again: false }
@@ -176,14 +174,14 @@ impl Producer {
             producer_id: -1,
             producer_epoch: -1,
         };
-        let answer = self.client.as_mut().expect("connected").ask(4, &request).await?;
-        let response = answer.decode::<InitProducerIdRequest<'_>>()?;
+        let reply = self.client.as_mut().expect("connected").call(4, &request).await?;
+        let response = reply.decode::<InitProducerIdRequest<'_>>()?;
         match response.error_code {
             ErrorCode::NONE => {}
             error if passes(error) => return Ok(false),
             error => self.model.borrow_mut().refuse(format!("no producer id: {error:?}")),
         }
-        self.model.borrow_mut().tell(Event::ProducerId { id: response.producer_id });
+        self.model.borrow_mut().record(Event::ProducerId { id: response.producer_id });
         self.writer = Some((response.producer_id, response.producer_epoch));
         self.lanes.values_mut().for_each(Lane::restart);
         Ok(true)
@@ -206,9 +204,11 @@ impl Producer {
             ..Default::default()
         }];
         let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
-        let answer = self.client.as_mut().expect("connected").ask(7, &request).await?;
-        let response = answer.decode::<CreateTopicsRequest<'_>>()?;
-        let [result] = &response.topics[..] else { return Err(Lost::Answer("not one topic".to_owned())) };
+        let reply = self.client.as_mut().expect("connected").call(7, &request).await?;
+        let response = reply.decode::<CreateTopicsRequest<'_>>()?;
+        let [result] = &response.topics[..] else {
+            return Err(Lost::BadResponse("not one topic".to_owned()));
+        };
         let mut model = self.model.borrow_mut();
         match result.error_code {
             ErrorCode::NONE => model.topics[number].id = Some(result.topic_id),
@@ -233,9 +233,11 @@ impl Producer {
         let count = partitions + 1;
         let topics = vec![CreatePartitionsTopic { name: name.into(), count, assignments: None }];
         let request = CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: false };
-        let answer = self.client.as_mut().expect("connected").ask(3, &request).await?;
-        let response = answer.decode::<CreatePartitionsRequest<'_>>()?;
-        let [result] = &response.results[..] else { return Err(Lost::Answer("not one topic".to_owned())) };
+        let reply = self.client.as_mut().expect("connected").call(3, &request).await?;
+        let response = reply.decode::<CreatePartitionsRequest<'_>>()?;
+        let [result] = &response.results[..] else {
+            return Err(Lost::BadResponse("not one topic".to_owned()));
+        };
         let mut model = self.model.borrow_mut();
         match result.error_code {
             ErrorCode::NONE => {}
@@ -254,7 +256,7 @@ impl Producer {
         {
             let mut model = self.model.borrow_mut();
             for part in model.topics[number].parts.clone() {
-                model.tell(Event::TrimInvoke { part, below: i64::MAX });
+                model.record(Event::TrimInvoke { part, below: i64::MAX });
             }
             model.topics[number].configs.push((name, value.to_string()));
         }
@@ -271,9 +273,11 @@ impl Producer {
             configs: vec![config],
         }];
         let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
-        let answer = self.client.as_mut().expect("connected").ask(1, &request).await?;
-        let response = answer.decode::<IncrementalAlterConfigsRequest<'_>>()?;
-        let [result] = &response.responses[..] else { return Err(Lost::Answer("not one topic".to_owned())) };
+        let reply = self.client.as_mut().expect("connected").call(1, &request).await?;
+        let response = reply.decode::<IncrementalAlterConfigsRequest<'_>>()?;
+        let [result] = &response.responses[..] else {
+            return Err(Lost::BadResponse("not one topic".to_owned()));
+        };
         match result.error_code {
             ErrorCode::NONE => self.model.borrow_mut().operations += 1,
             error if passes(error) => return Ok(false),
@@ -283,7 +287,7 @@ impl Producer {
     }
 
     async fn delete(&mut self, number: usize, again: bool) -> Result<bool, Lost> {
-        let by_id = self.dice.one_in(2);
+        let by_id = self.rng.one_in(2);
         let mut request = DeleteTopicsRequest { timeout_ms: 30_000, ..Default::default() };
         {
             let mut model = self.model.borrow_mut();
@@ -296,12 +300,14 @@ impl Producer {
             }];
             for part in topic.parts.clone() {
                 self.lanes.remove(&part);
-                model.tell(Event::DeleteInvoke { part });
+                model.record(Event::DeleteInvoke { part });
             }
         }
-        let answer = self.client.as_mut().expect("connected").ask(6, &request).await?;
-        let response = answer.decode::<DeleteTopicsRequest<'_>>()?;
-        let [result] = &response.responses[..] else { return Err(Lost::Answer("not one topic".to_owned())) };
+        let reply = self.client.as_mut().expect("connected").call(6, &request).await?;
+        let response = reply.decode::<DeleteTopicsRequest<'_>>()?;
+        let [result] = &response.responses[..] else {
+            return Err(Lost::BadResponse("not one topic".to_owned()));
+        };
         let mut model = self.model.borrow_mut();
         match result.error_code {
             ErrorCode::NONE => {}
@@ -317,26 +323,26 @@ impl Producer {
     /// Some of a partition's acknowledged records, not all of them.
     fn plan_trim(&mut self) -> Option<Chore> {
         let parts: Vec<Part> = self.lanes.keys().copied().collect();
-        let part = *self.dice.pick(&parts);
+        let part = *self.rng.pick(&parts);
         let end = self.lanes[&part].acked_end();
-        (end > 1).then(|| Chore::Trim { part, below: self.dice.within(1..end as u64) as i64 })
+        (end > 1).then(|| Chore::Trim { part, below: self.rng.within(1..end as u64) as i64 })
     }
 
     async fn trim(&mut self, part: Part, below: i64) -> Result<bool, Lost> {
         let lane = &self.lanes[&part];
         let name = self.model.borrow().topics[lane.topic].name.clone();
-        self.model.borrow_mut().tell(Event::TrimInvoke { part, below });
+        self.model.borrow_mut().record(Event::TrimInvoke { part, below });
         let partition = DeleteRecordsPartition { partition_index: lane.index, offset: below };
         let topics = vec![DeleteRecordsTopic { name: name.into(), partitions: vec![partition] }];
         let request = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
-        let answer = self.client.as_mut().expect("connected").ask(2, &request).await?;
-        let response = answer.decode::<DeleteRecordsRequest<'_>>()?;
+        let reply = self.client.as_mut().expect("connected").call(2, &request).await?;
+        let response = reply.decode::<DeleteRecordsRequest<'_>>()?;
         let result = response.topics.first().and_then(|topic| topic.partitions.first());
-        let result = result.ok_or_else(|| Lost::Answer("not one partition".to_owned()))?;
+        let result = result.ok_or_else(|| Lost::BadResponse("not one partition".to_owned()))?;
         match result.error_code {
             ErrorCode::NONE => {
                 let log_start = result.low_watermark;
-                self.model.borrow_mut().tell(Event::TrimOk { part, log_start });
+                self.model.borrow_mut().record(Event::TrimOk { part, log_start });
             }
             error if passes(error) => return Ok(false),
             error => self.model.borrow_mut().refuse(format!("{part:?} is not trimmed to {below}: {error:?}")),

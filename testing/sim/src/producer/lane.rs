@@ -21,7 +21,7 @@ pub(super) struct Lane {
     acked_end: i64,
     /// The first value that was acknowledged, under the present producer id.
     known_from: Option<u32>,
-    /// Values before this one went off before others whose answer never came: those may have been taken. Under the present
+    /// Values before this one went off before others whose response never came: those may have been taken. Under the present
     /// producer id.
     unknown_to: u32,
     /// For all that the broker knows, it may have forgotten the producer here: it takes what comes first.
@@ -121,7 +121,7 @@ impl Lane {
     }
 
     /// The connection is gone, and nobody knows what became of the batch.
-    pub(super) fn unanswered(&mut self, batch: Batch) {
+    pub(super) fn on_no_response(&mut self, batch: Batch) {
         self.unknown_to = self.unknown_to.max(batch.values.first);
         self.failed(batch);
     }

@@ -7,7 +7,7 @@ use super::Reader;
 use crate::client::{Lost, passes};
 
 impl Reader {
-    /// Asks for all that the groups committed. False: the broker does not know yet.
+    /// Fetches all committed offsets of the groups. Returns false if the broker has not loaded them yet.
     pub(super) async fn compare_commits(&mut self) -> Result<bool, Lost> {
         let (groups, topic, parts) = {
             let model = self.model.borrow();
@@ -19,8 +19,8 @@ impl Reader {
         for group in groups {
             let begun = self.model.borrow().checker.events();
             let client = self.client.as_mut().expect("connected");
-            let told = match client.committed(&group, &topic, &indexes).await? {
-                Ok(told) => told,
+            let result = match client.committed(&group, &topic, &indexes).await? {
+                Ok(result) => result,
                 Err(
                     ErrorCode::NOT_COORDINATOR
                     | ErrorCode::COORDINATOR_NOT_AVAILABLE
@@ -32,10 +32,10 @@ impl Reader {
                     return Ok(true);
                 }
             };
-            for (part, offset) in parts.iter().zip(told) {
+            for (part, offset) in parts.iter().zip(result) {
                 self.log.count("work: committed offsets that were there in the end", offset.is_some().into());
                 let (group, part) = (group.clone(), *part);
-                self.model.borrow_mut().tell(Event::Committed { group, part, begun, offset });
+                self.model.borrow_mut().record(Event::Committed { group, part, begun, offset });
             }
         }
         Ok(true)

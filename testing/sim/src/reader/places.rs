@@ -7,7 +7,7 @@ use klamm_protocol::DescribeLogDirsRequest;
 use super::Reader;
 use crate::{client::Lost, model::Life, stores::class_of};
 
-/// A partition that moves may be on neither side of one answer, but not of several.
+/// A partition that moves may be on neither side of one response, but not of several.
 const MISSED_MAX: u32 = 10;
 
 impl Reader {
@@ -17,8 +17,8 @@ impl Reader {
             return Ok(true);
         }
         let client = self.client.as_mut().expect("connected");
-        let answer = client.ask(4, &DescribeLogDirsRequest { topics: None }).await?;
-        let response = answer.decode::<DescribeLogDirsRequest<'_>>()?;
+        let reply = client.call(4, &DescribeLogDirsRequest { topics: None }).await?;
+        let response = reply.decode::<DescribeLogDirsRequest<'_>>()?;
         let mut places = BTreeMap::<(&str, i32), BTreeSet<&str>>::new();
         for store in &response.results {
             for topic in &store.topics {

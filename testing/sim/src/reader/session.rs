@@ -1,5 +1,5 @@
-//! A fetch session as a client keeps it (KIP-227), pure: what to name in the next request, what an answer means, and what
-//! the broker says of a partition by leaving it out: that it is as it was told last.
+//! A fetch session as a client keeps it (KIP-227), pure: what to name in the next request, what a response means, and what
+//! the broker says of a partition by leaving it out: that it is as it was reported last.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ const ENDS: i32 = -1;
 
 /// One partition of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Asked {
+pub(super) struct PartitionRequest {
     pub(super) part: Part,
     pub(super) offset: i64,
     pub(super) bytes_max: i32,
@@ -27,9 +27,9 @@ pub(super) type Marks = (i64, i64);
 
 #[derive(Debug)]
 struct Known {
-    asked: Asked,
-    /// As the broker told them last, if it did without an error.
-    told: Option<Marks>,
+    requested: PartitionRequest,
+    /// As the broker reported them last, if it did without an error.
+    reported: Option<Marks>,
     /// The broker takes it for the partition of a topic that had this name before.
     inherited: bool,
 }
@@ -41,7 +41,7 @@ pub(super) struct Plan {
     pub(super) epoch: i32,
     pub(super) named: Vec<Key>,
     pub(super) forgotten: Vec<Key>,
-    /// The answer must be this error.
+    /// The response must be this error.
     must_fail: Option<ErrorCode>,
 }
 
@@ -65,7 +65,7 @@ pub(super) enum LeftOut {
     Unchanged(Marks),
     /// Nothing.
     Unknown,
-    /// It had to be in the answer.
+    /// It had to be in the response.
     Wrong,
 }
 
@@ -95,7 +95,7 @@ impl Session {
     }
 
     /// The next request, for exactly these partitions.
-    pub(super) fn plan(&mut self, wanted: &BTreeMap<Key, Asked>, prank: Option<Prank>) -> Plan {
+    pub(super) fn plan(&mut self, wanted: &BTreeMap<Key, PartitionRequest>, prank: Option<Prank>) -> Plan {
         if prank == Some(Prank::Begin) {
             self.epoch = BEGINS;
         }
@@ -124,23 +124,23 @@ impl Session {
         }
         self.known.retain(|key, _| wanted.contains_key(key));
         let mut named = Vec::new();
-        for (key, asked) in wanted {
+        for (key, requested) in wanted {
             let known = self.known.get(key);
-            if unsure.is_none() && known.is_some_and(|known| known.asked == *asked) {
+            if unsure.is_none() && known.is_some_and(|known| known.requested == *requested) {
                 continue;
             }
-            let same = known.filter(|known| known.asked.part == asked.part);
-            let told = same.and_then(|known| known.told);
+            let same = known.filter(|known| known.requested.part == requested.part);
+            let reported = same.and_then(|known| known.reported);
             let inherited = same.map_or(known.is_some(), |known| known.inherited);
-            self.known.insert(key.clone(), Known { asked: *asked, told, inherited });
+            self.known.insert(key.clone(), Known { requested: *requested, reported, inherited });
             named.push(key.clone());
         }
         self.forgotten.clone_from(&forgotten);
         Plan { id: self.id, epoch: self.epoch, named, forgotten, must_fail: None }
     }
 
-    /// Takes an answer's head; tells whether its partitions are to be looked at. An error says what is wrong with it.
-    pub(super) fn answered(&mut self, plan: &Plan, error: ErrorCode, id: i32) -> Result<bool, String> {
+    /// Handles a response's top-level fields, and returns whether to look at its partitions. An error says what is wrong with it.
+    pub(super) fn on_response(&mut self, plan: &Plan, error: ErrorCode, id: i32) -> Result<bool, String> {
         let doubtful = std::mem::take(&mut self.doubtful);
         let wrong = || Err(format!("a fetch of session {} in epoch {}: {error:?}", plan.id, plan.epoch));
         if plan.must_fail.is_some() {
@@ -174,19 +174,19 @@ impl Session {
         }
     }
 
-    /// The answer tells of a partition: its marks, or none because of an error.
-    pub(super) fn told(&mut self, key: &Key, told: Option<Marks>) {
+    /// Records a partition of the response: its marks, or none because of an error.
+    pub(super) fn reported(&mut self, key: &Key, reported: Option<Marks>) {
         if let Some(known) = self.known.get_mut(key) {
-            known.told = told;
+            known.reported = reported;
             known.inherited = false;
         }
     }
 
-    /// The answer leaves a partition out.
+    /// The response leaves a partition out.
     pub(super) fn left_out(&self, plan: &Plan, key: &Key) -> LeftOut {
         match self.known.get(key) {
             Some(Known { inherited: true, .. }) => LeftOut::Unknown,
-            Some(Known { told: Some(marks), .. }) if plan.epoch > BEGINS => LeftOut::Unchanged(*marks),
+            Some(Known { reported: Some(marks), .. }) if plan.epoch > BEGINS => LeftOut::Unchanged(*marks),
             _ => LeftOut::Wrong,
         }
     }
@@ -206,20 +206,20 @@ mod tests {
         ("t".to_owned(), Uuid::ZERO, index)
     }
 
-    fn wanted(all: &[(i32, u32, i64)]) -> BTreeMap<Key, Asked> {
-        let asked = |part, offset| Asked { part: Part(part), offset, bytes_max: 1 };
-        all.iter().map(|(index, part, offset)| (key(*index), asked(*part, *offset))).collect()
+    fn wanted(all: &[(i32, u32, i64)]) -> BTreeMap<Key, PartitionRequest> {
+        let requested = |part, offset| PartitionRequest { part: Part(part), offset, bytes_max: 1 };
+        all.iter().map(|(index, part, offset)| (key(*index), requested(*part, *offset))).collect()
     }
 
-    /// A session with two partitions, its first answer taken.
+    /// A session with two partitions, its first response taken.
     fn begun() -> Session {
         let mut session = Session::default();
         let plan = session.plan(&wanted(&[(0, 10, 0), (1, 11, 0)]), None);
         assert_eq!((plan.id, plan.epoch, plan.named.len()), (0, 0, 2));
         assert_eq!(session.left_out(&plan, &key(0)), LeftOut::Wrong);
-        assert_eq!(session.answered(&plan, ErrorCode::NONE, 7), Ok(true));
-        session.told(&key(0), Some((5, 0)));
-        session.told(&key(1), None);
+        assert_eq!(session.on_response(&plan, ErrorCode::NONE, 7), Ok(true));
+        session.reported(&key(0), Some((5, 0)));
+        session.reported(&key(1), None);
         session
     }
 
@@ -229,7 +229,7 @@ mod tests {
         let plan = session.plan(&wanted(&[(0, 10, 5), (1, 11, 0)]), None);
         assert_eq!((plan.id, plan.epoch), (7, 1));
         assert_eq!((plan.named.clone(), plan.forgotten.clone()), (vec![key(0)], vec![]));
-        assert_eq!(session.answered(&plan, ErrorCode::NONE, 7), Ok(true));
+        assert_eq!(session.on_response(&plan, ErrorCode::NONE, 7), Ok(true));
         assert_eq!(session.left_out(&plan, &key(0)), LeftOut::Unchanged((5, 0)));
         assert_eq!(session.left_out(&plan, &key(1)), LeftOut::Wrong, "it had an error");
         let plan = session.plan(&wanted(&[(1, 11, 0), (2, 12, 0)]), None);
@@ -242,7 +242,7 @@ mod tests {
         let plan = session.plan(&wanted(&[(0, 20, 0), (1, 11, 0)]), None);
         assert_eq!((plan.named.clone(), plan.forgotten.clone()), (vec![key(0)], vec![]));
         assert_eq!(session.left_out(&plan, &key(0)), LeftOut::Unknown);
-        session.told(&key(0), Some((9, 0)));
+        session.reported(&key(0), Some((9, 0)));
         assert_eq!(session.left_out(&plan, &key(0)), LeftOut::Unchanged((9, 0)));
     }
 
@@ -252,22 +252,22 @@ mod tests {
         for error in [ErrorCode::FETCH_SESSION_ID_NOT_FOUND, ErrorCode::INVALID_FETCH_SESSION_EPOCH] {
             let mut session = begun();
             let plan = session.plan(&all, None);
-            assert!(session.answered(&plan, error, 0).is_err());
+            assert!(session.on_response(&plan, error, 0).is_err());
             let mut session = begun();
             session.reconnected(false);
             let plan = session.plan(&all, None);
-            assert_eq!(session.answered(&plan, error, 0), Ok(false));
+            assert_eq!(session.on_response(&plan, error, 0), Ok(false));
             let plan = session.plan(&all, None);
             assert_eq!((plan.epoch, plan.named.len()), (0, 2), "all over again");
-            assert!(session.answered(&plan, error, 0).is_err(), "a session can be begun");
+            assert!(session.on_response(&plan, error, 0).is_err(), "a session can be begun");
         }
         let mut session = begun();
         let plan = session.plan(&all, None);
-        assert!(session.answered(&plan, ErrorCode::NONE, 8).is_err());
+        assert!(session.on_response(&plan, ErrorCode::NONE, 8).is_err());
     }
 
     #[test]
-    fn what_may_not_have_come_is_said_again() {
+    fn unconfirmed_changes_are_resent_after_a_reconnect() {
         let mut session = begun();
         let plan = session.plan(&wanted(&[(0, 10, 5)]), None);
         assert_eq!((plan.named, plan.forgotten), (vec![key(0)], vec![key(1)]));
@@ -277,17 +277,17 @@ mod tests {
     }
 
     #[test]
-    fn pranks_are_noticed() {
+    fn invalid_session_requests_expect_their_errors() {
         let all = wanted(&[(0, 10, 0), (1, 11, 0)]);
         let mut session = begun();
         let plan = session.plan(&all, Some(Prank::WrongEpoch));
-        assert!(session.answered(&plan, ErrorCode::NONE, 7).is_err());
-        assert_eq!(session.answered(&plan, ErrorCode::INVALID_FETCH_SESSION_EPOCH, 0), Ok(false));
+        assert!(session.on_response(&plan, ErrorCode::NONE, 7).is_err());
+        assert_eq!(session.on_response(&plan, ErrorCode::INVALID_FETCH_SESSION_EPOCH, 0), Ok(false));
         let plan = session.plan(&all, Some(Prank::WrongId));
-        assert_eq!(session.answered(&plan, ErrorCode::FETCH_SESSION_ID_NOT_FOUND, 0), Ok(false));
+        assert_eq!(session.on_response(&plan, ErrorCode::FETCH_SESSION_ID_NOT_FOUND, 0), Ok(false));
         let plan = session.plan(&all, Some(Prank::End));
         assert_eq!((plan.id, plan.epoch, plan.named.len()), (7, -1, 2));
-        assert_eq!(session.answered(&plan, ErrorCode::NONE, 0), Ok(true));
+        assert_eq!(session.on_response(&plan, ErrorCode::NONE, 0), Ok(true));
         assert_eq!(session.plan(&all, None).epoch, 0);
     }
 }

@@ -13,7 +13,7 @@ use crate::{
 pub(super) struct Caller {
     pub(super) guide: Guide,
     model: Shared,
-    /// The broker that is asked next, and the connection to it.
+    /// The broker that gets the next request, and the connection to it.
     broker: usize,
     client: Option<Client>,
     /// How many requests had no final response. Each of them may still take effect.
@@ -35,9 +35,8 @@ impl Caller {
         expected: &[u16],
     ) -> Result<Value, String> {
         // Reads are to meet other brokers than the writes did. After the faults, some brokers may stay cut off.
-        if self.model.borrow().phase == Phase::Producing && self.guide.dice.one_in(2) {
-            (self.broker, self.client) =
-                (self.guide.dice.within(0..self.guide.brokers as u64) as usize, None);
+        if self.model.borrow().phase == Phase::Producing && self.guide.rng.one_in(2) {
+            (self.broker, self.client) = (self.guide.rng.within(0..self.guide.brokers as u64) as usize, None);
         }
         loop {
             match self.attempt(method, target, body).await {

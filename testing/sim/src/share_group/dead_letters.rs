@@ -1,4 +1,4 @@
-//! Reads the dead-letter topic at the end of a run, and tells the checker which records have letters.
+//! Reads the dead-letter topic at the end of a run, and reports to the checker which records have letters.
 
 use klamm_checker::ShareEvent;
 use klamm_protocol::FetchRequest;
@@ -31,19 +31,21 @@ async fn read_all(queue: &Queue, client: &mut Client) -> Result<Option<i64>, Los
     let Ok(end) = client.log_end(DEAD_LETTER_TOPIC, 0).await? else { return Ok(None) };
     let mut next = 0;
     while next < end {
-        let answer = client.fetch(DEAD_LETTER_TOPIC, 0, next, 1_000_000, 0).await?;
-        let response = answer.decode::<FetchRequest<'_>>()?;
+        let reply = client.fetch(DEAD_LETTER_TOPIC, 0, next, 1_000_000, 0).await?;
+        let response = reply.decode::<FetchRequest<'_>>()?;
         let partition = response.responses.first().and_then(|topic| topic.partitions.first());
-        let partition = partition.ok_or_else(|| Lost::Answer("not one partition".to_owned()))?;
+        let partition = partition.ok_or_else(|| Lost::BadResponse("not one partition".to_owned()))?;
         queue.expect_retriable("reading dead letters", partition.error_code);
-        let bytes = partition.records.as_ref().map(|all| all.in_frame(answer.frame())).unwrap_or_default();
-        let Some(behind) = records::visit(&bytes, |_, letter| tell(queue, letter))? else { return Ok(None) };
+        let bytes = partition.records.as_ref().map(|all| all.in_frame(reply.frame())).unwrap_or_default();
+        let Some(behind) = records::visit(&bytes, |_, letter| record_letter(queue, letter))? else {
+            return Ok(None);
+        };
         next = behind;
     }
     Ok(Some(end))
 }
 
-fn tell(queue: &Queue, letter: Record<'_>) -> Result<(), Lost> {
+fn record_letter(queue: &Queue, letter: Record<'_>) -> Result<(), Lost> {
     let part = queue.part(number(letter, "__dlq.errors.partition")? as i32);
     let offset = number(letter, "__dlq.errors.offset")?;
     let may_be_compacted = queue.shape.is_compacted && letter.value.is_none();
@@ -54,7 +56,7 @@ fn tell(queue: &Queue, letter: Record<'_>) -> Result<(), Lost> {
         ));
     }
     let value = letter.value.map(|bytes| records::decode(part, offset, bytes)).transpose()?;
-    queue.tell(ShareEvent::DeadLetter { part, offset, value });
+    queue.record(ShareEvent::DeadLetter { part, offset, value });
     Ok(())
 }
 
@@ -63,5 +65,5 @@ fn number(letter: Record<'_>, name: &str) -> Result<i64, Lost> {
     let mut headers = letter.headers;
     let text = headers.find(|(key, _)| *key == name.as_bytes()).and_then(|(_, value)| value);
     let parsed = text.and_then(|text| String::from_utf8_lossy(text).parse::<i64>().ok());
-    parsed.ok_or_else(|| Lost::Answer(format!("a dead letter without a number in {name}")))
+    parsed.ok_or_else(|| Lost::BadResponse(format!("a dead letter without a number in {name}")))
 }

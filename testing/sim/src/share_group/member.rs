@@ -44,7 +44,7 @@ struct Member<'a> {
 impl Member<'_> {
     /// Until the process ends.
     async fn work(&self, guide: &mut Guide) {
-        let mut turn = guide.dice.within(0..12) as usize;
+        let mut turn = guide.rng.within(0..12) as usize;
         while !self.queue.is_over.get() {
             guide.pause(50).await;
             let assigned = self.assigned.borrow().clone();
@@ -58,7 +58,7 @@ impl Member<'_> {
                 guide.log.note(&guide.name, format_args!("lost its connection: {lost}"));
                 self.queue.lost(&lost);
             }
-            if self.queue.has_faults() && guide.dice.one_in(10) {
+            if self.queue.has_faults() && guide.rng.one_in(10) {
                 return;
             }
         }
@@ -76,7 +76,7 @@ impl Member<'_> {
         }
     }
 
-    /// Until the first error. Only the first heartbeat names the topic, and so asks for the assignment.
+    /// Until the first error. Only the first heartbeat names the topic, and so requests the assignment.
     async fn send_heartbeats(
         &self,
         guide: &mut Guide,
@@ -86,8 +86,8 @@ impl Member<'_> {
         let mut request = self.request(*epoch);
         request.subscribed_topic_names = Some(vec![TOPIC.into()]);
         loop {
-            let answer = client.ask(1, &request).await?;
-            let response = answer.decode::<ShareGroupHeartbeatRequest<'_>>()?;
+            let reply = client.call(1, &request).await?;
+            let response = reply.decode::<ShareGroupHeartbeatRequest<'_>>()?;
             if is_fenced(response.error_code, guide) {
                 guide.log.count("work: share members fenced", 1);
                 *epoch = JOIN;
@@ -110,9 +110,9 @@ impl Member<'_> {
         }
     }
 
-    /// It dies, or leaves. It asks once, as a client that closes does.
+    /// It dies, or leaves. It sends one request, as a closing client does.
     async fn end(&self, guide: &mut Guide) {
-        if guide.dice.one_in(2) {
+        if guide.rng.one_in(2) {
             guide.log.count("share member dies", 1);
         } else {
             guide.log.count("work: share members that left", 1);
@@ -127,8 +127,8 @@ impl Member<'_> {
     }
 
     async fn leave(&self, client: &mut Client) -> Result<ErrorCode, Lost> {
-        let answer = client.ask(1, &self.request(LEAVE)).await?;
-        let response = answer.decode::<ShareGroupHeartbeatRequest<'_>>()?;
+        let reply = client.call(1, &self.request(LEAVE)).await?;
+        let response = reply.decode::<ShareGroupHeartbeatRequest<'_>>()?;
         Ok(response.error_code)
     }
 

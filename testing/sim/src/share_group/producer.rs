@@ -84,8 +84,8 @@ impl<'a> Producer<'a> {
     /// Writes one batch to each of some partitions, and commits, aborts or is abandoned.
     async fn transaction(&mut self, coordinator: &mut Client, identity: (i64, i16)) {
         self.writer += 1;
-        let first = self.guide.dice.within(0..self.queue.parts.len() as u64) as i32;
-        let (mut batches, mut commits) = (Vec::new(), !self.guide.dice.one_in(3));
+        let first = self.guide.rng.within(0..self.queue.parts.len() as u64) as i32;
+        let (mut batches, mut commits) = (Vec::new(), !self.guide.rng.one_in(3));
         for index in (first..self.queue.shape.partitions).take(2) {
             let mut client = self.guide.leader(TOPIC, index).await;
             match self.write(&mut client, index).await {
@@ -95,9 +95,9 @@ impl<'a> Producer<'a> {
         }
         self.guide.pause(200).await;
         if !commits {
-            self.queue.tell(ShareEvent::Aborted { writer: self.writer });
+            self.queue.record(ShareEvent::Aborted { writer: self.writer });
             self.guide.log.count("work: aborted transactions in a queue", 1);
-            if self.guide.dice.one_in(2) {
+            if self.guide.rng.one_in(2) {
                 return;
             }
         }
@@ -116,11 +116,11 @@ impl<'a> Producer<'a> {
             batch = batch.producer(id, epoch, 0).transactional();
         }
         let mut staying = Written::new();
-        for delta in 0..self.guide.dice.within(1..12) as i64 {
+        for delta in 0..self.guide.rng.within(1..12) as i64 {
             let value = Value { writer: self.writer, number: self.sent };
             self.sent += 1;
-            let key = if self.queue.shape.is_compacted && self.guide.dice.one_in(2) {
-                self.guide.dice.within(0..SHARED_KEYS).to_string().into_bytes()
+            let key = if self.queue.shape.is_compacted && self.guide.rng.one_in(2) {
+                self.guide.rng.within(0..SHARED_KEYS).to_string().into_bytes()
             } else {
                 staying.push((delta, value));
                 value.to_bytes().to_vec()
@@ -152,10 +152,10 @@ impl<'a> Producer<'a> {
 
 /// The batch's offset. In version 12 a batch adds its partition to the transaction (KIP-890).
 async fn produce(client: &mut Client, request: &ProduceRequest<'_>) -> Result<Option<i64>, Lost> {
-    let answer = client.ask(12, request).await?;
-    let response = answer.decode::<ProduceRequest<'_>>()?;
+    let reply = client.call(12, request).await?;
+    let response = reply.decode::<ProduceRequest<'_>>()?;
     let partition = response.responses.first().and_then(|topic| topic.partition_responses.first());
-    let partition = partition.ok_or_else(|| Lost::Answer("not one partition".to_owned()))?;
+    let partition = partition.ok_or_else(|| Lost::BadResponse("not one partition".to_owned()))?;
     Ok(partition.error_code.is_ok().then_some(partition.base_offset))
 }
 
@@ -167,8 +167,8 @@ async fn begin(coordinator: &mut Client) -> Result<Option<(i64, i16)>, Lost> {
         producer_id: -1,
         producer_epoch: -1,
     };
-    let answer = coordinator.ask(4, &request).await?;
-    let response = answer.decode::<InitProducerIdRequest<'_>>()?;
+    let reply = coordinator.call(4, &request).await?;
+    let response = reply.decode::<InitProducerIdRequest<'_>>()?;
     Ok(response.error_code.is_ok().then_some((response.producer_id, response.producer_epoch)))
 }
 
@@ -177,7 +177,7 @@ async fn end(coordinator: &mut Client, identity: (i64, i16), committed: bool) ->
     let (producer_id, producer_epoch) = identity;
     let request =
         EndTxnRequest { transactional_id: TRANSACTIONAL_ID.into(), producer_id, producer_epoch, committed };
-    let answer = coordinator.ask(5, &request).await?;
-    let response = answer.decode::<EndTxnRequest<'_>>()?;
+    let reply = coordinator.call(5, &request).await?;
+    let response = reply.decode::<EndTxnRequest<'_>>()?;
     Ok(response.error_code.is_ok().then_some(()))
 }

@@ -18,7 +18,7 @@ pub(super) fn encode(part: Part, value: Value) -> Vec<u8> {
 pub(super) fn decode(part: Part, offset: i64, bytes: &[u8]) -> Result<Value, Lost> {
     let value = bytes.first_chunk::<8>().map(|first| Value::from_bytes(*first));
     value.filter(|value| encode(part, *value) == bytes).ok_or_else(|| {
-        Lost::Answer(format!("offset {offset} of {part:?} has bytes that were not sent there"))
+        Lost::BadResponse(format!("offset {offset} of {part:?} has bytes that were not sent there"))
     })
 }
 
@@ -30,14 +30,14 @@ pub(super) fn visit(
     let mut end = None;
     for batch in batches(bytes) {
         let batch = batch.and_then(|raw| validate(raw, &Limits::broker()));
-        let batch = batch.map_err(|error| Lost::Answer(error.to_string()))?;
+        let batch = batch.map_err(|error| Lost::BadResponse(error.to_string()))?;
         let (header, payload) = (batch.header(), batch.payload());
         end = Some(header.next_offset());
         if header.attributes.is_control() {
             continue;
         }
         for record in RecordIter::new(&payload, header.record_count) {
-            let record = record.map_err(|error| Lost::Answer(error.to_string()))?;
+            let record = record.map_err(|error| Lost::BadResponse(error.to_string()))?;
             each(record.offset(header), record)?;
         }
     }

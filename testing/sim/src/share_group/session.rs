@@ -61,7 +61,7 @@ impl<'a> Session<'a> {
         client: Client,
         fetched: Vec<i32>,
     ) -> Self {
-        let version = *guide.dice.pick(&[1, 2, 2]);
+        let version = *guide.rng.pick(&[1, 2, 2]);
         let (forgotten, held) = (Vec::new(), BTreeMap::new());
         Self { queue, member, guide, client, version, epoch: OPENING, fetched, forgotten, held }
     }
@@ -69,13 +69,13 @@ impl<'a> Session<'a> {
     /// Fetches some times, and closes the session.
     pub(super) async fn run(mut self) -> Result<(), Lost> {
         let (assigned, mut pending) = (self.fetched.len(), Acknowledgements::new());
-        for _ in 0..self.guide.dice.within(2..30) {
+        for _ in 0..self.guide.rng.within(2..30) {
             if !self.fetch(take(&mut pending), true).await? || !self.process().await? {
                 return Ok(());
             }
             let has_work_elsewhere = self.held.is_empty() && self.fetched.len() < assigned;
             pending = self.decide();
-            let go_alone = !pending.is_empty() && self.guide.dice.one_in(3);
+            let go_alone = !pending.is_empty() && self.guide.rng.one_in(3);
             if go_alone && !self.acknowledge(take(&mut pending)).await? {
                 return Ok(());
             }
@@ -94,7 +94,7 @@ impl<'a> Session<'a> {
             self.guide.pause(10).await;
             return Ok(true);
         }
-        match self.guide.dice.within(0..50) {
+        match self.guide.rng.within(0..50) {
             0 | 1 => {
                 self.guide.log.count("share member vanishes with records", 1);
                 return Ok(false);
@@ -122,10 +122,10 @@ impl<'a> Session<'a> {
     /// Chooses the acknowledgements for the records that the member holds. Some records get none.
     fn decide(&mut self) -> Acknowledgements {
         let has_faults = self.queue.has_faults();
-        let is_mixed = has_faults && self.guide.dice.one_in(2);
+        let is_mixed = has_faults && self.guide.rng.one_in(2);
         let mut acknowledgements = Acknowledgements::new();
         for ((index, offset), has_record) in take(&mut self.held) {
-            let kind = match self.guide.dice.within(0..20) {
+            let kind = match self.guide.rng.within(0..20) {
                 _ if !has_record => GAP,
                 _ if has_faults && offset % POISON_ONE_IN == 7 => RELEASE,
                 0..4 if is_mixed => RELEASE,
@@ -142,18 +142,18 @@ impl<'a> Session<'a> {
     async fn fetch(&mut self, acknowledgements: Acknowledgements, acquires: bool) -> Result<bool, Lost> {
         let mut request = self.fetch_request(&acknowledgements);
         if acquires {
-            self.ask_for_records(&mut request);
+            self.request_records(&mut request);
         }
-        self.tell_invoke(&acknowledgements);
+        self.record_invoke(&acknowledgements);
         let begun = self.queue.model.borrow().checker.events();
-        let result = self.client.ask(self.version, &request).await;
+        let result = self.client.call(self.version, &request).await;
         if result.is_err() && acquires {
             for index in &self.fetched {
-                self.queue.tell(ShareEvent::FetchInfo { part: self.queue.part(*index) });
+                self.queue.record(ShareEvent::FetchInfo { part: self.queue.part(*index) });
             }
         }
-        let answer = result?;
-        let response = answer.decode::<ShareFetchRequest<'_>>()?;
+        let reply = result?;
+        let response = reply.decode::<ShareFetchRequest<'_>>()?;
         let partitions = || response.responses.iter().flat_map(|topic| &topic.partitions);
         let codes: BTreeMap<i32, ErrorCode> =
             partitions().map(|one| (one.partition_index, one.acknowledge_error_code)).collect();
@@ -162,7 +162,7 @@ impl<'a> Session<'a> {
         }
         let mut acquired = 0;
         for partition in partitions() {
-            acquired += self.receive(partition, answer.frame(), begun)?;
+            acquired += self.receive(partition, reply.frame(), begun)?;
         }
         let is_strict = request.share_acquire_mode == RECORD_LIMIT || !acquires;
         if is_strict && acquired > request.max_records as usize {
@@ -204,14 +204,14 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn ask_for_records(&mut self, request: &mut ShareFetchRequest<'_>) {
-        let (dice, has_faults) = (&mut self.guide.dice, self.queue.has_faults());
-        request.max_wait_ms = *dice.pick(&[0, 100, 400]);
-        request.min_bytes = *dice.pick(&[0, 1, 1, 500]);
-        request.max_bytes = if has_faults && dice.one_in(5) { 200 } else { 1 << 20 };
-        request.max_records = if has_faults { *dice.pick(&[1, 7, 30, 30]) } else { 500 };
+    fn request_records(&mut self, request: &mut ShareFetchRequest<'_>) {
+        let (rng, has_faults) = (&mut self.guide.rng, self.queue.has_faults());
+        request.max_wait_ms = *rng.pick(&[0, 100, 400]);
+        request.min_bytes = *rng.pick(&[0, 1, 1, 500]);
+        request.max_bytes = if has_faults && rng.one_in(5) { 200 } else { 1 << 20 };
+        request.max_records = if has_faults { *rng.pick(&[1, 7, 30, 30]) } else { 500 };
         request.batch_size = request.max_records;
-        let is_strict = self.version >= RENEWALS_SINCE && dice.one_in(2);
+        let is_strict = self.version >= RENEWALS_SINCE && rng.one_in(2);
         request.share_acquire_mode = if is_strict { RECORD_LIMIT } else { BATCH_OPTIMIZED };
         if !self.forgotten.is_empty() {
             let partitions = take(&mut self.forgotten);
@@ -244,7 +244,7 @@ impl<'a> Session<'a> {
                 .note(self.member, format_args!("acquires {:?} of {part:?}", partition.acquired_records));
             let again = delivered.iter().filter(|delivery| delivery.count > 1).count();
             self.guide.log.count("work: records delivered again", again as u64);
-            self.queue.tell(ShareEvent::FetchOk { part, begun, records: delivered });
+            self.queue.record(ShareEvent::FetchOk { part, begun, records: delivered });
         }
         if error.is_err() {
             // A replaced coordinator may not know of the subscription.
@@ -260,13 +260,13 @@ impl<'a> Session<'a> {
 
     /// Sends acknowledgements alone, in a request of either kind. Whether the session goes on.
     async fn acknowledge(&mut self, acknowledgements: Acknowledgements) -> Result<bool, Lost> {
-        if self.guide.dice.one_in(3) {
+        if self.guide.rng.one_in(3) {
             return self.fetch(acknowledgements, false).await;
         }
         let request = self.acknowledge_request(&acknowledgements);
-        self.tell_invoke(&acknowledgements);
-        let answer = self.client.ask(self.version, &request).await?;
-        let response = answer.decode::<ShareAcknowledgeRequest<'_>>()?;
+        self.record_invoke(&acknowledgements);
+        let reply = self.client.call(self.version, &request).await?;
+        let response = reply.decode::<ShareAcknowledgeRequest<'_>>()?;
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         let codes: BTreeMap<i32, ErrorCode> =
             partitions.map(|one| (one.partition_index, one.error_code)).collect();
@@ -293,13 +293,13 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn tell_invoke(&self, acknowledgements: &Acknowledgements) {
+    fn record_invoke(&self, acknowledgements: &Acknowledgements) {
         for (index, list) in acknowledgements {
             let (accepted, rejected) = (offsets_of(list, &[ACCEPT]), offsets_of(list, &[REJECT]));
             self.guide
                 .log
                 .note(self.member, format_args!("acknowledges {:?} of partition {index}", batches(list)));
-            self.queue.tell(ShareEvent::AcknowledgeInvoke {
+            self.queue.record(ShareEvent::AcknowledgeInvoke {
                 part: self.queue.part(*index),
                 accepted,
                 rejected,
@@ -325,7 +325,7 @@ impl<'a> Session<'a> {
                 Some(ErrorCode::NONE) => {
                     self.guide.log.count("work: locks renewed", offsets_of(list, &[RENEW]).len() as u64);
                     let offsets = offsets_of(list, &[ACCEPT, REJECT]);
-                    self.queue.tell(ShareEvent::AcknowledgeOk { part: self.queue.part(*index), offsets });
+                    self.queue.record(ShareEvent::AcknowledgeOk { part: self.queue.part(*index), offsets });
                     self.wish_crash("acknowledgements are confirmed");
                 }
                 Some(ErrorCode::INVALID_RECORD_STATE) => {
@@ -344,7 +344,7 @@ impl<'a> Session<'a> {
 
     /// Now and then a broker crashes right after it has promised something.
     fn wish_crash(&mut self, step: &'static str) {
-        if self.queue.has_faults() && self.guide.dice.one_in(200) {
+        if self.queue.has_faults() && self.guide.rng.one_in(200) {
             self.queue.model.borrow_mut().crash_wish = Some(step);
         }
     }

@@ -10,7 +10,7 @@ use klamm_protocol::{
 
 use super::{DEAD_LETTER_TOPIC, DELIVERIES_MAX, GROUP, TOPIC};
 use crate::{
-    Dice,
+    Rng,
     client::{Client, Lost},
     guide::Guide,
     model::Shared,
@@ -35,22 +35,22 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    pub(super) fn choose(dice: &mut Dice) -> Self {
-        let has_dead_letters = dice.one_in(2);
+    pub(super) fn choose(rng: &mut Rng) -> Self {
+        let has_dead_letters = rng.one_in(2);
         Self {
-            partitions: dice.within(1..5) as i32,
-            has_transactions: dice.one_in(3),
-            is_compacted: dice.one_in(3),
+            partitions: rng.within(1..5) as i32,
+            has_transactions: rng.one_in(3),
+            is_compacted: rng.one_in(3),
             has_dead_letters,
-            copies_dead_records: dice.one_in(2),
+            copies_dead_records: rng.one_in(2),
             // Only a dead letter shows for certain that a record has reached the limit.
             deliveries_max: if has_dead_letters {
-                *dice.pick(&[5, 8, DELIVERIES_MAX])
+                *rng.pick(&[5, 8, DELIVERIES_MAX])
             } else {
                 DELIVERIES_MAX
             },
-            lock_ms: *dice.pick(&[1000, 2500]),
-            locks_max: *dice.pick(&[100, 2000]),
+            lock_ms: *rng.pick(&[1000, 2500]),
+            locks_max: *rng.pick(&[100, 2000]),
         }
     }
 }
@@ -122,7 +122,7 @@ async fn create_topic(
     model.borrow_mut().others.insert(name.to_owned(), Some(partitions as usize));
 }
 
-/// Asks any broker until the change is made.
+/// Retries at any broker until the change is made.
 async fn insist<R: Request>(
     guide: &mut Guide,
     model: &Shared,
@@ -132,7 +132,7 @@ async fn insist<R: Request>(
 ) {
     loop {
         let mut client = guide.any().await;
-        match ask(&mut client, version, request, &code).await {
+        match call(&mut client, version, request, &code).await {
             Ok(ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS) => return,
             Ok(error) if error.is_retriable() => {}
             Ok(error) => model.borrow_mut().refuse(format!("{GROUP}: {} fails: {error:?}", R::API)),
@@ -142,12 +142,12 @@ async fn insist<R: Request>(
     }
 }
 
-async fn ask<R: Request>(
+async fn call<R: Request>(
     client: &mut Client,
     version: i16,
     request: &R,
     code: impl Fn(&R::Response<'_>) -> ErrorCode,
 ) -> Result<ErrorCode, Lost> {
-    let answer = client.ask(version, request).await?;
-    Ok(code(&answer.decode::<R>()?))
+    let reply = client.call(version, request).await?;
+    Ok(code(&reply.decode::<R>()?))
 }

@@ -53,7 +53,7 @@ pub(super) struct Member<'a> {
 
 impl<'a> Member<'a> {
     pub(super) fn new(group: &'a Group, mut guide: Guide, process: String) -> Self {
-        let version = *guide.dice.pick(&[0, 1]);
+        let version = *guide.rng.pick(&[0, 1]);
         Self {
             group,
             guide,
@@ -99,7 +99,7 @@ impl<'a> Member<'a> {
 
     /// Takes a random action between two heartbeats. Returns whether the member keeps its connection.
     async fn act(&mut self, client: &mut Client) -> Result<bool, Lost> {
-        match self.guide.dice.within(0..300) {
+        match self.guide.rng.within(0..300) {
             0..4 => return self.leave(client).await.map(|()| false),
             4 => {
                 self.count("streams member crashes");
@@ -134,16 +134,16 @@ impl<'a> Member<'a> {
         }
         self.record_invoke(sent_epoch);
         client.send(self.version, &self.request()).await?;
-        if has_faults && !revoked.is_empty() && self.guide.dice.one_in(20) {
+        if has_faults && !revoked.is_empty() && self.guide.rng.one_in(20) {
             self.group.base.model.borrow_mut().crash_wish = Some("a revocation is confirmed");
         }
-        let answer = client.receive().await?;
-        let response = answer.decode::<StreamsGroupHeartbeatRequest<'_>>()?;
+        let reply = client.receive().await?;
+        let response = reply.decode::<StreamsGroupHeartbeatRequest<'_>>()?;
         if response.error_code.is_err() {
             self.failed(&response);
             return Ok(false);
         }
-        if has_faults && response.active_tasks.is_some() && self.guide.dice.one_in(8) {
+        if has_faults && response.active_tasks.is_some() && self.guide.rng.one_in(8) {
             self.count("response with an assignment lost");
             return Ok(false);
         }
@@ -201,11 +201,11 @@ impl<'a> Member<'a> {
                 let standby = self.group.application.decode_tasks(standby)?;
                 self.assign(Tasks { active, standby });
             }
-            lists => return Err(Lost::Answer(format!("unexpected task lists: {lists:?}"))),
+            lists => return Err(Lost::BadResponse(format!("unexpected task lists: {lists:?}"))),
         }
         for (group, assigned) in self.checker_groups(&self.assigned) {
             let event = ConsumerEvent::HeartbeatOk { group, member: self.id(), epoch, assigned };
-            self.group.base.tell(Event::Consumer(event));
+            self.group.base.record(Event::Consumer(event));
         }
         Ok(())
     }
@@ -227,8 +227,8 @@ impl<'a> Member<'a> {
         self.sends_owned = tasks != self.assigned;
         self.assigned = tasks;
         if self.owned != self.assigned && self.revoke_at.is_none() {
-            let delay_max = if self.guide.dice.one_in(15) { STALL_MS_MAX } else { 500 };
-            self.revoke_at = Some(self.guide.log.millis() + self.guide.dice.within(0..delay_max));
+            let delay_max = if self.guide.rng.one_in(15) { STALL_MS_MAX } else { 500 };
+            self.revoke_at = Some(self.guide.log.millis() + self.guide.rng.within(0..delay_max));
         }
     }
 
@@ -272,7 +272,7 @@ impl<'a> Member<'a> {
         if tasks.is_empty() {
             return Ok(());
         }
-        let task = *self.guide.dice.pick(&tasks);
+        let task = *self.guide.rng.pick(&tasks);
         let highest_epoch = self.group.active_epochs.borrow()[&task];
         // A replaced coordinator may hand back a task that the member revoked in this epoch.
         if highest_epoch > self.epoch && self.epoch > self.revocation_epoch {
@@ -315,8 +315,8 @@ impl<'a> Member<'a> {
         let task = source_tasks(&self.owned.active).pop();
         self.count("work: streams members that left");
         self.restart();
-        let answer = client.ask(self.version, &request).await?;
-        let error = answer.decode::<StreamsGroupHeartbeatRequest<'_>>()?.error_code;
+        let reply = client.call(self.version, &request).await?;
+        let error = reply.decode::<StreamsGroupHeartbeatRequest<'_>>()?.error_code;
         self.check_error("leaving", error);
         if error.is_ok()
             && let Some(task) = task
@@ -355,7 +355,7 @@ impl<'a> Member<'a> {
     fn record_invoke(&self, epoch: i32) {
         for (group, owned) in self.checker_groups(&self.owned) {
             let event = ConsumerEvent::HeartbeatInvoke { group, member: self.id(), epoch, owned };
-            self.group.base.tell(Event::Consumer(event));
+            self.group.base.record(Event::Consumer(event));
         }
     }
 

@@ -131,10 +131,10 @@ fn check_endpoints(group: &Group) -> Result<(), Unsettled> {
 
 async fn check_state(client: &mut Client, expected_members: usize) -> Result<(), Unsettled> {
     let request = StreamsGroupDescribeRequest { group_ids: vec![GROUP.into()], ..Default::default() };
-    let answer = client.ask(0, &request).await?;
-    let response = answer.decode::<StreamsGroupDescribeRequest<'_>>()?;
+    let reply = client.call(0, &request).await?;
+    let response = reply.decode::<StreamsGroupDescribeRequest<'_>>()?;
     let described =
-        response.groups.first().ok_or_else(|| Lost::Answer("no group is described".to_owned()))?;
+        response.groups.first().ok_or_else(|| Lost::BadResponse("no group is described".to_owned()))?;
     let (state, members) = (described.group_state.to_string(), described.members.len());
     if state != "Stable" || members != expected_members {
         return Err(Unsettled::NotStable { error: described.error_code, state, members });
@@ -143,8 +143,8 @@ async fn check_state(client: &mut Client, expected_members: usize) -> Result<(),
 }
 
 async fn check_internal_topics(group: &Group, client: &mut Client) -> Result<(), Unsettled> {
-    let answer = client.ask(12, &MetadataRequest { topics: None, ..Default::default() }).await?;
-    let response = answer.decode::<MetadataRequest<'_>>()?;
+    let reply = client.call(12, &MetadataRequest { topics: None, ..Default::default() }).await?;
+    let response = reply.decode::<MetadataRequest<'_>>()?;
     for (topic, expected) in group.application.internal_topics() {
         let listed = response.topics.iter().find(|listed| listed.name.as_deref() == Some(topic));
         let actual = listed.map_or(0, |listed| listed.partitions.len());

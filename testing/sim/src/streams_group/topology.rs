@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use klamm_checker::Part;
 use klamm_protocol::streams_group_heartbeat::{KeyValue, Subtopology, TaskIds, TopicInfo, Topology};
 
-use crate::{Dice, client::Lost};
+use crate::{Rng, client::Lost};
 
 pub(super) const REPARTITION_TOPIC: &str = "streams-repartition";
 const SUBTOPOLOGY_IDS: [&str; 2] = ["0", "1"];
@@ -41,10 +41,10 @@ pub(super) struct Application {
 }
 
 impl Application {
-    pub(super) fn choose(dice: &mut Dice, source: String, source_partitions: i32) -> Self {
-        let declared_partitions = *dice.pick(&[0, 5, 9]);
+    pub(super) fn choose(rng: &mut Rng, source: String, source_partitions: i32) -> Self {
+        let declared_partitions = *rng.pick(&[0, 5, 9]);
         let repartitioned = if declared_partitions == 0 { source_partitions } else { declared_partitions };
-        let is_stateful = [!dice.one_in(3), true];
+        let is_stateful = [!rng.one_in(3), true];
         Self { source, task_counts: [source_partitions, repartitioned], is_stateful, declared_partitions }
     }
 
@@ -95,7 +95,7 @@ impl Application {
 
     /// Fails if a task is not in the topology, or is listed twice.
     pub(super) fn decode_tasks(&self, list: &[TaskIds<'_>]) -> Result<BTreeSet<Task>, Lost> {
-        let invalid = || Lost::Answer(format!("invalid tasks: {list:?}"));
+        let invalid = || Lost::BadResponse(format!("invalid tasks: {list:?}"));
         let mut tasks = BTreeSet::new();
         for ids in list {
             let subtopology =

@@ -7,7 +7,7 @@ use klamm_model::{Epoch, PartitionId, ShardId, TopicId};
 use klamm_partition::{Command, Produce, ProduceError, Reply};
 use klamm_records::{BatchBuilder, Codec, Compression, Limits, single, validate};
 use klamm_shard::{Ack, Partitions, Shard, ShardConfig, ShardState};
-use klamm_sim::{Dice, Log, Time, disk::SimDisk};
+use klamm_sim::{Log, Rng, Time, disk::SimDisk};
 use klamm_store::ShardStore;
 use klamm_store_file::{FileStore, Options};
 
@@ -47,7 +47,7 @@ struct Served {
 }
 
 async fn serve() -> Served {
-    let disk = SimDisk::new("disk", Dice::new(1, "disk"), Log::new(Time::default()));
+    let disk = SimDisk::new("disk", Rng::new(1, "disk"), Log::new(Time::default()));
     let mount = disk.mount();
     let options = Options { file_bytes: FILE_BYTES, ..Options::default() };
     let fatal = Arc::new(|message| panic!("nothing is fatal here: {message}"));
@@ -99,7 +99,7 @@ async fn a_batch_that_never_fits_costs_the_shard_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shard_goes_on_where_there_is_no_space_for_another_byte() {
+async fn a_shard_keeps_serving_on_a_full_disk() {
     let Served { disk, store, partitions, shard, epoch } = serve().await;
     let mut end = 0;
     while store.segments.list().await.unwrap().len() < 3 {

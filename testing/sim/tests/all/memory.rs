@@ -11,7 +11,7 @@ use klamm_protocol::{
     produce::{PartitionProduceData, TopicProduceData},
 };
 use klamm_records::{BatchBuilder, Codec, Compression};
-use klamm_sim::{Dice, Log, Time, disk::SimDisk};
+use klamm_sim::{Log, Rng, Time, disk::SimDisk};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -38,7 +38,7 @@ async fn start(disk: &SimDisk) -> Result<Klamm, StartError> {
     Klamm::start(config, env).await
 }
 
-async fn ask<R: Request, T>(
+async fn call<R: Request, T>(
     address: SocketAddr,
     version: i16,
     request: &R,
@@ -63,7 +63,7 @@ async fn create(address: SocketAddr, name: &str) -> ErrorCode {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-    ask(address, 7, &request, |response| response.topics[0].error_code).await
+    call(address, 7, &request, |response| response.topics[0].error_code).await
 }
 
 /// Writes a record into the last partition of the topic `m`; gives its offset.
@@ -74,16 +74,16 @@ async fn write(address: SocketAddr) -> Result<i64, ErrorCode> {
     let partition_data = vec![PartitionProduceData { index: PARTITIONS - 1, records }];
     let topic_data = vec![TopicProduceData { name: "m".into(), partition_data, ..Default::default() }];
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
-    ask(address, 9, &request, |response| {
-        let told = &response.responses[0].partition_responses[0];
-        if told.error_code.is_ok() { Ok(told.base_offset) } else { Err(told.error_code) }
+    call(address, 9, &request, |response| {
+        let result = &response.responses[0].partition_responses[0];
+        if result.error_code.is_ok() { Ok(result.base_offset) } else { Err(result.error_code) }
     })
     .await
 }
 
 #[tokio::test]
-async fn offsets_that_a_full_disk_does_not_let_reserve_are_not_lent() {
-    let disk = SimDisk::new("disk", Dice::new(1, "disk"), Log::new(Time::default()));
+async fn offsets_are_not_used_if_a_full_disk_prevents_their_reservation() {
+    let disk = SimDisk::new("disk", Rng::new(1, "disk"), Log::new(Time::default()));
     let mut klamm = start(&disk).await.unwrap();
     assert_eq!(create(klamm.address(), "m").await, ErrorCode::NONE);
     let mut offsets = vec![write(klamm.address()).await.unwrap()];
@@ -99,7 +99,7 @@ async fn offsets_that_a_full_disk_does_not_let_reserve_are_not_lent() {
     klamm = start(&disk).await.unwrap();
     assert_eq!(write(klamm.address()).await, Err(ErrorCode::NOT_ENOUGH_REPLICAS));
     disk.fill(false);
-    // The refusal asked for offsets; so does each one that follows.
+    // The refusal requested more offsets, and so does each one that follows.
     let written = async {
         loop {
             if let Ok(offset) = write(klamm.address()).await {

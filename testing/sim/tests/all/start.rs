@@ -4,13 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use klamm_env::{OsClock, OsEntropy, OsNet};
 use klamm_node::{Config, Env, Klamm};
-use klamm_sim::{Dice, Log, Time, disk::SimDisk};
+use klamm_sim::{Log, Rng, Time, disk::SimDisk};
 
 #[tokio::test(start_paused = true)]
 async fn a_start_on_a_disk_that_fails_to_sync_ends() {
     let mut failed = 0;
     for after in 0..8 {
-        let disk = SimDisk::new("disk", Dice::new(after, "disk"), Log::new(Time::default()));
+        let disk = SimDisk::new("disk", Rng::new(after, "disk"), Log::new(Time::default()));
         let mount = disk.mount();
         disk.fail_sync(after);
         let env = Env {

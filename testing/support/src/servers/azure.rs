@@ -30,8 +30,8 @@ impl Program for Azurite {
         Ok(azurite)
     }
 
-    fn ask(&self, port: u16, _: bool) -> Command {
-        http::ask(port, CREATE)
+    fn probe(&self, port: u16, _: bool) -> Command {
+        http::probe(port, CREATE)
     }
 
     fn secure(&self, _: u16, _: &Path, _: &Path) -> Result<Vec<String>, String> {

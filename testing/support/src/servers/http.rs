@@ -7,7 +7,7 @@ use super::PASSWORD;
 pub(super) const S3_USER: &str = "klamm";
 
 /// Sends a request without a body, and succeeds unless the server refuses or fails. "Conflict" means that it was done before.
-const ASK: &str = r#"
+const PROBE: &str = r#"
 exec 3<> "/dev/tcp/127.0.0.1/$1"
 printf '%s HTTP/1.1\r\nHost: 127.0.0.1:%s\r\nContent-Length: 0\r\nConnection: close\r\n\r\n' "$2" "$1" >&3
 read -r _ status _ <&3
@@ -37,9 +37,9 @@ pub(super) fn s3_url(port: u16, is_secure: bool) -> String {
 }
 
 /// The command that sends a request.
-pub(super) fn ask(port: u16, request: &str) -> Command {
+pub(super) fn probe(port: u16, request: &str) -> Command {
     let mut bash = Command::new("bash");
-    bash.args(["-ec", ASK, "ask", &port.to_string(), request]);
+    bash.args(["-ec", PROBE, "ask", &port.to_string(), request]);
     bash
 }
 

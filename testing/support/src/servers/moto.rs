@@ -22,8 +22,8 @@ impl Program for Moto {
         Ok(moto)
     }
 
-    fn ask(&self, port: u16, _: bool) -> Command {
-        http::ask(port, "PUT /klamm")
+    fn probe(&self, port: u16, _: bool) -> Command {
+        http::probe(port, "PUT /klamm")
     }
 
     fn secure(&self, _: u16, _: &Path, _: &Path) -> Result<Vec<String>, String> {

@@ -35,7 +35,7 @@ impl Program for OtherS3 {
         Ok(launcher)
     }
 
-    fn ask(&self, port: u16, _: bool) -> Command {
+    fn probe(&self, port: u16, _: bool) -> Command {
         let mut launcher = Command::new(&self.launcher);
         launcher.args(["prepare", &self.name, &port.to_string()]);
         launcher

@@ -53,8 +53,8 @@ impl Program for PgBouncer {
         Ok(pgbouncer)
     }
 
-    fn ask(&self, port: u16, is_secure: bool) -> Command {
-        self.postgres.ask(port, is_secure)
+    fn probe(&self, port: u16, is_secure: bool) -> Command {
+        self.postgres.probe(port, is_secure)
     }
 
     fn secure(&self, _: u16, _: &Path, _: &Path) -> Result<Vec<String>, String> {

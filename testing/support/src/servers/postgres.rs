@@ -118,7 +118,7 @@ impl Program for Postgres {
         Ok(postgres)
     }
 
-    fn ask(&self, port: u16, _: bool) -> Command {
+    fn probe(&self, port: u16, _: bool) -> Command {
         let mut ready = Command::new(self.programs.join("pg_isready"));
         ready.args(["-h", "127.0.0.1", "-p", &port.to_string()]);
         ready

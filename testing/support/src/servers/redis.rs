@@ -40,7 +40,7 @@ impl Program for Redis {
         Ok(redis)
     }
 
-    fn ask(&self, port: u16, is_secure: bool) -> Command {
+    fn probe(&self, port: u16, is_secure: bool) -> Command {
         let mut ping = Command::new(self.client);
         ping.args(["-e", "-p", &port.to_string()]).env("REDISCLI_AUTH", PASSWORD);
         if is_secure {

@@ -25,13 +25,13 @@ impl Program for Minio {
         Ok(minio)
     }
 
-    fn ask(&self, port: u16, is_secure: bool) -> Command {
+    fn probe(&self, port: u16, is_secure: bool) -> Command {
         if is_secure {
             let mut curl = Command::new("curl");
             curl.args(["-fsk", &format!("https://127.0.0.1:{port}/minio/health/ready")]);
             return curl;
         }
-        http::ask(port, "GET /minio/health/ready")
+        http::probe(port, "GET /minio/health/ready")
     }
 
     fn secure(&self, _: u16, certificate: &Path, key: &Path) -> Result<Vec<String>, String> {

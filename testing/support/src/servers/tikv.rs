@@ -31,10 +31,10 @@ impl Program for FakeTikv {
         Ok(serve)
     }
 
-    fn ask(&self, port: u16, _: bool) -> Command {
-        let mut ask = command(&self.0);
-        ask.args(["--ask", &port.to_string()]);
-        ask
+    fn probe(&self, port: u16, _: bool) -> Command {
+        let mut probe = command(&self.0);
+        probe.args(["--ask", &port.to_string()]);
+        probe
     }
 
     fn secure(&self, _: u16, certificate: &Path, key: &Path) -> Result<Vec<String>, String> {

@@ -27,9 +27,9 @@ fn changes_are_audited() {
     let mut raw = Raw::connect(broker.server.addr());
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 1 }];
     let topics = vec![DeleteRecordsTopic { name: "orders".into(), partitions }];
-    raw.ask(2, &DeleteRecordsRequest { topics, ..Default::default() });
+    raw.call(2, &DeleteRecordsRequest { topics, ..Default::default() });
     let topics = vec![WritableTxnMarkerTopic { name: "orders".into(), partition_indexes: vec![0] }];
-    raw.ask(
+    raw.call(
         1,
         &WriteTxnMarkersRequest {
             markers: vec![WritableTxnMarker { producer_id: 7, topics, ..Default::default() }],
@@ -41,12 +41,12 @@ fn changes_are_audited() {
         upgrade_type: SAFE_DOWNGRADE,
         ..Default::default()
     };
-    raw.ask(1, &UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() });
+    raw.call(1, &UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() });
     let configs =
         vec![AlterableConfig { name: "root".into(), value: Some("ERROR".into()), ..Default::default() }];
     let resources =
         vec![AlterConfigsResource { resource_type: BROKER_LOGGER, resource_name: "1".into(), configs }];
-    raw.ask(1, &IncrementalAlterConfigsRequest { resources, ..Default::default() });
+    raw.call(1, &IncrementalAlterConfigsRequest { resources, ..Default::default() });
 
     let log = broker.server.whole_log();
     let mut missing = vec![
@@ -138,9 +138,9 @@ fn resets_by_kafkas_protocol_are_audited_and_a_series_of_commits_only_once() {
     broker.cli("group reset shipping --topic orders --to latest --execute").expect_success("the reset");
     let mut raw = connect(&broker, &broker.token("admin"));
     for offset in 0..20 {
-        assert!(raw.ask(8, &to_commit("assigned", offset)).topics[0].partitions[0].error_code.is_ok());
+        assert!(raw.call(8, &to_commit("assigned", offset)).topics[0].partitions[0].error_code.is_ok());
     }
-    let denied = connect(&broker, &broker.token("alice")).ask(8, &to_commit("billing", 1));
+    let denied = connect(&broker, &broker.token("alice")).call(8, &to_commit("billing", 1));
     assert!(denied.topics[0].partitions[0].error_code.is_err());
     assert_audited_once(
         &broker,

@@ -15,7 +15,7 @@ use super::{Fixture, basic};
 
 const AUTHENTICATION: u32 = 3002;
 const API_ACTIVITY: u32 = 6003;
-/// The timestamp with which ListOffsets asks for a partition's first offset.
+/// The timestamp with which ListOffsets requests a partition's first offset.
 const EARLIEST: i64 = -2;
 
 /// Waits for an event with this message, and with `value` at the JSON pointer.
@@ -44,7 +44,7 @@ fn assert_common_fields(event: &Value, class: u32, is_success: bool) {
     assert_eq!(event["src_endpoint"]["ip"], "127.0.0.1", "{event}");
     assert_eq!(event["dst_endpoint"]["uid"], "1", "{event}");
     assert!(event["unmapped"].is_object(), "{event}");
-    // A day's tolerance is enough to tell milliseconds from other units.
+    // A day's tolerance is enough to distinguish milliseconds from other units.
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     assert!((event["time"].as_u64().unwrap() / 1000).abs_diff(now_s) < 86_400, "{event}");
 }
@@ -93,13 +93,13 @@ fn a_super_user_can_only_read() {
     let produced = raw.produce("audit", 0, batch(&["forged"])).error_code;
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 1 }];
     let topics = vec![DeleteRecordsTopic { name: "audit".into(), partitions }];
-    let trimmed = raw.ask(2, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
+    let trimmed = raw.call(2, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
     let topic_names = vec!["audit".into()];
-    let deleted = raw.ask(5, &DeleteTopicsRequest { topic_names, timeout_ms: 10_000, ..Default::default() });
+    let deleted = raw.call(5, &DeleteTopicsRequest { topic_names, timeout_ms: 10_000, ..Default::default() });
     let topics = vec![WritableTxnMarkerTopic { name: "audit".into(), partition_indexes: vec![0] }];
     let markers = vec![WritableTxnMarker { producer_id: 1, topics, ..Default::default() }];
     let marked =
-        raw.ask(1, &WriteTxnMarkersRequest { markers }).markers[0].topics[0].partitions[0].error_code;
+        raw.call(1, &WriteTxnMarkersRequest { markers }).markers[0].topics[0].partitions[0].error_code;
     for code in
         [produced, marked, trimmed.topics[0].partitions[0].error_code, deleted.responses[0].error_code]
     {
@@ -196,7 +196,7 @@ fn only_trusted_proxies_name_the_client() {
 #[ignore = "needs clients: ./test main"]
 fn a_right_on_the_cluster_does_not_create_the_topic() {
     let broker = Fixture::secured(&[AUDIT_TOPIC]);
-    let created = connect(&broker, &broker.token("admin")).ask(7, &to_create("audit"));
+    let created = connect(&broker, &broker.token("admin")).call(7, &to_create("audit"));
     assert_eq!(created.topics[0].error_code, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
 }
 

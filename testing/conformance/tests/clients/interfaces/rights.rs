@@ -266,14 +266,14 @@ fn metrics_of_clients_name_only_visible_topics() {
     let point = [field(7, label), vec![(4 << 3) | 1], vec![0; 8]].concat();
     let metrics = field(1, field(2, field(2, [field(1, "sent"), field(5, field(1, point))].concat())));
     let mut raw = Raw::connect(broker.server.addr());
-    let subscription = raw.ask(0, &GetTelemetrySubscriptionsRequest::default());
+    let subscription = raw.call(0, &GetTelemetrySubscriptionsRequest::default());
     let push = PushTelemetryRequest {
         client_instance_id: subscription.client_instance_id,
         subscription_id: subscription.subscription_id,
         metrics: metrics.as_slice().into(),
         ..Default::default()
     };
-    assert_eq!(raw.ask(0, &push).error_code, ErrorCode::NONE);
+    assert_eq!(raw.call(0, &push).error_code, ErrorCode::NONE);
     for (right, is_shown) in [("describe:cluster", false), ("describe:topic", true)] {
         broker.acls("alice", "allow", right);
         let (status, body) = broker.http(&broker.token("alice"), "GET /metrics");

@@ -53,7 +53,7 @@ fn role_exists(broker: &Fixture, name: &str) -> bool {
 }
 
 fn create(raw: &mut Raw, topic: &str) -> ErrorCode {
-    raw.ask(7, &to_create(topic)).topics[0].error_code
+    raw.call(7, &to_create(topic)).topics[0].error_code
 }
 
 fn produce_in_transaction(raw: &mut Raw, id: &str, topic: &str) -> Result<(), ErrorCode> {
@@ -64,7 +64,7 @@ fn produce_in_transaction(raw: &mut Raw, id: &str, topic: &str) -> Result<(), Er
         producer_epoch: open.producer_epoch,
         committed: true,
     };
-    to_result(raw.ask(3, &commit).error_code)
+    to_result(raw.call(3, &commit).error_code)
 }
 
 /// Joins a new group, fetches partition 0, commits its offset, and returns the first value.
@@ -81,7 +81,7 @@ fn consume_in_group(raw: &mut Raw, group: &str, topic: &str) -> Result<String, E
         protocols: vec![JoinGroupRequestProtocol { name: "range".into(), metadata: subscription.into() }],
         ..Default::default()
     };
-    let member = raw.ask(3, &join);
+    let member = raw.call(3, &join);
     to_result(member.error_code)?;
     let sync = SyncGroupRequest {
         group_id: group.into(),
@@ -89,7 +89,7 @@ fn consume_in_group(raw: &mut Raw, group: &str, topic: &str) -> Result<String, E
         member_id: member.member_id.clone(),
         ..Default::default()
     };
-    to_result(raw.ask(2, &sync).error_code)?;
+    to_result(raw.call(2, &sync).error_code)?;
     let fetched = raw.fetch(topic, 0, 0);
     to_result(fetched.error_code)?;
     let partitions = vec![OffsetCommitRequestPartition { committed_offset: 1, ..Default::default() }];
@@ -100,7 +100,7 @@ fn consume_in_group(raw: &mut Raw, group: &str, topic: &str) -> Result<String, E
         topics: vec![OffsetCommitRequestTopic { name: topic.into(), partitions, ..Default::default() }],
         ..Default::default()
     };
-    to_result(raw.ask(8, &commit).topics[0].partitions[0].error_code)?;
+    to_result(raw.call(8, &commit).topics[0].partitions[0].error_code)?;
     Ok(records(&fetched).remove(0).1)
 }
 
@@ -168,7 +168,7 @@ fn members_share_the_quota_of_their_team() {
     connect(&broker, &broker.token("admin")).create("red.orders", 1, &[]);
     let throttle_ms = |token: &str, bytes: usize| {
         let request = to_produce("red.orders", 0, batch(&[vec![b'x'; bytes]]));
-        let response = connect(&broker, token).ask(9, &request);
+        let response = connect(&broker, token).call(9, &request);
         assert_eq!(response.responses[0].partition_responses[0].error_code, ErrorCode::NONE);
         response.throttle_time_ms
     };
@@ -326,7 +326,7 @@ fn roles_and_groups_need_format_level_3() {
 fn a_login_with_groups_gets_no_delegation_token() {
     let broker = Fixture::secured(&[GROUPS_CLAIM]);
     let request = CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() };
-    let outcome = |token: &str| connect(&broker, token).ask(3, &request).error_code;
+    let outcome = |token: &str| connect(&broker, token).call(3, &request).error_code;
     assert_eq!(outcome(&bob(&broker)), ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
     assert_eq!(outcome(&broker.token("bob")), ErrorCode::NONE);
 }

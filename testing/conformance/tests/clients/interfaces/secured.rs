@@ -64,9 +64,9 @@ pub(super) fn token_with_groups(broker: &Fixture, user: &str, groups: &[&str]) -
 /// A Kafka connection that has logged in with `Bearer TOKEN`.
 pub(super) fn connect(broker: &Fixture, token: &str) -> Raw {
     let mut raw = Raw::connect(broker.server.addr());
-    raw.ask(1, &SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() });
+    raw.call(1, &SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() });
     let auth_bytes = format!("n,,\x01auth={token}\x01\x01").into_bytes();
-    let response = raw.ask(2, &SaslAuthenticateRequest { auth_bytes: auth_bytes.into() });
+    let response = raw.call(2, &SaslAuthenticateRequest { auth_bytes: auth_bytes.into() });
     // A refused token gets a challenge with the reason, and no error code yet (RFC 7628).
     assert!(response.error_code.is_ok() && response.auth_bytes.is_empty(), "{response:?}");
     raw
@@ -109,7 +109,7 @@ pub(super) fn begin_transaction(raw: &mut Raw, id: &str, topic: &str) -> Result<
         transaction_timeout_ms: 600_000,
         ..Default::default()
     };
-    let producer = raw.ask(4, &init);
+    let producer = raw.call(4, &init);
     to_result(producer.error_code)?;
     let (producer_id, producer_epoch) = (producer.producer_id, producer.producer_epoch);
     let add = AddPartitionsToTxnRequest {
@@ -119,7 +119,7 @@ pub(super) fn begin_transaction(raw: &mut Raw, id: &str, topic: &str) -> Result<
         v3_and_below_topics: vec![AddPartitionsToTxnTopic { name: topic.into(), partitions: vec![0] }],
         ..Default::default()
     };
-    let added = raw.ask(3, &add);
+    let added = raw.call(3, &add);
     to_result(added.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code)?;
     let mut builder = BatchBuilder::new(Compression::of(Codec::None))
         .producer(producer_id, producer_epoch, 0)
@@ -129,7 +129,7 @@ pub(super) fn begin_transaction(raw: &mut Raw, id: &str, topic: &str) -> Result<
         transactional_id: Some(id.into()),
         ..to_produce(topic, 0, builder.build().unwrap())
     };
-    let produced = raw.ask(9, &produce).responses.remove(0).partition_responses.remove(0);
+    let produced = raw.call(9, &produce).responses.remove(0).partition_responses.remove(0);
     to_result(produced.error_code)?;
     Ok(Transaction { producer_id, producer_epoch, offset: produced.base_offset })
 }

@@ -1,4 +1,4 @@
-//! The broker does nothing for a user, and tells a user nothing, beyond that user's rights.
+//! The broker neither acts for a user nor reveals anything to a user beyond that user's rights.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 

@@ -24,15 +24,15 @@ pub(crate) fn rows(survey: &mut Survey) {
 
 pub(crate) fn offline_partition(survey: &mut Survey, topic: &str) {
     let what = "an offline partition";
-    survey.ask_all(what, "DescribeConfigs", describe_configs(TOPIC, topic, "retention.ms"));
-    survey.ask_all(
+    survey.call_all(what, "DescribeConfigs", describe_configs(TOPIC, topic, "retention.ms"));
+    survey.call_all(
         what,
         "IncrementalAlterConfigs",
         set_config(TOPIC, topic, "retention.ms", Some("86400000000")),
     );
-    survey.ask(Role::Leader, what, "DeleteTopics", delete_topic(topic));
+    survey.call(Role::Leader, what, "DeleteTopics", delete_topic(topic));
     survey.barrier();
-    survey.ask_all("a deleted topic that was offline", "Metadata", metadata_request(topic));
+    survey.call_all("a deleted topic that was offline", "Metadata", metadata_request(topic));
 }
 
 fn cluster(survey: &mut Survey) {
@@ -49,15 +49,15 @@ fn cluster(survey: &mut Survey) {
         }
     }
     survey.describe("the brokers", "DescribeCluster", json!({}));
-    survey.ask_all("fenced brokers too", "DescribeCluster", json!({"includeFencedBrokers": true}));
+    survey.call_all("fenced brokers too", "DescribeCluster", json!({"includeFencedBrokers": true}));
     survey.describe("the quorum", "DescribeQuorum", quorum_request());
     let update = json!([{"feature": "transaction.version", "maxVersionLevel": 2}]);
-    survey.ask_all(
+    survey.call_all(
         "the same level",
         "UpdateFeatures",
         json!({"featureUpdates": update, "validateOnly": true}),
     );
-    survey.ask_all("an unknown broker", "UnregisterBroker", json!({"brokerId": UNKNOWN_BROKER}));
+    survey.call_all("an unknown broker", "UnregisterBroker", json!({"brokerId": UNKNOWN_BROKER}));
 }
 
 pub(crate) fn create_topic(name: &str, replication_factor: i16) -> Value {
@@ -81,42 +81,42 @@ pub(crate) fn set_config(resource_type: i8, name: &str, key: &str, value: Option
 
 /// Sends a change to one broker, and waits until all brokers have applied it.
 fn change(survey: &mut Survey, role: Role, what: &str, api: &'static str, request: Value) -> Value {
-    let answer = survey.ask(role, what, api, request);
+    let response = survey.call(role, what, api, request);
     survey.barrier();
-    answer
+    response
 }
 
 fn topics(survey: &mut Survey, role: Role) {
     for factor in [1, 2, 3, 4] {
         let mut request = create_topic(&survey.name(&format!("factor {factor} by {role}")), factor);
         request["validateOnly"] = json!(true);
-        survey.ask(role, &format!("a factor of {factor}"), "CreateTopics", request);
+        survey.call(role, &format!("a factor of {factor}"), "CreateTopics", request);
     }
     let (name, replicas) = (survey.name(&format!("created by {role}")), survey.ids(&survey.roles()));
     let assigned = |name: &str, replicas: &[i64]| {
         let assignments = json!([{"partitionIndex": 0, "brokerIds": replicas}]);
         json!({"topics": [{"name": name, "numPartitions": -1, "replicationFactor": -1, "assignments": assignments}]})
     };
-    survey.ask(role, "an unknown broker", "CreateTopics", assigned(&name, &[replicas[0], UNKNOWN_BROKER]));
+    survey.call(role, "an unknown broker", "CreateTopics", assigned(&name, &[replicas[0], UNKNOWN_BROKER]));
     if survey.roles().contains(&Role::FirstKilled) {
         let name = survey.name(&format!("down by {role}"));
-        survey.ask(role, "only a broker that is down", "CreateTopics", assigned(&name, &replicas[2..]));
+        survey.call(role, "only a broker that is down", "CreateTopics", assigned(&name, &replicas[2..]));
     }
-    survey.ask(role, "a topic", "CreateTopics", assigned(&name, &replicas));
+    survey.call(role, "a topic", "CreateTopics", assigned(&name, &replicas));
     survey.await_leader(&name, Role::Leader, survey.live_roles().len());
-    survey.ask(role, "an existing topic", "CreateTopics", assigned(&name, &replicas));
+    survey.call(role, "an existing topic", "CreateTopics", assigned(&name, &replicas));
     for length in 1..=3 {
         let topic = json!({"name": name, "count": 2, "assignments": [{"brokerIds": replicas[..length]}]});
         let request = json!({"topics": [topic], "timeoutMs": 15000, "validateOnly": length < 3});
-        survey.ask(role, &format!("{length} of 3 replicas"), "CreatePartitions", request);
+        survey.call(role, &format!("{length} of 3 replicas"), "CreatePartitions", request);
     }
-    survey.await_everywhere("a new partition", "Metadata", &metadata_request(&name), |answer| {
-        let partitions = &answer["topics"][0]["partitions"];
+    survey.await_everywhere("a new partition", "Metadata", &metadata_request(&name), |response| {
+        let partitions = &response["topics"][0]["partitions"];
         count(partitions) == 2 && (0..2).all(|index| partitions[index]["leaderId"] == replicas[0])
     });
     survey.barrier();
     let created = format!("a topic that {role} has changed");
-    survey.ask_all_in(6, &created, "Metadata", metadata_request(&name));
+    survey.call_all_in(6, &created, "Metadata", metadata_request(&name));
     let configs = json!([{"name": "segment.ms", "value": "3600000"}]);
     let resources = json!([{"resourceType": TOPIC, "resourceName": name, "configs": configs}]);
     change(survey, role, "a topic", "AlterConfigs", json!({"resources": resources}));
@@ -128,9 +128,9 @@ fn topics(survey: &mut Survey, role: Role) {
         "IncrementalAlterConfigs",
         set_config(TOPIC, &name, "min.insync.replicas", Some("2")),
     );
-    survey.ask_all(&created, "DescribeConfigs", describe_configs(TOPIC, &name, "max.message.bytes"));
+    survey.call_all(&created, "DescribeConfigs", describe_configs(TOPIC, &name, "max.message.bytes"));
     change(survey, role, "a topic", "DeleteTopics", delete_topic(&name));
-    survey.ask_all(&format!("a topic that {role} has deleted"), "Metadata", metadata_request(&name));
+    survey.call_all(&format!("a topic that {role} has deleted"), "Metadata", metadata_request(&name));
 }
 
 fn broker_configs(survey: &mut Survey, role: Role) {
@@ -146,22 +146,22 @@ fn broker_configs(survey: &mut Survey, role: Role) {
             ("logger", api, set_config(BROKER_LOGGER, &id, "root", Some("WARN"))),
         ] {
             request["validateOnly"] = json!(true);
-            survey.ask(role, &format!("{whose} {what}"), api, request);
+            survey.call(role, &format!("{whose} {what}"), api, request);
         }
     }
     let id = survey.id(role).to_string();
     change(survey, role, "a key is set", api, set_config(BROKER, &id, KEY, Some("1000000")));
-    survey.ask_all(&format!("a key of {role}"), "DescribeConfigs", describe_configs(BROKER, &id, KEY));
-    survey.ask(role, "a key is deleted", api, set_config(BROKER, &id, KEY, None));
+    survey.call_all(&format!("a key of {role}"), "DescribeConfigs", describe_configs(BROKER, &id, KEY));
+    survey.call(role, "a key is deleted", api, set_config(BROKER, &id, KEY, None));
     change(survey, role, "a default of all brokers", api, set_config(BROKER, "", KEY, Some("2000000")));
-    survey.ask_all(
+    survey.call_all(
         &format!("a default that {role} has set"),
         "DescribeConfigs",
         describe_configs(BROKER, "", KEY),
     );
     change(survey, role, "a default is deleted", api, set_config(BROKER, "", KEY, None));
     let types = json!({"resourceTypes": [BROKER, BROKER_LOGGER, CLIENT_METRICS]});
-    survey.ask(role, "brokers and loggers", "ListConfigResources", types);
+    survey.call(role, "brokers and loggers", "ListConfigResources", types);
 }
 
 fn access(survey: &mut Survey, role: Role) {
@@ -173,15 +173,15 @@ fn access(survey: &mut Survey, role: Role) {
     let credential = json!({"name": user, "mechanism": 1, "iterations": 4096, "salt": "0123456789abcdef",
         "saltedPassword": "0123456789abcdef0123456789abcdef"});
     let quota = json!({"entity": [{"entityType": "user", "entityName": user}], "ops": [{"key": "consumer_byte_rate", "value": 1e6}]});
-    survey.ask(role, "a user", "CreateAcls", json!({"creations": [acl]}));
-    survey.ask(role, "a user", "AlterUserScramCredentials", json!({"upsertions": [credential]}));
+    survey.call(role, "a user", "CreateAcls", json!({"creations": [acl]}));
+    survey.call(role, "a user", "AlterUserScramCredentials", json!({"upsertions": [credential]}));
     change(survey, role, "a user", "AlterClientQuotas", json!({"entries": [quota]}));
     survey.describe(&what, "DescribeAcls", filter.clone());
     survey.describe(&what, "DescribeUserScramCredentials", json!({"users": [{"name": user}]}));
     let components = json!([{"entityType": "user", "matchType": 0, "match": user}]);
     survey.describe(&what, "DescribeClientQuotas", json!({"components": components}));
     change(survey, role, "a user", "DeleteAcls", json!({"filters": [filter]}));
-    survey.ask_all(&format!("ACLs that {role} has deleted"), "DescribeAcls", filter);
+    survey.call_all(&format!("ACLs that {role} has deleted"), "DescribeAcls", filter);
 }
 
 fn tokens(survey: &mut Survey, role: Role) {
@@ -198,7 +198,7 @@ fn tokens(survey: &mut Survey, role: Role) {
         "DescribeDelegationToken",
         json!({"owners": null}),
     );
-    survey.ask(role, "a token", "RenewDelegationToken", json!({"hmac": hmac, "renewPeriodMs": LIFETIME_MS}));
+    survey.call(role, "a token", "RenewDelegationToken", json!({"hmac": hmac, "renewPeriodMs": LIFETIME_MS}));
     change(survey, role, "a token", "ExpireDelegationToken", json!({"hmac": hmac, "expiryTimePeriodMs": -1}));
 }
 
@@ -209,8 +209,12 @@ pub(crate) fn reassign(topic: &str, replicas: Option<&[i64]>) -> Value {
 /// Waits until no partition is being reassigned.
 pub(crate) fn await_reassignments(survey: &mut Survey) {
     await_state("the end of all reassignments", || {
-        let answer = survey.at(Role::Controller).prepare("ListPartitionReassignments", 0, json!({}));
-        if answer["errorCode"] == "NONE" && count(&answer["topics"]) == 0 { Ok(()) } else { Err(answer) }
+        let response = survey.at(Role::Controller).prepare("ListPartitionReassignments", 0, json!({}));
+        if response["errorCode"] == "NONE" && count(&response["topics"]) == 0 {
+            Ok(())
+        } else {
+            Err(response)
+        }
     });
     survey.barrier();
 }
@@ -219,21 +223,21 @@ fn reassignments(survey: &mut Survey, role: Role) {
     let api = "AlterPartitionReassignments";
     let topic = survey.topic(&format!("reassigned by {role}"), &[Role::Leader]);
     survey.at(Role::Leader).append(&topic, 0, &["a"]);
-    survey.ask(role, "an unknown broker", api, reassign(&topic, Some(&[UNKNOWN_BROKER])));
-    survey.ask(role, "nothing to cancel", api, reassign(&topic, None));
+    survey.call(role, "an unknown broker", api, reassign(&topic, Some(&[UNKNOWN_BROKER])));
+    survey.call(role, "nothing to cancel", api, reassign(&topic, None));
     let mut more = reassign(&topic, Some(&survey.ids(&survey.roles())));
     more["allowReplicationFactorChange"] = json!(false);
-    survey.ask(role, "a forbidden change of the factor", api, more);
-    survey.ask(role, "another broker", api, reassign(&topic, Some(&[survey.id(Role::Controller)])));
+    survey.call(role, "a forbidden change of the factor", api, more);
+    survey.call(role, "another broker", api, reassign(&topic, Some(&[survey.id(Role::Controller)])));
     await_reassignments(survey);
     survey.await_leader(&topic, Role::Controller, 1);
-    survey.ask(role, "nothing is moving", "ListPartitionReassignments", json!({}));
-    survey.ask_all(&format!("a partition that {role} has moved"), "Metadata", metadata_request(&topic));
+    survey.call(role, "nothing is moving", "ListPartitionReassignments", json!({}));
+    survey.call_all(&format!("a partition that {role} has moved"), "Metadata", metadata_request(&topic));
     if survey.roles().contains(&Role::FirstKilled) {
         let what = "to a broker that is down";
         change(survey, role, what, api, reassign(&topic, Some(&[survey.id(Role::FirstKilled)])));
-        survey.ask(role, what, "ListPartitionReassignments", json!({}));
-        survey.ask_all(
+        survey.call(role, what, "ListPartitionReassignments", json!({}));
+        survey.call_all(
             &format!("a partition that {role} moves {what}"),
             "Metadata",
             metadata_request(&topic),

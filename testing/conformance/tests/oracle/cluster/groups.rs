@@ -29,8 +29,8 @@ fn group_at(survey: &mut Survey, role: Role, name: &str) -> String {
 /// Commits an offset for a new group that `role` coordinates. Returns the group.
 pub(crate) fn commit_at(survey: &mut Survey, role: Role, topic: &str) -> String {
     let group = group_at(survey, role, "committed");
-    let answer = survey.at(role).prepare("OffsetCommit", 9, commit(&group, topic, ""));
-    assert_eq!(answer["topics"][0]["partitions"][0]["errorCode"], "NONE", "{answer}");
+    let response = survey.at(role).prepare("OffsetCommit", 9, commit(&group, topic, ""));
+    assert_eq!(response["topics"][0]["partitions"][0]["errorCode"], "NONE", "{response}");
     group
 }
 
@@ -69,7 +69,7 @@ fn describe_and_list(survey: &mut Survey, what: &str, group: &str) {
 }
 
 pub(crate) fn delete(survey: &mut Survey, what: &str, group: &str) {
-    survey.ask_all(what, "DeleteGroups", json!({"groupsNames": [group]}));
+    survey.call_all(what, "DeleteGroups", json!({"groupsNames": [group]}));
 }
 
 fn classic_group(survey: &mut Survey, topic: &str) {
@@ -77,23 +77,23 @@ fn classic_group(survey: &mut Survey, topic: &str) {
         ("a classic group", group_at(survey, Role::Leader, "classic"), survey.select(topic));
     survey.describe(what, "FindCoordinator", find_coordinator(KEY_TYPE, &group));
     for version in [2, 10] {
-        survey.ask_all_in(version, what, "OffsetCommit", commit(&group, topic, &id));
+        survey.call_all_in(version, what, "OffsetCommit", commit(&group, topic, &id));
     }
     survey.describe(what, "OffsetFetch", fetch_offsets(&group, topic, &id));
     let topics = json!([{"name": topic, "partitions": [{"partitionIndex": 0}]}]);
-    survey.ask_all(what, "OffsetDelete", json!({"groupId": group, "topics": topics}));
+    survey.call_all(what, "OffsetDelete", json!({"groupId": group, "topics": topics}));
     let join = json!({"groupId": group, "sessionTimeoutMs": 120_000, "rebalanceTimeoutMs": 120_000, "groupInstanceId": "static",
         "protocolType": "test", "protocols": [{"name": "any", "metadata": "subscription"}]});
-    let joined = survey.ask_all(what, "JoinGroup", join);
+    let joined = survey.call_all(what, "JoinGroup", join);
     let (member, generation) = (&joined["memberId"], &joined["generationId"]);
     let heartbeat = json!({"groupId": group, "generationId": generation, "memberId": member});
     let sync = json!({"groupId": group, "generationId": generation, "memberId": member, "protocolType": "test",
         "protocolName": "any", "assignments": [{"memberId": member, "assignment": "all"}]});
-    survey.ask_all(what, "SyncGroup", sync);
+    survey.call_all(what, "SyncGroup", sync);
     survey.describe(what, "Heartbeat", heartbeat);
     describe_and_list(survey, what, &group);
     delete(survey, "a group with a member", &group);
-    survey.ask_all(what, "LeaveGroup", json!({"groupId": group, "members": [{"memberId": member}]}));
+    survey.call_all(what, "LeaveGroup", json!({"groupId": group, "members": [{"memberId": member}]}));
     delete(survey, what, &group);
 }
 
@@ -101,10 +101,10 @@ fn consumer_group(survey: &mut Survey, topic: &str) {
     let (what, group) = ("a consumer group", group_at(survey, Role::Leader, "consumer"));
     let join = json!({"groupId": group, "memberId": "member", "memberEpoch": 0, "rebalanceTimeoutMs": 120_000,
         "subscribedTopicNames": [topic], "topicPartitions": []});
-    survey.ask_all(what, "ConsumerGroupHeartbeat", join);
+    survey.call_all(what, "ConsumerGroupHeartbeat", join);
     describe_and_list(survey, what, &group);
     let leave = json!({"groupId": group, "memberId": "member", "memberEpoch": -1});
-    survey.ask_all("a member leaves", "ConsumerGroupHeartbeat", leave);
+    survey.call_all("a member leaves", "ConsumerGroupHeartbeat", leave);
     delete(survey, what, &group);
 }
 
@@ -113,29 +113,29 @@ fn share_group(survey: &mut Survey, topic: &str) {
         ("a share group", group_at(survey, Role::Leader, "share"), survey.select(topic));
     // Kafka creates the topic for the state of share groups when the first group needs it.
     let start = share_groups::alter(&group, topic, &[(0, 0)]);
-    survey.at(Role::Leader).until("AlterShareGroupOffsets", 0, start.clone(), |answer| {
-        answer["responses"][0]["partitions"][0]["errorCode"] == "NONE"
+    survey.at(Role::Leader).until("AlterShareGroupOffsets", 0, start.clone(), |response| {
+        response["responses"][0]["partitions"][0]["errorCode"] == "NONE"
     });
-    survey.ask_all(what, "AlterShareGroupOffsets", start);
+    survey.call_all(what, "AlterShareGroupOffsets", start);
     let topics = json!([{"topicName": topic, "partitions": [0]}]);
     survey.describe(
         what,
         "DescribeShareGroupOffsets",
         json!({"groups": [{"groupId": group, "topics": topics}]}),
     );
-    survey.ask_all(what, "ShareGroupHeartbeat", share_groups::join(&group, "member", topic));
+    survey.call_all(what, "ShareGroupHeartbeat", share_groups::join(&group, "member", topic));
     describe_and_list(survey, what, &group);
     let fetch = json!({"groupId": group, "memberId": "member", "shareSessionEpoch": 0, "maxWaitMs": 10000, "minBytes": 1,
         "maxRecords": 10, "batchSize": 10, "topics": [{"topicId": id, "partitions": [{"partitionIndex": 0}]}]});
-    survey.ask_all(what, "ShareFetch", fetch);
+    survey.call_all(what, "ShareFetch", fetch);
     let accepted = json!([{"firstOffset": 0, "lastOffset": 1, "acknowledgeTypes": [1]}]);
     let topics =
         json!([{"topicId": id, "partitions": [{"partitionIndex": 0, "acknowledgementBatches": accepted}]}]);
     let acknowledge =
         json!({"groupId": group, "memberId": "member", "shareSessionEpoch": -1, "topics": topics});
-    survey.ask_all(what, "ShareAcknowledge", acknowledge);
-    survey.ask_all("a member leaves", "ShareGroupHeartbeat", share_groups::heartbeat(&group, "member", -1));
-    survey.ask_all(what, "DeleteShareGroupOffsets", share_groups::delete(&group, topic));
+    survey.call_all(what, "ShareAcknowledge", acknowledge);
+    survey.call_all("a member leaves", "ShareGroupHeartbeat", share_groups::heartbeat(&group, "member", -1));
+    survey.call_all(what, "DeleteShareGroupOffsets", share_groups::delete(&group, topic));
     delete(survey, what, &group);
 }
 
@@ -144,11 +144,11 @@ fn streams_group(survey: &mut Survey, topic: &str) {
     let join = json!({"groupId": group, "memberId": "member", "memberEpoch": 0, "rebalanceTimeoutMs": 120_000, "processId": "process",
         "topology": {"subtopologies": [{"subtopologyId": "0", "sourceTopics": [topic]}]},
         "activeTasks": [], "standbyTasks": [], "warmupTasks": []});
-    survey.ask_all(what, "StreamsGroupHeartbeat", join);
+    survey.call_all(what, "StreamsGroupHeartbeat", join);
     let description = json!({"groupId": group, "memberId": "member", "topologyDescription": {}});
-    survey.ask_all(what, "StreamsGroupTopologyDescriptionUpdate", description);
+    survey.call_all(what, "StreamsGroupTopologyDescriptionUpdate", description);
     describe_and_list(survey, what, &group);
     let leave = json!({"groupId": group, "memberId": "member", "memberEpoch": -1});
-    survey.ask_all("a member leaves", "StreamsGroupHeartbeat", leave);
+    survey.call_all("a member leaves", "StreamsGroupHeartbeat", leave);
     delete(survey, what, &group);
 }

@@ -11,7 +11,7 @@ use super::survey::{Role, Survey, await_state, metadata_request, quorum_request}
 use super::{controller, groups, partitions, transactions};
 use crate::schema::Api;
 
-/// How long a broker is silent until that counts as its answer. Kafka waits a minute for a controller.
+/// How long a broker is silent until that counts as its response. Kafka waits a minute for a controller.
 const SILENCE: Duration = Duration::from_secs(18);
 
 pub(crate) fn rows(survey: &mut Survey) {
@@ -71,8 +71,8 @@ fn lose_majority(survey: &mut Survey) {
     // Kafka's broker goes on as before, so there is nothing to wait for.
     if survey.is_klamm() {
         await_state("the broker to notice that it has no majority", || {
-            let answer = survey.at(Role::Leader).exchange("ListTransactions", 0, &json!({}));
-            if answer["errorCode"] == "COORDINATOR_NOT_AVAILABLE" { Ok(()) } else { Err(answer) }
+            let response = survey.at(Role::Leader).exchange("ListTransactions", 0, &json!({}));
+            if response["errorCode"] == "COORDINATOR_NOT_AVAILABLE" { Ok(()) } else { Err(response) }
         });
     }
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::survey::{Role, Survey, metadata_request};
 
-/// The replica id with which a tool may ask a follower for its offsets.
+/// The replica id with which a tool may request a follower's offsets.
 const DEBUGGING_REPLICA_ID: i32 = -2;
 
 /// Sends all rows about partition 0 of `topic`. Each row's description begins with `subject`.
@@ -14,17 +14,17 @@ pub(crate) fn rows(survey: &mut Survey, subject: &str, topic: &str) {
     survey.describe(subject, "Metadata", metadata_request(topic));
     survey.describe(subject, "DescribeTopicPartitions", json!({"topics": [{"name": topic}]}));
     for version in [3, 13] {
-        survey.ask_all_in(version, subject, "Produce", produce(topic, &id, -1));
+        survey.call_all_in(version, subject, "Produce", produce(topic, &id, -1));
     }
     survey.describe(subject, "Fetch", fetch(topic, &id, -1));
     for (what, timestamp) in [("its end", -1), ("its start", -2), ("a time", 0)] {
         survey.describe(&with(what), "ListOffsets", list_offsets(topic, -1, timestamp));
     }
-    survey.ask_all(&with("for a debugger"), "ListOffsets", list_offsets(topic, DEBUGGING_REPLICA_ID, -1));
+    survey.call_all(&with("for a debugger"), "ListOffsets", list_offsets(topic, DEBUGGING_REPLICA_ID, -1));
     survey.describe(subject, "OffsetForLeaderEpoch", end_of_epoch(topic, epoch.max(0), -1));
     let newer = with("a newer epoch");
-    survey.ask_all(&newer, "OffsetForLeaderEpoch", end_of_epoch(topic, epoch.max(0), epoch + 100));
-    survey.ask_all(&newer, "Fetch", fetch(topic, &id, epoch + 100));
+    survey.call_all(&newer, "OffsetForLeaderEpoch", end_of_epoch(topic, epoch.max(0), epoch + 100));
+    survey.call_all(&newer, "Fetch", fetch(topic, &id, epoch + 100));
     survey.describe(subject, "DescribeProducers", describe_producers(topic));
     survey.describe(subject, "DescribeLogDirs", describe_log_dirs(topic));
     for role in survey.live_roles() {
@@ -32,17 +32,17 @@ pub(crate) fn rows(survey: &mut Survey, subject: &str, topic: &str) {
             survey.at(role).prepare("DescribeLogDirs", 4, json!({"topics": []}))["results"][0]["logDir"]
                 .clone();
         let dirs = json!([{"path": own, "topics": [{"name": topic, "partitions": [0]}]}]);
-        survey.ask(role, subject, "AlterReplicaLogDirs", json!({"dirs": dirs}));
+        survey.call(role, subject, "AlterReplicaLogDirs", json!({"dirs": dirs}));
     }
     for (what, election_type) in [("preferred", 0), ("unclean", 1)] {
         let request =
             json!({"electionType": election_type, "topicPartitions": [{"topic": topic, "partitions": [0]}]});
-        survey.ask_all(&with(what), "ElectLeaders", request);
+        survey.call_all(&with(what), "ElectLeaders", request);
     }
     let partitions = json!([{"partitionIndex": 0, "offset": 1}]);
     let delete = json!({"topics": [{"name": topic, "partitions": partitions}], "timeoutMs": 15000});
-    survey.ask_all(subject, "DeleteRecords", delete);
-    survey.ask(Role::Leader, &with("its new start"), "ListOffsets", list_offsets(topic, -1, -2));
+    survey.call_all(subject, "DeleteRecords", delete);
+    survey.call(Role::Leader, &with("its new start"), "ListOffsets", list_offsets(topic, -1, -2));
 }
 
 pub(crate) fn produce(topic: &str, id: &str, acks: i16) -> Value {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::brokers::{ADMIN, Brokers};
 use crate::normal::{Known, KnownBroker};
 use crate::rows::transactions::number;
-use crate::run::{Answers, Run};
+use crate::run::{Responses, Run};
 use crate::schema::Api;
 
 /// The number of names among which one with a given coordinator is looked for.
@@ -58,7 +58,7 @@ pub(crate) struct Survey {
     runs: BTreeMap<i64, Run>,
     roles: BTreeMap<Role, i64>,
     phase: &'static str,
-    answers: Answers,
+    responses: Responses,
     barriers: u32,
 }
 
@@ -82,12 +82,12 @@ pub(crate) fn quorum_request() -> Value {
 
 impl Survey {
     /// Connects to all brokers, and waits until each of them coordinates some groups and transactional ids.
-    pub(crate) fn new(brokers: Brokers, suffix: &str, answers: Answers) -> Self {
-        let connect = |id| (id, Run::logged_in(brokers.address(id), suffix, answers.clone(), ADMIN));
+    pub(crate) fn new(brokers: Brokers, suffix: &str, responses: Responses) -> Self {
+        let connect = |id| (id, Run::logged_in(brokers.address(id), suffix, responses.clone(), ADMIN));
         let runs = [1, 2, 3].map(connect).into();
-        let mut survey = Self { brokers, runs, roles: BTreeMap::new(), phase: "", answers, barriers: 0 };
-        survey.await_everywhere("all brokers", "Metadata", &json!({"topics": []}), |told| {
-            count(&told["brokers"]) == 3
+        let mut survey = Self { brokers, runs, roles: BTreeMap::new(), phase: "", responses, barriers: 0 };
+        survey.await_everywhere("all brokers", "Metadata", &json!({"topics": []}), |response| {
+            count(&response["brokers"]) == 3
         });
         for key_type in [0, 1] {
             await_state("a coordinator on each broker", || {
@@ -104,8 +104,8 @@ impl Survey {
     fn await_coordinators(&mut self) {
         self.barrier();
         for api in ["ListGroups", "ListTransactions"] {
-            self.await_everywhere("the coordinators", api, &json!({}), |answer| {
-                answer["errorCode"] == "NONE"
+            self.await_everywhere("the coordinators", api, &json!({}), |response| {
+                response["errorCode"] == "NONE"
             });
         }
     }
@@ -165,12 +165,12 @@ impl Survey {
     /// Returns whether a row of this phase has sent `api` to the broker with that role.
     pub(crate) fn has_row(&self, api: &str, role: Role) -> bool {
         let (start, middle) = (format!("{api} v"), self.row(role, ""));
-        let answers = self.answers.lock().expect("not poisoned");
-        answers.iter().any(|answer| answer.row.starts_with(&start) && answer.row.contains(&middle))
+        let responses = self.responses.lock().expect("not poisoned");
+        responses.iter().any(|response| response.row.starts_with(&start) && response.row.contains(&middle))
     }
 
     /// Sends a row to one broker.
-    pub(crate) fn ask_in(
+    pub(crate) fn call_in(
         &mut self,
         version: i16,
         role: Role,
@@ -179,42 +179,42 @@ impl Survey {
         request: Value,
     ) -> Value {
         let row = self.row(role, what);
-        let answer = self.at(role).ask(&row, api, version, request);
-        if answer == "closed" {
+        let response = self.at(role).call(&row, api, version, request);
+        if response == "closed" {
             self.at(role).log_in(ADMIN);
         }
-        answer
+        response
     }
 
     /// Sends a row to one broker, in the API's newest version.
-    pub(crate) fn ask(&mut self, role: Role, what: &str, api: &'static str, request: Value) -> Value {
-        self.ask_in(Api::of(api).versions.1, role, what, api, request)
+    pub(crate) fn call(&mut self, role: Role, what: &str, api: &'static str, request: Value) -> Value {
+        self.call_in(Api::of(api).versions.1, role, what, api, request)
     }
 
     /// Sends a row to each live broker, and returns the leader's response. The leader is last, so that the others see the same state.
-    pub(crate) fn ask_all_in(
+    pub(crate) fn call_all_in(
         &mut self,
         version: i16,
         what: &str,
         api: &'static str,
         request: Value,
     ) -> Value {
-        let mut answer = Value::Null;
+        let mut response = Value::Null;
         for role in self.live_roles().into_iter().rev() {
-            answer = self.ask_in(version, role, what, api, request.clone());
+            response = self.call_in(version, role, what, api, request.clone());
         }
-        answer
+        response
     }
 
     /// [`Self::ask_all_in`] the API's newest version.
-    pub(crate) fn ask_all(&mut self, what: &str, api: &'static str, request: Value) -> Value {
-        self.ask_all_in(Api::of(api).versions.1, what, api, request)
+    pub(crate) fn call_all(&mut self, what: &str, api: &'static str, request: Value) -> Value {
+        self.call_all_in(Api::of(api).versions.1, what, api, request)
     }
 
     /// Sends a row that changes nothing to each live broker, in the API's oldest and newest version.
     pub(crate) fn describe(&mut self, what: &str, api: &'static str, request: Value) {
         for version in BTreeSet::from(<[i16; 2]>::from(Api::of(api).versions)) {
-            self.ask_all_in(version, what, api, request.clone());
+            self.call_all_in(version, what, api, request.clone());
         }
     }
 
@@ -228,8 +228,8 @@ impl Survey {
     ) {
         for run in self.runs.values_mut() {
             await_state(what, || {
-                let answer = run.prepare(api, Api::of(api).versions.1, request.clone());
-                if is_ready(&answer) { Ok(()) } else { Err(answer) }
+                let response = run.prepare(api, Api::of(api).versions.1, request.clone());
+                if is_ready(&response) { Ok(()) } else { Err(response) }
             });
         }
     }
@@ -243,21 +243,21 @@ impl Survey {
             let entity = json!([{"entityType": "user", "entityName": "barrier"}]);
             let entry = json!({"entity": entity, "ops": [{"key": "producer_byte_rate", "value": rate}]});
             await_state("a change of the metadata", || {
-                let answer = self.any().prepare("AlterClientQuotas", 1, json!({"entries": [entry]}));
-                if answer["entries"][0]["errorCode"] == "NONE" { Ok(()) } else { Err(answer) }
+                let response = self.any().prepare("AlterClientQuotas", 1, json!({"entries": [entry]}));
+                if response["entries"][0]["errorCode"] == "NONE" { Ok(()) } else { Err(response) }
             });
             let request = json!({"components": [{"entityType": "user", "matchType": 0, "match": "barrier"}]});
-            self.await_everywhere("a barrier", "DescribeClientQuotas", &request, |answer| {
-                answer["entries"][0]["values"][0]["value"] == rate
+            self.await_everywhere("a barrier", "DescribeClientQuotas", &request, |response| {
+                response["entries"][0]["values"][0]["value"] == rate
             });
         }
     }
 
     fn controller(&mut self) -> i64 {
         await_state("a controller", || {
-            let answer = self.any().prepare("DescribeQuorum", 2, quorum_request());
-            let id = answer["topics"][0]["partitions"][0]["leaderId"].as_i64();
-            id.filter(|id| self.runs.contains_key(id)).ok_or(answer)
+            let response = self.any().prepare("DescribeQuorum", 2, quorum_request());
+            let id = response["topics"][0]["partitions"][0]["leaderId"].as_i64();
+            id.filter(|id| self.runs.contains_key(id)).ok_or(response)
         })
     }
 
@@ -306,9 +306,9 @@ impl Survey {
 
     /// Waits until the cluster has given up on the killed broker, which had a replica of `topic`.
     pub(crate) fn await_fencing(&mut self, topic: &str) {
-        self.await_everywhere("the fencing of a broker", "Metadata", &metadata_request(topic), |answer| {
-            let partition = &answer["topics"][0]["partitions"][0];
-            count(&answer["brokers"]) == 2
+        self.await_everywhere("the fencing of a broker", "Metadata", &metadata_request(topic), |response| {
+            let partition = &response["topics"][0]["partitions"][0];
+            count(&response["brokers"]) == 2
                 && count(&partition["isrNodes"]) == 2
                 && partition["errorCode"] == "NONE"
         });
@@ -336,8 +336,8 @@ impl Survey {
     /// Waits until all live brokers report this leader and this number of in-sync replicas, and the leader serves the partition.
     pub(crate) fn await_leader(&mut self, topic: &str, leader: Role, in_sync: usize) {
         let id = self.id(leader);
-        self.await_everywhere("a leader", "Metadata", &metadata_request(topic), |answer| {
-            let partition = &answer["topics"][0]["partitions"][0];
+        self.await_everywhere("a leader", "Metadata", &metadata_request(topic), |response| {
+            let partition = &response["topics"][0]["partitions"][0];
             partition["leaderId"] == id && count(&partition["isrNodes"]) == in_sync
         });
         self.at(leader).settle(topic);
@@ -347,9 +347,9 @@ impl Survey {
 
     /// Learns the id and the leader epoch of the topic that the next rows are about. Returns both.
     pub(crate) fn select(&mut self, topic: &str) -> (String, i64) {
-        let answer = self.any().prepare("Metadata", 12, metadata_request(topic));
-        let id = answer["topics"][0]["topicId"].as_str().expect("a topic id").to_owned();
-        let epoch = number(&answer["topics"][0]["partitions"][0]["leaderEpoch"]);
+        let response = self.any().prepare("Metadata", 12, metadata_request(topic));
+        let id = response["topics"][0]["topicId"].as_str().expect("a topic id").to_owned();
+        let epoch = number(&response["topics"][0]["partitions"][0]["leaderEpoch"]);
         self.learn(|known| {
             known.ids.insert(id.clone(), topic.into());
             known.epoch = (epoch >= 0).then_some(epoch);
@@ -365,11 +365,11 @@ impl Survey {
 
     /// Returns the coordinator of each key, or -1.
     fn coordinators(&mut self, key_type: i8, keys: &[String]) -> BTreeMap<String, i64> {
-        let answer =
+        let response =
             self.any().prepare("FindCoordinator", 4, json!({"keyType": key_type, "coordinatorKeys": keys}));
         let entry =
             |found: &Value| (found["key"].as_str().expect("a key").to_owned(), number(&found["nodeId"]));
-        answer["coordinators"].as_array().expect("coordinators").iter().map(entry).collect()
+        response["coordinators"].as_array().expect("coordinators").iter().map(entry).collect()
     }
 
     fn candidates(&mut self, key_type: i8, name: &str) -> BTreeMap<String, i64> {

@@ -74,9 +74,9 @@ impl<'a> Tools<'a> {
         let login = self.folder.file("login").display().to_string();
         let arguments: Vec<_> =
             ["--command-config", login.as_str()].into_iter().chain(arguments.split(' ')).collect();
-        let answer = self.client.tell(json!({"do": "tool", "tool": tool, "args": arguments}));
-        let mut output = parse(answer["out"].as_str().expect("text"));
-        output["exit"] = answer["exit"].clone();
+        let response = self.client.call(json!({"do": "tool", "tool": tool, "args": arguments}));
+        let mut output = parse(response["out"].as_str().expect("text"));
+        output["exit"] = response["exit"].clone();
         let row = format!("{tool}: {}: {what}", self.survey.phase());
         self.survey.at(Role::Leader).keep(row, json!(command), "Tool", output);
     }
@@ -92,7 +92,7 @@ impl<'a> Tools<'a> {
         if replicas.contains(&Role::FirstKilled) {
             // The tool has refused the plan, because it names a broker that is down.
             let request = controller::reassign(topic, Some(&self.survey.ids(replicas)));
-            self.survey.ask(Role::Leader, what, "AlterPartitionReassignments", request);
+            self.survey.call(Role::Leader, what, "AlterPartitionReassignments", request);
         }
         controller::await_reassignments(self.survey);
         self.run(&format!("{what}, verify"), &format!("{command} --verify --preserve-throttles"));
@@ -120,7 +120,7 @@ pub(crate) fn rows(survey: &mut Survey) {
     tools.run("replication", "metadata-quorum describe --replication");
     tools.run("list", &format!("transactions list --transactional-id-pattern {name}"));
     tools.run("describe", &format!("transactions describe --transactional-id {name}"));
-    // With a timeout of 0, the tool asks the coordinator about every open transaction.
+    // With a timeout of 0, the tool queries the coordinator about every open transaction.
     let find_hanging = "transactions find-hanging --max-transaction-timeout 0";
     tools.run("find-hanging in a topic", &format!("{find_hanging} --topic {topic}"));
     for role in &live {

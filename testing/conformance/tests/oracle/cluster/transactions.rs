@@ -25,8 +25,8 @@ pub(crate) fn begin_at(survey: &mut Survey, role: Role, topic: &str) -> Producer
     let initialized = run.prepare("InitProducerId", 4, init_request(&name));
     let producer = producer(name, &initialized);
     let batch = producer.produce(run, topic, 0, true);
-    let answer = run.prepare("Produce", 12, batch);
-    assert_eq!(answer["responses"][0]["partitionResponses"][0]["errorCode"], "NONE", "{answer}");
+    let response = run.prepare("Produce", 12, batch);
+    assert_eq!(response["responses"][0]["partitionResponses"][0]["errorCode"], "NONE", "{response}");
     producer
 }
 
@@ -38,9 +38,9 @@ fn describe_and_list(survey: &mut Survey, what: &str, producer: &Producer) {
 pub(crate) fn after_failover(survey: &mut Survey, producer: &Producer) {
     let what = "a transaction that failed over";
     settle(survey.at(Role::Leader), producer);
-    survey.ask_all(what, "FindCoordinator", groups::find_coordinator(KEY_TYPE, &producer.name));
+    survey.call_all(what, "FindCoordinator", groups::find_coordinator(KEY_TYPE, &producer.name));
     describe_and_list(survey, what, producer);
-    survey.ask_all(what, "EndTxn", producer.end(true));
+    survey.call_all(what, "EndTxn", producer.end(true));
     settle(survey.at(Role::Leader), producer);
 }
 
@@ -55,22 +55,22 @@ pub(crate) fn rows(survey: &mut Survey) {
     let idempotent = json!({"transactionalId": null, "transactionTimeoutMs": 60000});
     survey.describe("an idempotent producer", "InitProducerId", idempotent);
     survey.at(Role::Leader).prepare("DescribeTransactions", 0, json!({"transactionalIds": [name]}));
-    survey.ask_all("a transactional id", "FindCoordinator", groups::find_coordinator(KEY_TYPE, &name));
-    let initialized = survey.ask_all("a transactional id", "InitProducerId", init_request(&name));
+    survey.call_all("a transactional id", "FindCoordinator", groups::find_coordinator(KEY_TYPE, &name));
+    let initialized = survey.call_all("a transactional id", "InitProducerId", init_request(&name));
     let producer = producer(name, &initialized);
-    survey.ask_all_in(
+    survey.call_all_in(
         3,
         what,
         "AddPartitionsToTxn",
         producer.add(json!([{"name": topic, "partitions": [0]}])),
     );
     let batch = producer.produce(survey.at(Role::Leader), &topic, 0, true);
-    survey.ask_all_in(11, what, "Produce", batch);
-    survey.ask_all(what, "AddOffsetsToTxn", producer.add_group(&group));
-    survey.ask_all_in(4, what, "TxnOffsetCommit", producer.commit(&group, &topic, 1, json!({})));
+    survey.call_all_in(11, what, "Produce", batch);
+    survey.call_all(what, "AddOffsetsToTxn", producer.add_group(&group));
+    survey.call_all_in(4, what, "TxnOffsetCommit", producer.commit(&group, &topic, 1, json!({})));
     describe_and_list(survey, what, &producer);
     survey.describe(what, "DescribeProducers", partitions::describe_producers(&topic));
-    survey.ask_all_in(4, what, "EndTxn", producer.end(true));
+    survey.call_all_in(4, what, "EndTxn", producer.end(true));
     settle(survey.at(Role::Leader), &producer);
     describe_and_list(survey, "a committed transaction", &producer);
     groups::delete(survey, "a group with transactional offsets", &group);
@@ -83,10 +83,10 @@ fn abort_by_marker(survey: &mut Survey) {
     let producer = begin_at(survey, Role::Leader, &topic);
     let marker = json!({"producerId": producer.id, "producerEpoch": producer.epoch, "transactionResult": false,
         "coordinatorEpoch": 0, "topics": [{"name": topic, "partitionIndexes": [0]}]});
-    survey.ask_all_in(1, what, "WriteTxnMarkers", json!({"markers": [marker]}));
+    survey.call_all_in(1, what, "WriteTxnMarkers", json!({"markers": [marker]}));
     survey.describe(what, "DescribeProducers", partitions::describe_producers(&topic));
     await_state("the end of the transaction", || {
-        let answer = survey.at(Role::Leader).prepare("EndTxn", 5, producer.end(false));
-        if answer["errorCode"] == "NONE" { Ok(()) } else { Err(answer) }
+        let response = survey.at(Role::Leader).prepare("EndTxn", 5, producer.end(false));
+        if response["errorCode"] == "NONE" { Ok(()) } else { Err(response) }
     });
 }

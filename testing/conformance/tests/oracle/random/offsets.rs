@@ -20,7 +20,7 @@ impl Session {
         let topics = self
             .partition_of(step, json!({"partitionIndex": step.partition, "committedOffset": step.offset}));
         let request = json!({"groupId": self.group, "memberId": id, "generationIdOrMemberEpoch": epoch, "topics": topics});
-        let response = self.run.ask("an offset", "OffsetCommit", 9, request);
+        let response = self.run.call("an offset", "OffsetCommit", 9, request);
         if response["topics"][0]["partitions"][0]["errorCode"] == "NONE" {
             self.supersede_pending_offsets((step.topic, step.partition));
         }
@@ -31,7 +31,7 @@ impl Session {
             return;
         }
         let topics = self.partition_of(step, json!({"partitionIndex": step.partition}));
-        self.run.ask("an offset", "OffsetDelete", 0, json!({"groupId": self.group, "topics": topics}));
+        self.run.call("an offset", "OffsetDelete", 0, json!({"groupId": self.group, "topics": topics}));
     }
 
     pub(super) fn committed_offset(&mut self, step: Step) -> Option<i64> {
@@ -42,7 +42,7 @@ impl Session {
 
     /// Keeps all committed offsets, and the stable ones (KIP-447).
     pub(super) fn observe_offsets(&mut self) {
-        self.run.ask(
+        self.run.call(
             "all offsets",
             "OffsetFetch",
             9,
@@ -57,6 +57,6 @@ impl Session {
         };
         let topics: Vec<_> = (0..TOPICS).map(topic).collect();
         let request = json!({"groups": [{"groupId": self.group, "topics": topics}], "requireStable": true});
-        self.run.ask("the stable offsets", "OffsetFetch", 9, request);
+        self.run.call("the stable offsets", "OffsetFetch", 9, request);
     }
 }

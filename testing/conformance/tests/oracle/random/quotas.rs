@@ -78,10 +78,10 @@ impl Session {
         let (entity, key) = earlier.cloned().unwrap_or(new);
         let rate = if key == PRODUCER_BYTE_RATE { step.choose(5, &[LOW_RATE, HIGH_RATE]) } else { HIGH_RATE };
         let request = alteration(&entity, key, (!is_removal).then_some(rate));
-        self.run.ask(&request.to_string(), "AlterClientQuotas", 1, request);
+        self.run.call(&request.to_string(), "AlterClientQuotas", 1, request);
         self.altered_quotas.push((entity, key));
         self.await_metadata();
-        self.run.ask("all quotas", "DescribeClientQuotas", 1, json!({"components": [], "strict": false}));
+        self.run.call("all quotas", "DescribeClientQuotas", 1, json!({"components": [], "strict": false}));
         for client_id in CLIENT_IDS {
             let is_throttled = self.is_throttled(client_id);
             self.keep(&format!("whether the client {client_id} is throttled"), json!(is_throttled));
@@ -92,7 +92,7 @@ impl Session {
         let user = step.choose(0, &[Component::Any, step.choose(1, &USERS)]);
         let client = step.choose(2, &[Component::Any, step.choose(3, &CLIENTS)]);
         let request = json!({"components": filter(user, client), "strict": step.choose(4, &[false, true])});
-        self.run.ask(&request.to_string(), "DescribeClientQuotas", 1, request);
+        self.run.call(&request.to_string(), "DescribeClientQuotas", 1, request);
     }
 
     pub(super) fn remove_all_quotas(&mut self) {
@@ -108,6 +108,6 @@ impl Session {
     fn is_throttled(&self, client_id: &str) -> bool {
         let mut raw = Raw::connect(&self.address);
         client_id.clone_into(&mut raw.client_id);
-        raw.ask(9, &to_produce(&self.probe_topic, 0, batch(&[vec![0; PROBE_BYTES]]))).throttle_time_ms > 0
+        raw.call(9, &to_produce(&self.probe_topic, 0, batch(&[vec![0; PROBE_BYTES]]))).throttle_time_ms > 0
     }
 }

@@ -63,7 +63,7 @@ impl Session {
     pub(super) fn delete_records(&mut self, step: Step) {
         let topics =
             self.partition_of(step, json!({"partitionIndex": step.partition, "offset": step.offset}));
-        self.run.ask("records", "DeleteRecords", 2, json!({"topics": topics, "timeoutMs": 10000}));
+        self.run.call("records", "DeleteRecords", 2, json!({"topics": topics, "timeoutMs": 10000}));
         self.topics[step.topic].is_changed = true;
     }
 

@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 
 use super::state::{AlteredQuotas, Member, Producer, ShareConsumers, Topic};
 use super::steps::{Operation, Step, TOPICS};
-use crate::run::{Answer, Answers, Run};
+use crate::run::{Response, Responses, Run};
 
 /// The state of all clients of one broker.
 pub(super) struct Session {
     pub(super) address: String,
     pub(super) run: Run,
-    answers: Answers,
+    responses: Responses,
     /// The time from which the ages of records count. It is the same for both brokers.
     pub(super) start_ms: i64,
     /// The number of the current step. It makes names unique.
@@ -29,13 +29,13 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(address: &str, suffix: &str, start_ms: i64) -> Self {
-        let answers = Answers::default();
-        let mut run = Run::new(address, suffix, answers.clone());
+        let responses = Responses::default();
+        let mut run = Run::new(address, suffix, responses.clone());
         let group = run.name("group");
         run.prepare("FindCoordinator", 4, json!({"keyType": 0, "coordinatorKeys": [group]}));
         let mut session = Self {
             address: address.into(),
-            answers,
+            responses,
             start_ms,
             step_number: 0,
             group,
@@ -61,7 +61,7 @@ impl Session {
     }
 
     /// Performs a step, and lets all members catch up with the group. Returns the step's outcomes, and the group's state after it.
-    pub(super) fn perform(&mut self, step: Step) -> Vec<Answer> {
+    pub(super) fn perform(&mut self, step: Step) -> Vec<Response> {
         self.step_number += 1;
         match step.operation {
             Operation::CreateTopic => self.create_topic(step),
@@ -72,7 +72,7 @@ impl Session {
             Operation::Commit => self.commit(step),
             Operation::DeleteOffset => self.delete_offset(step),
             Operation::DeleteGroup => {
-                self.run.ask("the group", "DeleteGroups", 2, json!({"groupsNames": [self.group]}));
+                self.run.call("the group", "DeleteGroups", 2, json!({"groupsNames": [self.group]}));
             }
             Operation::DeleteRecords => self.delete_records(step),
             Operation::SetRetentionMs => self.set_retention_ms(step),
@@ -96,7 +96,7 @@ impl Session {
         self.observe_logs(step);
         self.observe_members();
         self.observe_offsets();
-        std::mem::take(&mut *self.answers.lock().expect("not poisoned"))
+        std::mem::take(&mut *self.responses.lock().expect("not poisoned"))
     }
 
     /// Adds an outcome to the comparison.
@@ -106,7 +106,7 @@ impl Session {
 
     /// Opens another connection, whose responses are not compared.
     pub(super) fn connect(&self) -> Run {
-        Run::new(&self.address, "", Answers::default())
+        Run::new(&self.address, "", Responses::default())
     }
 
     /// Repeats a request until its response meets a condition, and returns that response.

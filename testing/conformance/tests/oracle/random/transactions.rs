@@ -58,7 +58,7 @@ impl Session {
                 "v3AndBelowTransactionalId": producer.transactional_id, "v3AndBelowProducerId": producer.id,
                 "v3AndBelowProducerEpoch": producer.epoch, "v3AndBelowTopics": [{"name": topic, "partitions": [step.partition]}],
             });
-            self.run.ask("a partition", "AddPartitionsToTxn", 3, request);
+            self.run.call("a partition", "AddPartitionsToTxn", 3, request);
         }
         let sequence = producer.sequences.entry((step.topic, step.partition)).or_default();
         let batch = batch_builder().producer(producer.id, producer.epoch as i16, *sequence).transactional();
@@ -75,7 +75,12 @@ impl Session {
     pub(super) fn commit_in_transaction(&mut self, step: Step) {
         let mut producer = self.take_producer(step.client);
         if step.client == OLD_PRODUCER {
-            self.run.ask("the group", "AddOffsetsToTxn", 3, producer.request(json!({"groupId": self.group})));
+            self.run.call(
+                "the group",
+                "AddOffsetsToTxn",
+                3,
+                producer.request(json!({"groupId": self.group})),
+            );
         }
         let (id, epoch) = self.committer(step.choose(0, &[0, 1, 2]));
         let topics = self
@@ -83,7 +88,7 @@ impl Session {
         let request = producer
             .request(json!({"groupId": self.group, "memberId": id, "generationId": epoch, "topics": topics}));
         let version = if step.client == OLD_PRODUCER { 3 } else { 5 };
-        let response = self.run.ask("an offset", "TxnOffsetCommit", version, request);
+        let response = self.run.call("an offset", "TxnOffsetCommit", version, request);
         if response["topics"][0]["partitions"][0]["errorCode"] == "NONE" {
             producer.offsets.insert((step.topic, step.partition), false);
         }

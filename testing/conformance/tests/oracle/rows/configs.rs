@@ -10,7 +10,7 @@ const LOGGER: i8 = 8;
 const METRICS: i8 = 16;
 const GROUP: i8 = 32;
 
-/// Keys of brokers that both have, beside those that are asked in every version.
+/// Keys of brokers that both have, beside those that are requested in every version.
 const SHARED_KEYS: [&str; 23] = [
     "auto.create.topics.enable",
     "compression.gzip.level",
@@ -37,7 +37,7 @@ const SHARED_KEYS: [&str; 23] = [
     "socket.request.max.bytes",
 ];
 
-/// Asks all of them.
+/// Runs all rows of this module.
 pub(crate) fn rows(run: &mut Run) {
     describing(run);
     order(run);
@@ -65,21 +65,21 @@ fn describing(run: &mut Run) {
         json!(["retention.ms", "retention.ms"]),
         json!(["retention.ms", "no.such.config", "flush.ms"]),
     ] {
-        run.ask(&format!("{keys}"), "DescribeConfigs", .., describe(TOPIC, &topic, keys));
+        run.call(&format!("{keys}"), "DescribeConfigs", .., describe(TOPIC, &topic, keys));
     }
     let one = json!(["retention.ms"]);
-    run.ask("an unknown topic", "DescribeConfigs", .., describe(TOPIC, &absent, one.clone()));
+    run.call("an unknown topic", "DescribeConfigs", .., describe(TOPIC, &absent, one.clone()));
     let unknown = json!(["no.such.config"]);
-    run.ask(
+    run.call(
         "an unknown topic, an unknown configuration",
         "DescribeConfigs",
         4,
         describe(TOPIC, &absent, unknown),
     );
-    run.ask("an empty topic", "DescribeConfigs", .., describe(TOPIC, "", one.clone()));
-    run.ask("a bad name", "DescribeConfigs", .., describe(TOPIC, "a b", one.clone()));
-    run.ask("an unknown broker", "DescribeConfigs", .., describe(BROKER, "77", one.clone()));
-    run.ask("a broker that is no number", "DescribeConfigs", .., describe(BROKER, "x", one.clone()));
+    run.call("an empty topic", "DescribeConfigs", .., describe(TOPIC, "", one.clone()));
+    run.call("a bad name", "DescribeConfigs", .., describe(TOPIC, "a b", one.clone()));
+    run.call("an unknown broker", "DescribeConfigs", .., describe(BROKER, "77", one.clone()));
+    run.call("a broker that is no number", "DescribeConfigs", .., describe(BROKER, "x", one.clone()));
     let brokers = |name: &str, keys: Value| describe(BROKER, name, keys);
     for key in [
         "num.partitions",
@@ -88,34 +88,34 @@ fn describing(run: &mut Run) {
         "log.cleanup.policy",
         "no.such.config",
     ] {
-        run.ask(&format!("of the broker: {key}"), "DescribeConfigs", .., brokers("1", json!([key])));
+        run.call(&format!("of the broker: {key}"), "DescribeConfigs", .., brokers("1", json!([key])));
     }
     for key in SHARED_KEYS {
-        run.ask(&format!("of the broker: {key}"), "DescribeConfigs", 4, brokers("1", json!([key])));
+        run.call(&format!("of the broker: {key}"), "DescribeConfigs", 4, brokers("1", json!([key])));
     }
     for key in ["listeners", "advertised.listeners", "node.id", "log.dirs"] {
-        run.ask(&format!("of the broker: {key}"), "DescribeConfigs", 4, brokers("1", json!([key])));
+        run.call(&format!("of the broker: {key}"), "DescribeConfigs", 4, brokers("1", json!([key])));
     }
-    run.ask("of all brokers", "DescribeConfigs", .., brokers("", json!(["num.partitions"])));
+    run.call("of all brokers", "DescribeConfigs", .., brokers("", json!(["num.partitions"])));
     for (row, name) in [("a group", "g"), ("no group", "")] {
-        run.ask(row, "DescribeConfigs", .., describe(GROUP, name, Value::Null));
-        run.ask(row, "DescribeConfigs", 4, describe(GROUP, name, json!(["consumer.session.timeout.ms"])));
+        run.call(row, "DescribeConfigs", .., describe(GROUP, name, Value::Null));
+        run.call(row, "DescribeConfigs", 4, describe(GROUP, name, json!(["consumer.session.timeout.ms"])));
     }
     for (row, name) in [("client metrics", "m"), ("no client metrics", "")] {
-        run.ask(row, "DescribeConfigs", .., describe(METRICS, name, Value::Null));
-        run.ask(row, "DescribeConfigs", 4, describe(METRICS, name, json!(["interval.ms"])));
+        run.call(row, "DescribeConfigs", .., describe(METRICS, name, Value::Null));
+        run.call(row, "DescribeConfigs", 4, describe(METRICS, name, json!(["interval.ms"])));
     }
     let twice = |kind: i8, name: &str, keys: Value| {
         json!({"resources": [
         {"resourceType": kind, "resourceName": name, "configurationKeys": keys},
         {"resourceType": kind, "resourceName": name, "configurationKeys": ["retention.bytes"]}]})
     };
-    run.ask("a topic twice", "DescribeConfigs", .., twice(TOPIC, &topic, one.clone()));
-    run.ask("a broker twice", "DescribeConfigs", 4, twice(BROKER, "1", json!(["num.partitions"])));
-    run.ask("an unknown topic twice", "DescribeConfigs", 4, twice(TOPIC, &absent, one.clone()));
-    run.ask("no resource type", "DescribeConfigs", .., describe(0, "x", one.clone()));
-    run.ask("an unknown resource type", "DescribeConfigs", .., describe(99, "x", one));
-    run.ask("nothing", "DescribeConfigs", .., json!({"resources": []}));
+    run.call("a topic twice", "DescribeConfigs", .., twice(TOPIC, &topic, one.clone()));
+    run.call("a broker twice", "DescribeConfigs", 4, twice(BROKER, "1", json!(["num.partitions"])));
+    run.call("an unknown topic twice", "DescribeConfigs", 4, twice(TOPIC, &absent, one.clone()));
+    run.call("no resource type", "DescribeConfigs", .., describe(0, "x", one.clone()));
+    run.call("an unknown resource type", "DescribeConfigs", .., describe(99, "x", one));
+    run.call("nothing", "DescribeConfigs", .., json!({"resources": []}));
 }
 
 /// Some clients read configurations by place.
@@ -129,8 +129,8 @@ fn order(run: &mut Run) {
         [("a topic's", TOPIC, topic.as_str(), json!(by_name)), ("a broker's", BROKER, "1", json!(of_brokers))]
     {
         let request = describe(kind, name, keys);
-        let answer = run.prepare("DescribeConfigs", 4, request.clone());
-        let configs = answer["results"][0]["configs"].as_array().cloned().unwrap_or_default();
+        let response = run.prepare("DescribeConfigs", 4, request.clone());
+        let configs = response["results"][0]["configs"].as_array().cloned().unwrap_or_default();
         let names: Vec<_> = configs.iter().map(|config| config["name"].clone()).collect();
         run.keep(format!("DescribeConfigs v4: {row} in order"), request, "", json!(names));
     }
@@ -142,22 +142,22 @@ fn altering(run: &mut Run) {
     let of = |kind: i8, name: &str, configs: Value| json!({"validateOnly": true, "resources": [{"resourceType": kind, "resourceName": name, "configs": configs}]});
     let one = |name: &str, value: Value| json!([{"name": name, "value": value}]);
     let retention = one("retention.ms", json!("1000"));
-    run.ask("a value", "AlterConfigs", .., of(TOPIC, &topic, retention.clone()));
-    run.ask("a bad value", "AlterConfigs", .., of(TOPIC, &topic, one("retention.ms", json!("abc"))));
-    run.ask("a value out of range", "AlterConfigs", .., of(TOPIC, &topic, one("retention.ms", json!("-2"))));
-    run.ask("an unknown key", "AlterConfigs", .., of(TOPIC, &topic, one("no.such.config", json!("1"))));
-    run.ask("a null value", "AlterConfigs", .., of(TOPIC, &topic, one("retention.ms", Value::Null)));
-    run.ask("an unknown topic", "AlterConfigs", .., of(TOPIC, &absent, retention.clone()));
-    run.ask("an empty topic", "AlterConfigs", .., of(TOPIC, "", retention.clone()));
-    run.ask(
+    run.call("a value", "AlterConfigs", .., of(TOPIC, &topic, retention.clone()));
+    run.call("a bad value", "AlterConfigs", .., of(TOPIC, &topic, one("retention.ms", json!("abc"))));
+    run.call("a value out of range", "AlterConfigs", .., of(TOPIC, &topic, one("retention.ms", json!("-2"))));
+    run.call("an unknown key", "AlterConfigs", .., of(TOPIC, &topic, one("no.such.config", json!("1"))));
+    run.call("a null value", "AlterConfigs", .., of(TOPIC, &topic, one("retention.ms", Value::Null)));
+    run.call("an unknown topic", "AlterConfigs", .., of(TOPIC, &absent, retention.clone()));
+    run.call("an empty topic", "AlterConfigs", .., of(TOPIC, "", retention.clone()));
+    run.call(
         "an unknown broker",
         "AlterConfigs",
         ..,
         of(BROKER, "77", one("log.cleaner.threads", json!("2"))),
     );
-    run.ask("an unknown resource type", "AlterConfigs", .., of(99, &topic, retention.clone()));
-    run.ask("a logger", "AlterConfigs", .., of(LOGGER, "1", one("root", json!("INFO"))));
-    run.ask("nothing", "AlterConfigs", .., json!({"resources": []}));
+    run.call("an unknown resource type", "AlterConfigs", .., of(99, &topic, retention.clone()));
+    run.call("a logger", "AlterConfigs", .., of(LOGGER, "1", one("root", json!("INFO"))));
+    run.call("nothing", "AlterConfigs", .., json!({"resources": []}));
 }
 
 fn adding(run: &mut Run) {
@@ -189,28 +189,33 @@ fn adding(run: &mut Run) {
             json!([{"name": "retention.ms", "configOperation": 0, "value": "1"}, {"name": "retention.ms", "configOperation": 1, "value": null}]),
         ),
     ] {
-        run.ask(row, "IncrementalAlterConfigs", .., of(TOPIC, &topic, configs));
+        run.call(row, "IncrementalAlterConfigs", .., of(TOPIC, &topic, configs));
     }
     let throttled = |name: &str, pairs: usize| json!({"name": name, "configOperation": 0, "value": vec!["0:1"; pairs].join(",")});
     let (leader, follower) =
         ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas");
-    run.ask("a long list", "IncrementalAlterConfigs", 1, of(TOPIC, &topic, json!([throttled(leader, 8000)])));
+    run.call(
+        "a long list",
+        "IncrementalAlterConfigs",
+        1,
+        of(TOPIC, &topic, json!([throttled(leader, 8000)])),
+    );
     let both = json!([throttled(leader, 8000), throttled(follower, 8000)]);
-    run.ask("two long lists", "IncrementalAlterConfigs", 1, of(TOPIC, &topic, both));
+    run.call("two long lists", "IncrementalAlterConfigs", 1, of(TOPIC, &topic, both));
     let retention = one("retention.ms", 0, json!("1000"));
-    run.ask("an unknown topic", "IncrementalAlterConfigs", .., of(TOPIC, &absent, retention.clone()));
-    run.ask("an empty topic", "IncrementalAlterConfigs", .., of(TOPIC, "", retention.clone()));
-    run.ask("an unknown broker", "IncrementalAlterConfigs", .., of(BROKER, "77", retention.clone()));
-    run.ask("a broker that is no number", "IncrementalAlterConfigs", .., of(BROKER, "x", retention.clone()));
-    run.ask("an unknown resource type", "IncrementalAlterConfigs", .., of(99, &topic, retention.clone()));
+    run.call("an unknown topic", "IncrementalAlterConfigs", .., of(TOPIC, &absent, retention.clone()));
+    run.call("an empty topic", "IncrementalAlterConfigs", .., of(TOPIC, "", retention.clone()));
+    run.call("an unknown broker", "IncrementalAlterConfigs", .., of(BROKER, "77", retention.clone()));
+    run.call("a broker that is no number", "IncrementalAlterConfigs", .., of(BROKER, "x", retention.clone()));
+    run.call("an unknown resource type", "IncrementalAlterConfigs", .., of(99, &topic, retention.clone()));
     for (row, key, value) in [
         ("a broker's value", "message.max.bytes", "2000000"),
         ("a broker's bad value", "message.max.bytes", "abc"),
         ("a broker's value that stays", "node.id", "5"),
         ("a broker's unknown key", "no.such.config", "1"),
     ] {
-        run.ask(row, "IncrementalAlterConfigs", .., of(BROKER, "1", one(key, 0, json!(value))));
-        run.ask(
+        run.call(row, "IncrementalAlterConfigs", .., of(BROKER, "1", one(key, 0, json!(value))));
+        run.call(
             &format!("{row}, for all"),
             "IncrementalAlterConfigs",
             1,
@@ -224,15 +229,15 @@ fn adding(run: &mut Run) {
         ("the root's level goes", "root", 1, Value::Null),
         ("append to a level", "root", 2, json!("INFO")),
     ] {
-        run.ask(row, "IncrementalAlterConfigs", .., of(LOGGER, "1", one(name, operation, value)));
+        run.call(row, "IncrementalAlterConfigs", .., of(LOGGER, "1", one(name, operation, value)));
     }
-    run.ask(
+    run.call(
         "a level of all brokers",
         "IncrementalAlterConfigs",
         1,
         of(LOGGER, "", one("root", 0, json!("INFO"))),
     );
-    run.ask("the root's level", "DescribeConfigs", .., describe(LOGGER, "1", json!(["root"])));
+    run.call("the root's level", "DescribeConfigs", .., describe(LOGGER, "1", json!(["root"])));
     for (row, name, operation, value) in [
         ("how often clients push", "interval.ms", 0, json!("60000")),
         ("clients that push too often", "interval.ms", 0, json!("5")),
@@ -243,16 +248,16 @@ fn adding(run: &mut Run) {
         ("an unknown key of clients", "no.such.config", 0, json!("1")),
         ("any client again", "match", 1, Value::Null),
     ] {
-        run.ask(row, "IncrementalAlterConfigs", .., of(METRICS, "asked", one(name, operation, value)));
+        run.call(row, "IncrementalAlterConfigs", .., of(METRICS, "asked", one(name, operation, value)));
     }
     let twice = json!({"validateOnly": true, "resources": [
         {"resourceType": TOPIC, "resourceName": topic, "configs": retention},
         {"resourceType": TOPIC, "resourceName": topic, "configs": retention}]});
-    run.ask("a topic twice", "IncrementalAlterConfigs", .., twice);
-    run.ask("nothing", "IncrementalAlterConfigs", .., json!({"resources": []}));
-    run.ask("no types", "ListConfigResources", 1, json!({"resourceTypes": [99]}));
-    run.ask("brokers", "ListConfigResources", 1, json!({"resourceTypes": [BROKER]}));
-    run.ask("client metrics", "ListConfigResources", 0, json!({}));
+    run.call("a topic twice", "IncrementalAlterConfigs", .., twice);
+    run.call("nothing", "IncrementalAlterConfigs", .., json!({"resources": []}));
+    run.call("no types", "ListConfigResources", 1, json!({"resourceTypes": [99]}));
+    run.call("brokers", "ListConfigResources", 1, json!({"resourceTypes": [BROKER]}));
+    run.call("client metrics", "ListConfigResources", 0, json!({}));
 }
 
 /// Values are reported in a form of their own, however the client wrote them. Each has a topic of its own: Kafka's brokers
@@ -277,13 +282,18 @@ fn canonical(run: &mut Run) {
         for (number, value) in good.iter().enumerate() {
             let name = format!("{key}-{number}");
             let topic = run.topic_with(&name, 1, json!([{"name": key, "value": value}]));
-            run.ask(&format!("{key}={value:?}"), "DescribeConfigs", 4, describe(TOPIC, &topic, json!([key])));
+            run.call(
+                &format!("{key}={value:?}"),
+                "DescribeConfigs",
+                4,
+                describe(TOPIC, &topic, json!([key])),
+            );
         }
         let topic = run.topic(&format!("{key}-refused"), 1);
         for value in bad {
             let configs = json!([{"name": key, "configOperation": 0, "value": value}]);
             let change = json!({"validateOnly": true, "resources": [{"resourceType": TOPIC, "resourceName": topic, "configs": configs}]});
-            run.ask(&format!("{key}={value:?}"), "IncrementalAlterConfigs", 1, change);
+            run.call(&format!("{key}={value:?}"), "IncrementalAlterConfigs", 1, change);
         }
     }
 }

@@ -15,7 +15,7 @@ const LEAVE_EPOCH: i64 = -1;
 /// With it a static member leaves and keeps its partitions.
 const STATIC_LEAVE_EPOCH: i64 = -2;
 
-/// Asks all of them.
+/// Runs all rows of this module.
 pub(crate) fn rows(run: &mut Run) {
     run.prepare("FindCoordinator", 4, json!({"keyType": 0, "coordinatorKeys": ["any"]}));
     let (one, two) = (run.topic("one-partition", 1), run.topic("two-partitions", 2));
@@ -54,16 +54,16 @@ fn heartbeat(group: &str, id: &str, epoch: i64) -> Value {
 }
 
 fn describe(run: &mut Run, row: &str, group: &str) {
-    run.ask(row, DESCRIBE, .., json!({"groupIds": [group]}));
+    run.call(row, DESCRIBE, .., json!({"groupIds": [group]}));
 }
 
 /// Lists only `group`: other tests have groups in the same Kafka.
 fn list(run: &mut Run, row: &str, group: &str, filters: Value) {
-    let mut answer = run.prepare("ListGroups", 5, filters.clone());
-    if let Some(groups) = answer["groups"].as_array_mut() {
+    let mut response = run.prepare("ListGroups", 5, filters.clone());
+    if let Some(groups) = response["groups"].as_array_mut() {
         groups.retain(|each| each["groupId"] == group);
     }
-    run.keep(format!("ListGroups v5: {row}"), filters, "ListGroups", answer);
+    run.keep(format!("ListGroups v5: {row}"), filters, "ListGroups", response);
 }
 
 /// The state that a client keeps between heartbeats.
@@ -94,11 +94,11 @@ impl Member {
         let request = json!({
             "groupId": self.group, "memberId": self.id, "instanceId": self.instance, "memberEpoch": self.epoch,
         });
-        let answer = run.ask(row, HEARTBEAT, 1, with(request, more));
-        if answer["errorCode"] == "NONE" {
-            self.epoch = answer["memberEpoch"].as_i64().expect("an epoch");
-            if !answer["assignment"].is_null() {
-                self.owned = answer["assignment"]["topicPartitions"].clone();
+        let response = run.call(row, HEARTBEAT, 1, with(request, more));
+        if response["errorCode"] == "NONE" {
+            self.epoch = response["memberEpoch"].as_i64().expect("an epoch");
+            if !response["assignment"].is_null() {
+                self.owned = response["assignment"]["topicPartitions"].clone();
             }
         }
     }
@@ -140,13 +140,13 @@ fn invalid(run: &mut Run, topic: &str) {
         ("an assignor in capitals", json!({"serverAssignor": "Range"})),
         ("an unsupported assignor and an empty rack", json!({"serverAssignor": "nonsense", "rackId": ""})),
     ] {
-        run.ask(row, HEARTBEAT, .., with(join(&group, "a", topic), more));
+        run.call(row, HEARTBEAT, .., with(join(&group, "a", topic), more));
     }
-    run.ask("a join without a member id", HEARTBEAT, 1, join(&group, "", topic));
-    run.ask("neither a member id nor a group id", HEARTBEAT, .., join("", "", topic));
+    run.call("a join without a member id", HEARTBEAT, 1, join(&group, "", topic));
+    run.call("neither a member id nor a group id", HEARTBEAT, .., join("", "", topic));
     for pattern in ["[", "(a", "*", "(?=a)", "(a)\\1"] {
         let request = with(join(&group, "a", topic), json!({"subscribedTopicRegex": pattern}));
-        run.ask(&format!("the invalid pattern {pattern}"), HEARTBEAT, 1, request);
+        run.call(&format!("the invalid pattern {pattern}"), HEARTBEAT, 1, request);
     }
     describe(run, "no invalid request made a group", &group);
 }
@@ -155,27 +155,27 @@ fn unknown(run: &mut Run, topic: &str) {
     let (group, absent) = (run.name("known"), run.name("absent"));
     Member::join(run, "the only known member", join(&group, "a", topic));
     for (row, group) in [("an unknown group", &absent), ("an unknown member", &group)] {
-        run.ask(row, HEARTBEAT, .., heartbeat(group, "b", 1));
-        run.ask(&format!("{row}, leaving"), HEARTBEAT, .., heartbeat(group, "b", LEAVE_EPOCH));
+        run.call(row, HEARTBEAT, .., heartbeat(group, "b", 1));
+        run.call(&format!("{row}, leaving"), HEARTBEAT, .., heartbeat(group, "b", LEAVE_EPOCH));
         for epoch in [1, LEAVE_EPOCH, STATIC_LEAVE_EPOCH] {
             let request = with(heartbeat(group, "b", epoch), json!({"instanceId": "i"}));
-            run.ask(&format!("{row}, static, epoch {epoch}"), HEARTBEAT, .., request);
+            run.call(&format!("{row}, static, epoch {epoch}"), HEARTBEAT, .., request);
         }
     }
     describe(run, "an unknown group", &absent);
     describe(run, "an empty group id", "");
-    run.ask("no groups", DESCRIBE, .., json!({"groupIds": []}));
-    run.ask("a group twice", DESCRIBE, 1, json!({"groupIds": [group, group]}));
+    run.call("no groups", DESCRIBE, .., json!({"groupIds": []}));
+    run.call("a group twice", DESCRIBE, 1, json!({"groupIds": [group, group]}));
     for (row, group) in [("its operations", &group), ("operations of an unknown group", &absent)] {
-        run.ask(row, DESCRIBE, .., json!({"groupIds": [group], "includeAuthorizedOperations": true}));
+        run.call(row, DESCRIBE, .., json!({"groupIds": [group], "includeAuthorizedOperations": true}));
     }
 }
 
 fn joining(run: &mut Run, one: &str, two: &str) {
     let group = run.name("generated");
-    run.ask("the coordinator makes the member id", HEARTBEAT, 0, join(&group, "", one));
+    run.call("the coordinator makes the member id", HEARTBEAT, 0, join(&group, "", one));
     describe(run, "a member id of the coordinator", &group);
-    run.ask("a member id of the client", HEARTBEAT, 0, join(&run.name("own-id"), "a", one));
+    run.call("a member id of the client", HEARTBEAT, 0, join(&run.name("own-id"), "a", one));
 
     let group = run.name("alone");
     let first = with(join(&group, "a", two), json!({"rackId": "r", "serverAssignor": "range"}));
@@ -244,7 +244,7 @@ fn epochs(run: &mut Run, one: &str, two: &str) {
         ("the previous epoch with a partition that is not its own", previous, foreign),
         ("the previous epoch after a lost response", previous, owned_then),
     ] {
-        run.ask(row, HEARTBEAT, .., with(heartbeat(&group, "a", epoch), json!({"topicPartitions": owned})));
+        run.call(row, HEARTBEAT, .., with(heartbeat(&group, "a", epoch), json!({"topicPartitions": owned})));
     }
     a.beat(run, "a wrong epoch does not remove the member");
     describe(run, "after wrong epochs", &group);
@@ -279,16 +279,18 @@ fn patterns(run: &mut Run, topic: &str) {
         join(&group, "a", topic),
         json!({"subscribedTopicNames": null, "subscribedTopicRegex": pattern}),
     );
-    run.until(HEARTBEAT, 1, request.clone(), |answer| !answer["assignment"]["topicPartitions"][0].is_null());
+    run.until(HEARTBEAT, 1, request.clone(), |response| {
+        !response["assignment"]["topicPartitions"][0].is_null()
+    });
     let mut member =
         run.prepare(DESCRIBE, 1, json!({"groupIds": [group]}))["groups"][0]["members"][0].clone();
     let epoch = member["memberEpoch"].take().as_i64().expect("an epoch");
     run.keep(format!("{DESCRIBE} v1: a member with a pattern"), request, DESCRIBE, member);
     let changed = with(heartbeat(&group, "a", epoch), json!({"subscribedTopicRegex": "["}));
-    run.ask("a member changes to an invalid pattern", HEARTBEAT, 1, changed);
+    run.call("a member changes to an invalid pattern", HEARTBEAT, 1, changed);
 
     let request = with(join(&run.name("empty-pattern"), "a", topic), json!({"subscribedTopicRegex": ""}));
-    run.ask("an empty pattern is none", HEARTBEAT, 1, request);
+    run.call("an empty pattern is none", HEARTBEAT, 1, request);
 }
 
 fn statics(run: &mut Run, topic: &str) {
@@ -300,12 +302,12 @@ fn statics(run: &mut Run, topic: &str) {
     a.acknowledge(run, "with its instance id");
     a.send(run, "without its instance id", json!({"instanceId": null}));
     a.send(run, "with another instance id", json!({"instanceId": "j"}));
-    run.ask("the instance id is not released", HEARTBEAT, .., as_instance("b"));
+    run.call("the instance id is not released", HEARTBEAT, .., as_instance("b"));
     a.send(run, "the same member joins again", as_instance("a"));
     for epoch in [epoch, LEAVE_EPOCH, STATIC_LEAVE_EPOCH] {
         let request = with(heartbeat(&group, "b", epoch), instance.clone());
         let row = format!("another member id with the instance id, {}", kind_of_heartbeat(epoch));
-        run.ask(&row, HEARTBEAT, .., request);
+        run.call(&row, HEARTBEAT, .., request);
     }
     a.send(run, "it leaves for a while", json!({"memberEpoch": STATIC_LEAVE_EPOCH}));
     a.send(run, "it leaves for a while again", json!({"memberEpoch": STATIC_LEAVE_EPOCH}));
@@ -347,8 +349,8 @@ fn administering(run: &mut Run, read: &str, unread: &str) {
     }
     describe(run, "a group that has only offsets", &group);
     let mut a = Member::join(run, "a group that has only offsets", join(&group, "a", read));
-    run.ask("the offsets stay", "OffsetFetch", 9, commits::fetch(&group, read, Value::Null, -1));
-    run.ask("a consumer group", "DescribeGroups", .., json!({"groups": [group]}));
+    run.call("the offsets stay", "OffsetFetch", 9, commits::fetch(&group, read, Value::Null, -1));
+    run.call("a consumer group", "DescribeGroups", .., json!({"groups": [group]}));
     list(run, "a consumer group", &group, json!({}));
     for kind in ["consumer", "Consumer", "classic"] {
         list(run, &format!("type {kind}"), &group, json!({"typesFilter": [kind]}));
@@ -357,15 +359,15 @@ fn administering(run: &mut Run, read: &str, unread: &str) {
         list(run, &format!("state {state}"), &group, json!({"statesFilter": [state]}));
     }
     let delete = |topic: &str| json!({"groupId": group, "topics": [{"name": topic, "partitions": [{"partitionIndex": 0}]}]});
-    run.ask("a subscribed topic", "OffsetDelete", 0, delete(read));
-    run.ask("a topic that is not subscribed", "OffsetDelete", 0, delete(unread));
-    run.ask("a consumer group with a member", "DeleteGroups", .., json!({"groupsNames": [group]}));
+    run.call("a subscribed topic", "OffsetDelete", 0, delete(read));
+    run.call("a topic that is not subscribed", "OffsetDelete", 0, delete(unread));
+    run.call("a consumer group with a member", "DeleteGroups", .., json!({"groupsNames": [group]}));
 
     a.leave(run, "the last member leaves");
     list(run, "an empty consumer group", &group, json!({}));
-    run.ask("an empty consumer group", "DescribeGroups", .., json!({"groups": [group]}));
-    run.ask("an empty consumer group", "OffsetDelete", 0, delete(read));
-    run.ask("an empty consumer group", "DeleteGroups", 2, json!({"groupsNames": [group]}));
+    run.call("an empty consumer group", "DescribeGroups", .., json!({"groups": [group]}));
+    run.call("an empty consumer group", "OffsetDelete", 0, delete(read));
+    run.call("an empty consumer group", "DeleteGroups", 2, json!({"groupsNames": [group]}));
     describe(run, "a deleted group", &group);
     Member::join(run, "a deleted group begins again", join(&group, "a", read));
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::run::Run;
 
-/// Asks all of them.
+/// Runs all rows of this module.
 pub(crate) fn rows(run: &mut Run) {
     folders(run);
     altered_folders(run);
@@ -29,9 +29,9 @@ fn features(run: &mut Run) {
         ("an unknown feature", "no.such", 1, 1),
         ("an unknown kind", "transaction.version", 1, 7),
     ] {
-        run.ask(row, "UpdateFeatures", 1..=2, update(feature, level, kind));
+        run.call(row, "UpdateFeatures", 1..=2, update(feature, level, kind));
     }
-    run.ask(
+    run.call(
         "nothing",
         "UpdateFeatures",
         1..=2,
@@ -44,13 +44,13 @@ fn folders(run: &mut Run) {
     run.append(&topic, 0, &["a"]);
     let absent = run.name("absent");
     let of = |name: &str, partitions: Value| json!({"topics": [{"topic": name, "partitions": partitions}]});
-    run.ask("two partitions", "DescribeLogDirs", .., of(&topic, json!([0, 1])));
-    run.ask("one of two", "DescribeLogDirs", 4, of(&topic, json!([0])));
-    run.ask("a partition out of range", "DescribeLogDirs", .., of(&topic, json!([7])));
-    run.ask("a negative partition", "DescribeLogDirs", 4, of(&topic, json!([-1])));
-    run.ask("no partitions", "DescribeLogDirs", 4, of(&topic, json!([])));
-    run.ask("an unknown topic", "DescribeLogDirs", .., of(&absent, json!([0])));
-    run.ask("no topics", "DescribeLogDirs", .., json!({"topics": []}));
+    run.call("two partitions", "DescribeLogDirs", .., of(&topic, json!([0, 1])));
+    run.call("one of two", "DescribeLogDirs", 4, of(&topic, json!([0])));
+    run.call("a partition out of range", "DescribeLogDirs", .., of(&topic, json!([7])));
+    run.call("a negative partition", "DescribeLogDirs", 4, of(&topic, json!([-1])));
+    run.call("no partitions", "DescribeLogDirs", 4, of(&topic, json!([])));
+    run.call("an unknown topic", "DescribeLogDirs", .., of(&absent, json!([0])));
+    run.call("no topics", "DescribeLogDirs", .., json!({"topics": []}));
 }
 
 fn altered_folders(run: &mut Run) {
@@ -70,7 +70,7 @@ fn altered_folders(run: &mut Run) {
         ("no partitions", vec![to(own, &topic, &[])]),
         ("no folders", vec![]),
     ] {
-        run.ask(row, "AlterReplicaLogDirs", .., json!({"dirs": dirs}));
+        run.call(row, "AlterReplicaLogDirs", .., json!({"dirs": dirs}));
     }
 }
 
@@ -78,50 +78,55 @@ fn quotas(run: &mut Run) {
     let of = |components: Value, strict: bool| json!({"components": components, "strict": strict});
     let entity =
         |kind: &str, exact: i8, name: Value| json!({"entityType": kind, "matchType": exact, "match": name});
-    run.ask("all", "DescribeClientQuotas", .., of(json!([]), false));
-    run.ask("a user", "DescribeClientQuotas", .., of(json!([entity("user", 0, json!("u"))]), false));
-    run.ask(
+    run.call("all", "DescribeClientQuotas", .., of(json!([]), false));
+    run.call("a user", "DescribeClientQuotas", .., of(json!([entity("user", 0, json!("u"))]), false));
+    run.call(
         "the default user",
         "DescribeClientQuotas",
         ..,
         of(json!([entity("user", 1, Value::Null)]), true),
     );
-    run.ask(
+    run.call(
         "any client",
         "DescribeClientQuotas",
         ..,
         of(json!([entity("client-id", 2, Value::Null)]), false),
     );
-    run.ask("no type", "DescribeClientQuotas", .., of(json!([entity("", 0, json!("u"))]), false));
-    run.ask(
+    run.call("no type", "DescribeClientQuotas", .., of(json!([entity("", 0, json!("u"))]), false));
+    run.call(
         "an unknown type",
         "DescribeClientQuotas",
         ..,
         of(json!([entity("nobody", 0, json!("u"))]), false),
     );
-    run.ask(
+    run.call(
         "an unknown match",
         "DescribeClientQuotas",
         ..,
         of(json!([entity("user", 7, json!("u"))]), false),
     );
-    run.ask(
+    run.call(
         "a name without a name",
         "DescribeClientQuotas",
         ..,
         of(json!([entity("user", 0, Value::Null)]), false),
     );
-    run.ask(
+    run.call(
         "the default with a name",
         "DescribeClientQuotas",
         ..,
         of(json!([entity("user", 1, json!("u"))]), false),
     );
-    run.ask("any with a name", "DescribeClientQuotas", .., of(json!([entity("user", 2, json!("u"))]), false));
+    run.call(
+        "any with a name",
+        "DescribeClientQuotas",
+        ..,
+        of(json!([entity("user", 2, json!("u"))]), false),
+    );
     let twice = json!([entity("user", 0, json!("a")), entity("user", 0, json!("b"))]);
-    run.ask("a type twice", "DescribeClientQuotas", .., of(twice, false));
+    run.call("a type twice", "DescribeClientQuotas", .., of(twice, false));
     let ip = json!([entity("user", 0, json!("a")), entity("ip", 0, json!("1.2.3.4"))]);
-    run.ask("a user and an address", "DescribeClientQuotas", .., of(ip, false));
+    run.call("a user and an address", "DescribeClientQuotas", .., of(ip, false));
 }
 
 fn altered_quotas(run: &mut Run) {
@@ -136,27 +141,32 @@ fn altered_quotas(run: &mut Run) {
     let op = |key: &str, value: f64, remove: bool| json!({"key": key, "value": value, "remove": remove});
     let alter = "AlterClientQuotas";
     let of_user = || entity(json!(user), json!(false));
-    run.ask(
+    run.call(
         "a user",
         alter,
         ..,
         set(of_user(), json!([op("producer_byte_rate", 1e9, false), op("request_percentage", 150.5, false)])),
     );
-    run.ask(
+    run.call(
         "a user and a client",
         alter,
         ..,
         set(entity(json!(user), json!(client)), json!([op("consumer_byte_rate", 1e9, false)])),
     );
-    run.ask("a quota that is none", alter, .., set(of_user(), json!([op("bytes", 1.0, false)])));
-    run.ask("nobody", alter, .., set(vec![], json!([op("producer_byte_rate", 1.0, false)])));
-    run.ask(
+    run.call("a quota that is none", alter, .., set(of_user(), json!([op("bytes", 1.0, false)])));
+    run.call("nobody", alter, .., set(vec![], json!([op("producer_byte_rate", 1.0, false)])));
+    run.call(
         "an empty name",
         alter,
         ..,
         set(entity(json!(""), json!(false)), json!([op("producer_byte_rate", 1.0, false)])),
     );
-    run.ask("a fraction of a byte", alter, .., set(of_user(), json!([op("producer_byte_rate", 1.5, false)])));
+    run.call(
+        "a fraction of a byte",
+        alter,
+        ..,
+        set(of_user(), json!([op("producer_byte_rate", 1.5, false)])),
+    );
     let at = |name: Value| vec![json!({"entityType": "ip", "entityName": name})];
     for (row, owner, key, rate) in [
         ("an address", at(json!("10.1.2.3")), "connection_creation_rate", 5000.0),
@@ -172,32 +182,37 @@ fn altered_quotas(run: &mut Run) {
             5.0,
         ),
     ] {
-        run.ask(row, alter, .., set(owner, json!([op(key, rate, false)])));
+        run.call(row, alter, .., set(owner, json!([op(key, rate, false)])));
     }
     let find = |exact: Vec<Value>, strict: bool| json!({"components": exact, "strict": strict});
     let addresses = || find(vec![json!({"entityType": "ip", "matchType": 2, "match": null})], true);
-    run.until("DescribeClientQuotas", 1, addresses(), |answer| {
-        answer["entries"].as_array().map_or(0, Vec::len) == 2
+    run.until("DescribeClientQuotas", 1, addresses(), |response| {
+        response["entries"].as_array().map_or(0, Vec::len) == 2
     });
-    run.ask("addresses", "DescribeClientQuotas", .., addresses());
+    run.call("addresses", "DescribeClientQuotas", .., addresses());
     for owner in [at(json!("10.1.2.3")), at(Value::Null)] {
         run.prepare(alter, 1, set(owner, json!([op("connection_creation_rate", 0.0, true)])));
     }
     let named = |kind: &str, name: &str| json!({"entityType": kind, "matchType": 0, "match": name});
-    let entries = |answer: &Value| answer["entries"].as_array().map_or(0, Vec::len);
+    let entries = |response: &Value| response["entries"].as_array().map_or(0, Vec::len);
     let of_limited = || find(vec![named("user", &user)], false);
-    run.until("DescribeClientQuotas", 1, of_limited(), |answer| entries(answer) == 2);
-    run.ask("the limited user", "DescribeClientQuotas", .., find(vec![named("user", &user)], false));
-    run.ask("the limited user alone", "DescribeClientQuotas", .., find(vec![named("user", &user)], true));
-    run.ask("the limited client", "DescribeClientQuotas", .., find(vec![named("client-id", &client)], false));
-    run.ask(
+    run.until("DescribeClientQuotas", 1, of_limited(), |response| entries(response) == 2);
+    run.call("the limited user", "DescribeClientQuotas", .., find(vec![named("user", &user)], false));
+    run.call("the limited user alone", "DescribeClientQuotas", .., find(vec![named("user", &user)], true));
+    run.call(
+        "the limited client",
+        "DescribeClientQuotas",
+        ..,
+        find(vec![named("client-id", &client)], false),
+    );
+    run.call(
         "a quota goes",
         alter,
         ..,
         set(of_user(), json!([op("producer_byte_rate", 0.0, true), op("request_percentage", 0.0, true)])),
     );
-    run.until("DescribeClientQuotas", 1, of_limited(), |answer| entries(answer) == 1);
-    run.ask("the user without a quota", "DescribeClientQuotas", .., find(vec![named("user", &user)], true));
+    run.until("DescribeClientQuotas", 1, of_limited(), |response| entries(response) == 1);
+    run.call("the user without a quota", "DescribeClientQuotas", .., find(vec![named("user", &user)], true));
     run.prepare(
         alter,
         1,
@@ -211,12 +226,12 @@ fn elections(run: &mut Run) {
     let of =
         |kind: i8, topics: Value| json!({"electionType": kind, "topicPartitions": topics, "timeoutMs": 5000});
     let one = |name: &str, partitions: Value| json!([{"topic": name, "partitions": partitions}]);
-    run.ask("the preferred leader", "ElectLeaders", .., of(0, one(&topic, json!([0, 1]))));
-    run.ask("any leader", "ElectLeaders", 2, of(1, one(&topic, json!([0]))));
-    run.ask("a partition out of range", "ElectLeaders", 2, of(0, one(&topic, json!([9]))));
-    run.ask("an unknown topic", "ElectLeaders", 2, of(0, one(&absent, json!([0]))));
-    run.ask("no topics", "ElectLeaders", 2, of(0, json!([])));
-    run.ask("an unknown broker", "UnregisterBroker", 0, json!({"brokerId": 77}));
+    run.call("the preferred leader", "ElectLeaders", .., of(0, one(&topic, json!([0, 1]))));
+    run.call("any leader", "ElectLeaders", 2, of(1, one(&topic, json!([0]))));
+    run.call("a partition out of range", "ElectLeaders", 2, of(0, one(&topic, json!([9]))));
+    run.call("an unknown topic", "ElectLeaders", 2, of(0, one(&absent, json!([0]))));
+    run.call("no topics", "ElectLeaders", 2, of(0, json!([])));
+    run.call("an unknown broker", "UnregisterBroker", 0, json!({"brokerId": 77}));
 }
 
 fn reassignments(run: &mut Run) {
@@ -227,29 +242,29 @@ fn reassignments(run: &mut Run) {
         json!({"timeoutMs": 5000, "topics": [{"name": name, "partitions": partitions}]})
     };
     let api = "AlterPartitionReassignments";
-    run.ask("to the only broker", api, .., alter(&topic, 0, json!([1])));
-    run.ask("to an unknown broker", api, .., alter(&topic, 0, json!([77])));
-    run.ask("to the same broker twice", api, .., alter(&topic, 0, json!([1, 1])));
-    run.ask("to nobody", api, .., alter(&topic, 0, json!([])));
-    run.ask("nothing to cancel", api, .., alter(&topic, 0, Value::Null));
-    run.ask("an unknown partition", api, .., alter(&topic, 9, json!([1])));
-    run.ask("an unknown topic", api, .., alter(&absent, 0, json!([1])));
+    run.call("to the only broker", api, .., alter(&topic, 0, json!([1])));
+    run.call("to an unknown broker", api, .., alter(&topic, 0, json!([77])));
+    run.call("to the same broker twice", api, .., alter(&topic, 0, json!([1, 1])));
+    run.call("to nobody", api, .., alter(&topic, 0, json!([])));
+    run.call("nothing to cancel", api, .., alter(&topic, 0, Value::Null));
+    run.call("an unknown partition", api, .., alter(&topic, 9, json!([1])));
+    run.call("an unknown topic", api, .., alter(&absent, 0, json!([1])));
     let of = |topics: Value| json!({"timeoutMs": 5000, "topics": topics});
-    run.ask("all", "ListPartitionReassignments", 0, of(Value::Null));
-    run.ask("none", "ListPartitionReassignments", 0, of(json!([])));
-    run.ask(
+    run.call("all", "ListPartitionReassignments", 0, of(Value::Null));
+    run.call("none", "ListPartitionReassignments", 0, of(json!([])));
+    run.call(
         "a topic",
         "ListPartitionReassignments",
         0,
         of(json!([{"name": topic, "partitionIndexes": [0]}])),
     );
-    run.ask(
+    run.call(
         "a partition out of range",
         "ListPartitionReassignments",
         0,
         of(json!([{"name": topic, "partitionIndexes": [9]}])),
     );
-    run.ask(
+    run.call(
         "an unknown topic",
         "ListPartitionReassignments",
         0,

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::run::Run;
 
-/// Asks all of them.
+/// Runs all rows of this module.
 pub(crate) fn rows(run: &mut Run) {
     finding(run);
     refused(run);
@@ -62,11 +62,11 @@ fn finding(run: &mut Run) {
     let group = run.name("found");
     let keys = |kind: i8, names: Value| json!({"key": group, "keyType": kind, "coordinatorKeys": names});
     run.prepare("FindCoordinator", 4, keys(0, json!([group])));
-    run.ask("a group", "FindCoordinator", .., keys(0, json!([group])));
-    run.ask("two groups", "FindCoordinator", 4..=6, keys(0, json!([group, "other"])));
-    run.ask("a group twice", "FindCoordinator", 4..=6, keys(0, json!([group, group])));
-    run.ask("no groups", "FindCoordinator", 4..=6, keys(0, json!([])));
-    run.ask(
+    run.call("a group", "FindCoordinator", .., keys(0, json!([group])));
+    run.call("two groups", "FindCoordinator", 4..=6, keys(0, json!([group, "other"])));
+    run.call("a group twice", "FindCoordinator", 4..=6, keys(0, json!([group, group])));
+    run.call("no groups", "FindCoordinator", 4..=6, keys(0, json!([])));
+    run.call(
         "an empty group",
         "FindCoordinator",
         ..,
@@ -74,109 +74,114 @@ fn finding(run: &mut Run) {
     );
     let transactional = json!({"key": "t", "keyType": 1, "coordinatorKeys": ["t"]});
     run.prepare("FindCoordinator", 4, transactional.clone());
-    run.ask("a transactional id", "FindCoordinator", 1..=6, transactional);
-    run.ask("a type of 7", "FindCoordinator", 1..=6, keys(7, json!([group])));
-    run.ask("a type of -1", "FindCoordinator", 1..=6, keys(-1, json!([group])));
-    run.ask("a share group before version 6", "FindCoordinator", 1..=5, keys(2, json!([group])));
-    run.ask("a bad share key", "FindCoordinator", 6, keys(2, json!(["x"])));
+    run.call("a transactional id", "FindCoordinator", 1..=6, transactional);
+    run.call("a type of 7", "FindCoordinator", 1..=6, keys(7, json!([group])));
+    run.call("a type of -1", "FindCoordinator", 1..=6, keys(-1, json!([group])));
+    run.call("a share group before version 6", "FindCoordinator", 1..=5, keys(2, json!([group])));
+    run.call("a bad share key", "FindCoordinator", 6, keys(2, json!(["x"])));
 }
 
 fn refused(run: &mut Run) {
     let group = run.name("refused");
     let plain = json!({});
-    run.ask("an empty group", "JoinGroup", .., join("", "", plain.clone()));
-    run.ask("a short session", "JoinGroup", .., join(&group, "", json!({"sessionTimeoutMs": 5999})));
-    run.ask("a long session", "JoinGroup", .., join(&group, "", json!({"sessionTimeoutMs": 1_800_001})));
-    run.ask("a negative session", "JoinGroup", 9, join(&group, "", json!({"sessionTimeoutMs": -1})));
-    run.ask("an unknown member", "JoinGroup", .., join(&group, "nobody", plain.clone()));
-    run.ask("no protocols", "JoinGroup", .., join(&group, "", json!({"protocols": []})));
-    run.ask("an empty protocol type", "JoinGroup", .., join(&group, "", json!({"protocolType": ""})));
-    run.ask("a new member has to ask again", "JoinGroup", 4..=9, join(&group, "", plain.clone()));
+    run.call("an empty group", "JoinGroup", .., join("", "", plain.clone()));
+    run.call("a short session", "JoinGroup", .., join(&group, "", json!({"sessionTimeoutMs": 5999})));
+    run.call("a long session", "JoinGroup", .., join(&group, "", json!({"sessionTimeoutMs": 1_800_001})));
+    run.call("a negative session", "JoinGroup", 9, join(&group, "", json!({"sessionTimeoutMs": -1})));
+    run.call("an unknown member", "JoinGroup", .., join(&group, "nobody", plain.clone()));
+    run.call("no protocols", "JoinGroup", .., join(&group, "", json!({"protocols": []})));
+    run.call("an empty protocol type", "JoinGroup", .., join(&group, "", json!({"protocolType": ""})));
+    run.call("a new member has to ask again", "JoinGroup", 4..=9, join(&group, "", plain.clone()));
     for (api, last) in [("Heartbeat", 4), ("SyncGroup", 5)] {
-        let ask = |group: &str, member: &str, generation: i64| match api {
+        let call = |group: &str, member: &str, generation: i64| match api {
             "Heartbeat" => beat(group, member, generation),
             _ => sync(group, member, generation, json!({})),
         };
         let absent = run.name("no-group");
-        run.ask("no such group", api, 0..=last, ask(&absent, "m", 1));
-        run.ask("an empty group", api, 0..=last, ask("", "m", 1));
-        run.ask("an empty member", api, 0..=last, ask(&absent, "", 1));
-        run.ask("a negative generation", api, 0..=last, ask(&absent, "m", -1));
+        run.call("no such group", api, 0..=last, call(&absent, "m", 1));
+        run.call("an empty group", api, 0..=last, call("", "m", 1));
+        run.call("an empty member", api, 0..=last, call(&absent, "", 1));
+        run.call("a negative generation", api, 0..=last, call(&absent, "m", -1));
     }
     let leave = |group: &str| json!({"groupId": group, "memberId": "m", "members": [{"memberId": "m"}]});
-    run.ask("no such group", "LeaveGroup", .., leave(&run.name("no-group")));
-    run.ask("an empty group", "LeaveGroup", .., leave(""));
+    run.call("no such group", "LeaveGroup", .., leave(&run.name("no-group")));
+    run.call("an empty group", "LeaveGroup", .., leave(""));
 }
 
 fn alone(run: &mut Run) {
     for version in 0..=9 {
         let group = run.name(&format!("alone-{version}"));
-        let mut joined = run.ask("the first", "JoinGroup", version, join(&group, "", json!({})));
+        let mut joined = run.call("the first", "JoinGroup", version, join(&group, "", json!({})));
         if version >= 4 {
             let id = text(&joined["memberId"]);
-            joined = run.ask("the first, by its id", "JoinGroup", version, join(&group, &id, json!({})));
+            joined = run.call("the first, by its id", "JoinGroup", version, join(&group, &id, json!({})));
         }
         let id = text(&joined["memberId"]);
         let generation = joined["generationId"].as_i64().expect("a generation");
-        run.ask("before the sync", "Heartbeat", 4, beat(&group, &id, generation));
-        run.ask("before the sync", "DescribeGroups", 5, json!({"groups": [group]}));
-        let asked = sync(&group, &id, generation, json!({}));
-        run.ask("its assignment", "SyncGroup", version.min(5), asked.clone());
-        run.ask("its assignment again", "SyncGroup", version.min(5), asked);
-        run.ask("alive", "Heartbeat", version.min(4), beat(&group, &id, generation));
-        run.ask("the generation before", "Heartbeat", version.min(4), beat(&group, &id, generation - 1));
-        run.ask("the generation to come", "Heartbeat", version.min(4), beat(&group, &id, generation + 1));
-        run.ask("another member", "Heartbeat", version.min(4), beat(&group, "nobody", generation));
-        run.ask("a member without an id", "Heartbeat", version.min(4), beat(&group, "", generation));
-        run.ask("another member", "SyncGroup", version.min(5), sync(&group, "nobody", generation, json!({})));
-        run.ask(
+        run.call("before the sync", "Heartbeat", 4, beat(&group, &id, generation));
+        run.call("before the sync", "DescribeGroups", 5, json!({"groups": [group]}));
+        let request = sync(&group, &id, generation, json!({}));
+        run.call("its assignment", "SyncGroup", version.min(5), request.clone());
+        run.call("its assignment again", "SyncGroup", version.min(5), request);
+        run.call("alive", "Heartbeat", version.min(4), beat(&group, &id, generation));
+        run.call("the generation before", "Heartbeat", version.min(4), beat(&group, &id, generation - 1));
+        run.call("the generation to come", "Heartbeat", version.min(4), beat(&group, &id, generation + 1));
+        run.call("another member", "Heartbeat", version.min(4), beat(&group, "nobody", generation));
+        run.call("a member without an id", "Heartbeat", version.min(4), beat(&group, "", generation));
+        run.call(
+            "another member",
+            "SyncGroup",
+            version.min(5),
+            sync(&group, "nobody", generation, json!({})),
+        );
+        run.call(
             "a wrong generation",
             "SyncGroup",
             version.min(5),
             sync(&group, &id, generation + 1, json!({})),
         );
-        run.ask(
+        run.call(
             "another protocol",
             "SyncGroup",
             5,
             sync(&group, &id, generation, json!({"protocolName": "sticky"})),
         );
-        run.ask(
+        run.call(
             "another type",
             "SyncGroup",
             5,
             sync(&group, &id, generation, json!({"protocolType": "connect"})),
         );
-        run.ask(
+        run.call(
             "no protocol",
             "SyncGroup",
             5,
             sync(&group, &id, generation, json!({"protocolName": null, "protocolType": null})),
         );
-        run.ask("another type", "JoinGroup", version, join(&group, "", json!({"protocolType": "connect"})));
-        run.ask(
+        run.call("another type", "JoinGroup", version, join(&group, "", json!({"protocolType": "connect"})));
+        run.call(
             "another protocol",
             "JoinGroup",
             version,
             join(&group, "", json!({"protocols": [{"name": "sticky", "metadata": "m"}]})),
         );
-        run.ask("a member that is not", "JoinGroup", version, join(&group, "nobody", json!({})));
-        run.ask("stable", "DescribeGroups", .., json!({"groups": [group]}));
-        run.ask("once more, the leader", "JoinGroup", version, join(&group, &id, json!({})));
-        run.ask("it rebalances", "Heartbeat", 4, beat(&group, &id, generation + 1));
-        run.ask("the sync of before", "SyncGroup", 5, sync(&group, &id, generation, json!({})));
-        run.ask(
+        run.call("a member that is not", "JoinGroup", version, join(&group, "nobody", json!({})));
+        run.call("stable", "DescribeGroups", .., json!({"groups": [group]}));
+        run.call("once more, the leader", "JoinGroup", version, join(&group, &id, json!({})));
+        run.call("it rebalances", "Heartbeat", 4, beat(&group, &id, generation + 1));
+        run.call("the sync of before", "SyncGroup", 5, sync(&group, &id, generation, json!({})));
+        run.call(
             "no assignment for it",
             "SyncGroup",
             5,
             sync(&group, &id, generation + 1, json!({"assignments": []})),
         );
-        run.ask("an empty assignment", "DescribeGroups", 5, json!({"groups": [group]}));
+        run.call("an empty assignment", "DescribeGroups", 5, json!({"groups": [group]}));
         let leave = json!({"groupId": group, "memberId": id, "members": [{"memberId": id}]});
-        run.ask("it leaves", "LeaveGroup", version.min(5), leave.clone());
-        run.ask("it left", "LeaveGroup", version.min(5), leave);
-        run.ask("it left", "Heartbeat", version.min(4), beat(&group, &id, generation + 1));
-        run.ask("empty", "DescribeGroups", 5, json!({"groups": [group]}));
+        run.call("it leaves", "LeaveGroup", version.min(5), leave.clone());
+        run.call("it left", "LeaveGroup", version.min(5), leave);
+        run.call("it left", "Heartbeat", version.min(4), beat(&group, &id, generation + 1));
+        run.call("empty", "DescribeGroups", 5, json!({"groups": [group]}));
     }
 }
 
@@ -188,16 +193,16 @@ fn together(run: &mut Run) {
     let second = text(&run.prepare("JoinGroup", 9, join(&group, "", two.clone()))["memberId"]);
     run.prepare("JoinGroup", 9, join(&group, &first, two.clone()));
     let (mut one, mut other) = (run.line(), run.line());
-    run.ask("one of two to come", "SyncGroup", 5, sync(&group, &first, 1, json!({})));
+    run.call("one of two to come", "SyncGroup", 5, sync(&group, &first, 1, json!({})));
     run.start(&mut other, "the second waits", "JoinGroup", 9, join(&group, &second, two.clone()));
     wait_for_state(run, &group, "PreparingRebalance");
-    run.ask("a rebalance is told", "Heartbeat", 4, beat(&group, &first, 1));
-    run.ask("a sync while joining", "SyncGroup", 5, sync(&group, &first, 1, json!({})));
-    run.ask("while joining", "DescribeGroups", 5, json!({"groups": [group]}));
+    run.call("a rebalance is told", "Heartbeat", 4, beat(&group, &first, 1));
+    run.call("a sync while joining", "SyncGroup", 5, sync(&group, &first, 1, json!({})));
+    run.call("while joining", "DescribeGroups", 5, json!({"groups": [group]}));
     run.start(&mut one, "the first joins again", "JoinGroup", 9, join(&group, &first, two.clone()));
     run.finish(&mut one);
     run.finish(&mut other);
-    run.ask("while syncing", "DescribeGroups", 5, json!({"groups": [group]}));
+    run.call("while syncing", "DescribeGroups", 5, json!({"groups": [group]}));
     run.start(
         &mut other,
         "the follower waits",
@@ -206,18 +211,18 @@ fn together(run: &mut Run) {
         sync(&group, &second, 2, json!({"assignments": []})),
     );
     let both = json!({"assignments": [{"memberId": first, "assignment": "x"}, {"memberId": second, "assignment": "y"}]});
-    run.ask("the leader tells", "SyncGroup", 5, sync(&group, &first, 2, both));
+    run.call("the leader tells", "SyncGroup", 5, sync(&group, &first, 2, both));
     run.finish(&mut other);
-    run.ask("the follower asks again", "SyncGroup", 5, sync(&group, &second, 2, json!({})));
-    run.ask("two members", "DescribeGroups", .., json!({"groups": [group]}));
-    run.ask("the follower joins as it is", "JoinGroup", 9, join(&group, &second, two));
-    run.ask(
+    run.call("the follower asks again", "SyncGroup", 5, sync(&group, &second, 2, json!({})));
+    run.call("two members", "DescribeGroups", .., json!({"groups": [group]}));
+    run.call("the follower joins as it is", "JoinGroup", 9, join(&group, &second, two));
+    run.call(
         "one of two leaves",
         "LeaveGroup",
         5,
         json!({"groupId": group, "members": [{"memberId": second}]}),
     );
-    run.ask("the other is told", "Heartbeat", 4, beat(&group, &first, 2));
+    run.call("the other is told", "Heartbeat", 4, beat(&group, &first, 2));
 }
 
 /// A request that waits is superseded by the same member's next one, on another connection.
@@ -232,18 +237,18 @@ fn superseded(run: &mut Run) {
     wait_for_state(run, &group, "PreparingRebalance");
     run.start(&mut new, "the join after it", "JoinGroup", 9, join(&group, &second, plain.clone()));
     run.finish_or_silence(&mut old);
-    run.ask("the first joins", "JoinGroup", 9, join(&group, &first, plain));
+    run.call("the first joins", "JoinGroup", 9, join(&group, &first, plain));
     run.finish(&mut new);
     let (mut old, mut new) = (run.line(), run.line());
-    let asked = sync(&group, &second, 2, json!({"assignments": []}));
-    run.start(&mut old, "a sync that waits", "SyncGroup", 5, asked.clone());
-    // Nothing tells from outside that it arrived. The time counts from a response, so a broker that stands still does not use it up.
+    let request = sync(&group, &second, 2, json!({"assignments": []}));
+    run.start(&mut old, "a sync that waits", "SyncGroup", 5, request.clone());
+    // Its arrival can't be observed. The time counts from a response, so a broker that stands still does not use it up.
     wait_for_state(run, &group, "CompletingRebalance");
     std::thread::sleep(std::time::Duration::from_millis(300));
-    run.start(&mut new, "the sync after it", "SyncGroup", 5, asked);
+    run.start(&mut new, "the sync after it", "SyncGroup", 5, request);
     run.finish_or_silence(&mut old);
     let both = json!({"assignments": [{"memberId": first, "assignment": "x"}, {"memberId": second, "assignment": "y"}]});
-    run.ask("the leader tells", "SyncGroup", 5, sync(&group, &first, 2, both));
+    run.call("the leader tells", "SyncGroup", 5, sync(&group, &first, 2, both));
     run.finish(&mut new);
 }
 
@@ -289,61 +294,66 @@ fn choosing(run: &mut Run) {
             run.finish(line);
         }
         let other = json!({"protocols": [{"name": "none of theirs", "metadata": ""}]});
-        run.ask(&format!("{row}: a member that has none of theirs"), "JoinGroup", 9, join(&group, "", other));
-        run.ask(row, "DescribeGroups", 5, json!({"groups": [group]}));
+        run.call(
+            &format!("{row}: a member that has none of theirs"),
+            "JoinGroup",
+            9,
+            join(&group, "", other),
+        );
+        run.call(row, "DescribeGroups", 5, json!({"groups": [group]}));
     }
 }
 
 fn wait_for_members(run: &mut Run, group: &str, count: usize) {
-    let asked = json!({"groups": [group]});
+    let request = json!({"groups": [group]});
     wait_until(&format!("{group} has {count} members"), || {
-        let described = run.prepare("DescribeGroups", 5, asked.clone());
+        let described = run.prepare("DescribeGroups", 5, request.clone());
         described["groups"][0]["members"].as_array().is_some_and(|members| members.len() == count)
     });
 }
 
 fn wait_for_state(run: &mut Run, group: &str, state: &str) {
-    let asked = json!({"groups": [group]});
+    let request = json!({"groups": [group]});
     wait_until(&format!("{group} is {state}"), || {
-        run.prepare("DescribeGroups", 5, asked.clone())["groups"][0]["groupState"] == state
+        run.prepare("DescribeGroups", 5, request.clone())["groups"][0]["groupState"] == state
     });
 }
 
 fn statics(run: &mut Run) {
     let group = run.name("statics");
     let named = |instance: &str| json!({"groupInstanceId": instance});
-    let joined = run.ask("a static member", "JoinGroup", 5, join(&group, "", named("i1")));
+    let joined = run.call("a static member", "JoinGroup", 5, join(&group, "", named("i1")));
     let id = text(&joined["memberId"]);
-    run.ask("its assignment", "SyncGroup", 5, sync(&group, &id, 1, named("i1")));
+    run.call("its assignment", "SyncGroup", 5, sync(&group, &id, 1, named("i1")));
     let with = |member: &str, instance: &str| json!({"groupId": group, "generationId": 1, "memberId": member, "groupInstanceId": instance});
-    run.ask("alive", "Heartbeat", 3..=4, with(&id, "i1"));
-    run.ask("another member by that instance", "Heartbeat", 3..=4, with("nobody", "i1"));
-    run.ask("an unknown instance", "Heartbeat", 3..=4, with(&id, "i9"));
-    run.ask("another member by that instance", "SyncGroup", 3..=5, sync(&group, "nobody", 1, named("i1")));
-    run.ask("another member by that instance", "JoinGroup", 5..=9, join(&group, "nobody", named("i1")));
-    run.ask("the instance by no id of its own", "JoinGroup", 9, join(&group, "nobody", named("i9")));
-    run.ask("described", "DescribeGroups", .., json!({"groups": [group]}));
-    let again = run.ask("it comes back", "JoinGroup", 9, join(&group, "", named("i1")));
+    run.call("alive", "Heartbeat", 3..=4, with(&id, "i1"));
+    run.call("another member by that instance", "Heartbeat", 3..=4, with("nobody", "i1"));
+    run.call("an unknown instance", "Heartbeat", 3..=4, with(&id, "i9"));
+    run.call("another member by that instance", "SyncGroup", 3..=5, sync(&group, "nobody", 1, named("i1")));
+    run.call("another member by that instance", "JoinGroup", 5..=9, join(&group, "nobody", named("i1")));
+    run.call("the instance by no id of its own", "JoinGroup", 9, join(&group, "nobody", named("i9")));
+    run.call("described", "DescribeGroups", .., json!({"groups": [group]}));
+    let again = run.call("it comes back", "JoinGroup", 9, join(&group, "", named("i1")));
     let new = text(&again["memberId"]);
-    run.ask("the old one is fenced", "Heartbeat", 3..=4, with(&id, "i1"));
+    run.call("the old one is fenced", "Heartbeat", 3..=4, with(&id, "i1"));
     let generation = again["generationId"].as_i64().expect("a generation");
-    run.ask("it still has it", "SyncGroup", 5, sync(&group, &new, generation, named("i1")));
+    run.call("it still has it", "SyncGroup", 5, sync(&group, &new, generation, named("i1")));
     let leave = |member: &str, instance: &str| json!({"groupId": group, "members": [{"memberId": member, "groupInstanceId": instance}]});
-    run.ask("an unknown instance", "LeaveGroup", 3..=5, leave("", "i9"));
-    run.ask("the old one", "LeaveGroup", 3..=5, leave(&id, "i1"));
-    run.ask("by its instance alone", "LeaveGroup", 3, leave("", "i1"));
-    run.ask("it left", "DescribeGroups", 5, json!({"groups": [group]}));
-    run.ask("an empty instance", "JoinGroup", 9, join(&group, "", named("")));
+    run.call("an unknown instance", "LeaveGroup", 3..=5, leave("", "i9"));
+    run.call("the old one", "LeaveGroup", 3..=5, leave(&id, "i1"));
+    run.call("by its instance alone", "LeaveGroup", 3, leave("", "i1"));
+    run.call("it left", "DescribeGroups", 5, json!({"groups": [group]}));
+    run.call("an empty instance", "JoinGroup", 9, join(&group, "", named("")));
 }
 
 fn leaving(run: &mut Run) {
     let group = run.name("leaving");
     let (id, _) = member(run, &group, json!("m"));
     let of = |members: Value| json!({"groupId": group, "members": members});
-    run.ask("nobody", "LeaveGroup", 3..=5, of(json!([])));
-    run.ask("an unknown one", "LeaveGroup", 3..=5, of(json!([{"memberId": "nobody"}])));
-    run.ask("one without an id", "LeaveGroup", 3..=5, of(json!([{"memberId": ""}])));
-    run.ask(
+    run.call("nobody", "LeaveGroup", 3..=5, of(json!([])));
+    run.call("an unknown one", "LeaveGroup", 3..=5, of(json!([{"memberId": "nobody"}])));
+    run.call("one without an id", "LeaveGroup", 3..=5, of(json!([{"memberId": ""}])));
+    run.call(
         "several",
         "LeaveGroup",
         5,
@@ -358,12 +368,12 @@ fn listing(run: &mut Run) {
     run.prepare("LeaveGroup", 5, json!({"groupId": empty, "members": [{"memberId": id}]}));
     let mut list = |row: &str, versions: std::ops::RangeInclusive<i16>, filters: Value| {
         for version in versions {
-            let mut answer = run.prepare("ListGroups", version, filters.clone());
+            let mut response = run.prepare("ListGroups", version, filters.clone());
             // Only those of this row: others run beside it.
-            if let Some(groups) = answer["groups"].as_array_mut() {
+            if let Some(groups) = response["groups"].as_array_mut() {
                 groups.retain(|each| each["groupId"] == group.as_str() || each["groupId"] == empty.as_str());
             }
-            run.keep(format!("ListGroups v{version}: {row}"), filters.clone(), "ListGroups", answer);
+            run.keep(format!("ListGroups v{version}: {row}"), filters.clone(), "ListGroups", response);
         }
     };
     list("all", 0..=5, json!({}));
@@ -375,17 +385,17 @@ fn listing(run: &mut Run) {
     }
     list("two states", 4..=5, json!({"statesFilter": ["Empty", "Stable"]}));
     list("a state and a type", 5..=5, json!({"statesFilter": ["Empty"], "typesFilter": ["classic"]}));
-    run.ask("unknown", "DescribeGroups", .., json!({"groups": [absent]}));
-    run.ask("none", "DescribeGroups", .., json!({"groups": []}));
-    run.ask("empty", "DescribeGroups", .., json!({"groups": [empty]}));
-    run.ask("a group twice", "DescribeGroups", 5, json!({"groups": [group, group]}));
-    run.ask(
+    run.call("unknown", "DescribeGroups", .., json!({"groups": [absent]}));
+    run.call("none", "DescribeGroups", .., json!({"groups": []}));
+    run.call("empty", "DescribeGroups", .., json!({"groups": [empty]}));
+    run.call("a group twice", "DescribeGroups", 5, json!({"groups": [group, group]}));
+    run.call(
         "its operations",
         "DescribeGroups",
         3..=6,
         json!({"groups": [group], "includeAuthorizedOperations": true}),
     );
-    run.ask(
+    run.call(
         "operations of nothing",
         "DescribeGroups",
         3..=6,
@@ -399,12 +409,12 @@ fn deleting(run: &mut Run) {
     let (id, _) = member(run, &empty, json!("m"));
     run.prepare("LeaveGroup", 5, json!({"groupId": empty, "members": [{"memberId": id}]}));
     let names = |names: Value| json!({"groupsNames": names});
-    run.ask("one with members", "DeleteGroups", .., names(json!([group])));
-    run.ask("an unknown one", "DeleteGroups", .., names(json!([absent])));
-    run.ask("none", "DeleteGroups", .., names(json!([])));
-    run.ask("an empty one and others", "DeleteGroups", 2, names(json!([empty, group, absent])));
-    run.ask("a deleted one", "DeleteGroups", 2..=3, names(json!([empty])));
-    run.ask("an unknown one twice", "DeleteGroups", 2, names(json!([absent, absent])));
-    run.ask("a deleted one", "DescribeGroups", 5..=6, json!({"groups": [empty]}));
-    run.ask("a deleted one", "Heartbeat", 4, beat(&empty, &id, 1));
+    run.call("one with members", "DeleteGroups", .., names(json!([group])));
+    run.call("an unknown one", "DeleteGroups", .., names(json!([absent])));
+    run.call("none", "DeleteGroups", .., names(json!([])));
+    run.call("an empty one and others", "DeleteGroups", 2, names(json!([empty, group, absent])));
+    run.call("a deleted one", "DeleteGroups", 2..=3, names(json!([empty])));
+    run.call("an unknown one twice", "DeleteGroups", 2, names(json!([absent, absent])));
+    run.call("a deleted one", "DescribeGroups", 5..=6, json!({"groups": [empty]}));
+    run.call("a deleted one", "Heartbeat", 4, beat(&empty, &id, 1));
 }

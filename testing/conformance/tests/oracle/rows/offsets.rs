@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{UNKNOWN_ID, groups};
 use crate::run::Run;
 
-/// Asks all of them.
+/// Runs all rows of this module.
 pub(crate) fn rows(run: &mut Run) {
     // Kafka creates the topic for the offsets when a coordinator is first looked for.
     run.prepare("FindCoordinator", 4, json!({"keyType": 0, "coordinatorKeys": ["any"]}));
@@ -41,7 +41,7 @@ fn committing(run: &mut Run) {
     let (topic, group, absent) = (run.topic("commit", 2), run.name("simple"), run.name("absent"));
     let plain = json!({});
     run.prepare("OffsetCommit", 8, commit(run, &group, &topic, plain.clone(), plain.clone()));
-    run.ask("by no member", "OffsetCommit", .., commit(run, &group, &topic, plain.clone(), plain.clone()));
+    run.call("by no member", "OffsetCommit", .., commit(run, &group, &topic, plain.clone(), plain.clone()));
     for (row, partition) in [
         ("null metadata", json!({"committedMetadata": null})),
         ("empty metadata", json!({"committedMetadata": ""})),
@@ -54,23 +54,23 @@ fn committing(run: &mut Run) {
         ("a negative partition", json!({"partitionIndex": -1})),
         ("a leader epoch", json!({"committedLeaderEpoch": 3})),
     ] {
-        run.ask(row, "OffsetCommit", .., commit(run, &group, &topic, partition, plain.clone()));
-        run.ask(
+        run.call(row, "OffsetCommit", .., commit(run, &group, &topic, partition, plain.clone()));
+        run.call(
             &format!("after {row}"),
             "OffsetFetch",
             8,
             fetch(run, &group, &topic, json!([0]), plain.clone()),
         );
     }
-    run.ask(
+    run.call(
         "an unknown topic",
         "OffsetCommit",
         ..,
         commit(run, &group, &absent, plain.clone(), plain.clone()),
     );
-    run.ask("a group without a name", "DescribeGroups", .., json!({"groups": [""]}));
-    run.ask("a group without a name", "DeleteGroups", .., json!({"groupsNames": [""]}));
-    run.ask("an empty group", "OffsetCommit", .., commit(run, "", &topic, plain.clone(), plain.clone()));
+    run.call("a group without a name", "DescribeGroups", .., json!({"groups": [""]}));
+    run.call("a group without a name", "DeleteGroups", .., json!({"groupsNames": [""]}));
+    run.call("an empty group", "OffsetCommit", .., commit(run, "", &topic, plain.clone(), plain.clone()));
     for (row, more) in [
         ("a member without a generation", json!({"memberId": "m"})),
         ("a generation without a member", json!({"generationIdOrMemberEpoch": 1})),
@@ -79,8 +79,8 @@ fn committing(run: &mut Run) {
         ("an instance", json!({"groupInstanceId": "i"})),
         ("no topics", json!({"topics": []})),
     ] {
-        run.ask(row, "OffsetCommit", .., commit(run, &group, &topic, plain.clone(), more.clone()));
-        run.ask(
+        run.call(row, "OffsetCommit", .., commit(run, &group, &topic, plain.clone(), more.clone()));
+        run.call(
             &format!("{row}, no such group"),
             "OffsetCommit",
             8,
@@ -93,79 +93,79 @@ fn committing(run: &mut Run) {
         |partitions: Value| json!({"topics": [{"name": topic, "topicId": id, "partitions": partitions}]});
     let (mixed, twice) =
         (several(json!([of(0, 7), of(9, 7), of(1, 8)])), several(json!([of(0, 1), of(0, 2)])));
-    run.ask(
+    run.call(
         "good and bad partitions",
         "OffsetCommit",
         8..=10,
         commit(run, &group, &topic, plain.clone(), mixed),
     );
-    run.ask("a partition twice", "OffsetCommit", 8..=10, commit(run, &group, &topic, plain.clone(), twice));
-    run.ask(
+    run.call("a partition twice", "OffsetCommit", 8..=10, commit(run, &group, &topic, plain.clone(), twice));
+    run.call(
         "no partitions",
         "OffsetCommit",
         8,
         commit(run, &group, &topic, plain.clone(), several(json!([]))),
     );
-    run.ask("what counts of the two", "OffsetFetch", 8, fetch(run, &group, &topic, json!([0, 1]), plain));
+    run.call("what counts of the two", "OffsetFetch", 8, fetch(run, &group, &topic, json!([0, 1]), plain));
 }
 
 fn fetching(run: &mut Run) {
     let (topic, group, absent) = (run.topic("look", 2), run.name("looked"), run.name("absent"));
     let plain = json!({});
     run.prepare("OffsetCommit", 8, commit(run, &group, &topic, plain.clone(), plain.clone()));
-    run.ask("a partition", "OffsetFetch", .., fetch(run, &group, &topic, json!([0]), plain.clone()));
-    run.ask(
+    run.call("a partition", "OffsetFetch", .., fetch(run, &group, &topic, json!([0]), plain.clone()));
+    run.call(
         "one without an offset",
         "OffsetFetch",
         ..,
         fetch(run, &group, &topic, json!([1]), plain.clone()),
     );
-    run.ask(
+    run.call(
         "a partition out of range",
         "OffsetFetch",
         ..,
         fetch(run, &group, &topic, json!([2]), plain.clone()),
     );
-    run.ask(
+    run.call(
         "a negative partition",
         "OffsetFetch",
         7..=10,
         fetch(run, &group, &topic, json!([-1]), plain.clone()),
     );
-    run.ask(
+    run.call(
         "a partition twice",
         "OffsetFetch",
         7..=10,
         fetch(run, &group, &topic, json!([0, 0]), plain.clone()),
     );
-    run.ask("no partitions", "OffsetFetch", 7..=10, fetch(run, &group, &topic, json!([]), plain.clone()));
-    run.ask("an unknown topic", "OffsetFetch", .., fetch(run, &group, &absent, json!([0]), plain.clone()));
-    run.ask("an unknown group", "OffsetFetch", .., fetch(run, &absent, &topic, json!([0]), plain.clone()));
-    run.ask("an empty group", "OffsetFetch", .., fetch(run, "", &topic, json!([0]), plain.clone()));
-    run.ask(
+    run.call("no partitions", "OffsetFetch", 7..=10, fetch(run, &group, &topic, json!([]), plain.clone()));
+    run.call("an unknown topic", "OffsetFetch", .., fetch(run, &group, &absent, json!([0]), plain.clone()));
+    run.call("an unknown group", "OffsetFetch", .., fetch(run, &absent, &topic, json!([0]), plain.clone()));
+    run.call("an empty group", "OffsetFetch", .., fetch(run, "", &topic, json!([0]), plain.clone()));
+    run.call(
         "stable ones",
         "OffsetFetch",
         7..=10,
         fetch(run, &group, &topic, json!([0]), json!({"requireStable": true})),
     );
     let all = |group: &str| json!({"groupId": group, "topics": null, "groups": [{"groupId": group, "topics": null}]});
-    run.ask("all topics", "OffsetFetch", 2..=10, all(&group));
-    run.ask("all topics of an unknown group", "OffsetFetch", 2..=10, all(&absent));
-    run.ask(
+    run.call("all topics", "OffsetFetch", 2..=10, all(&group));
+    run.call("all topics of an unknown group", "OffsetFetch", 2..=10, all(&absent));
+    run.call(
         "no topics",
         "OffsetFetch",
         ..,
         json!({"groupId": group, "topics": [], "groups": [{"groupId": group, "topics": []}]}),
     );
-    run.ask("no groups", "OffsetFetch", 8..=10, json!({"groups": []}));
+    run.call("no groups", "OffsetFetch", 8..=10, json!({"groups": []}));
     let two = json!({"groups": [{"groupId": group, "topics": null}, {"groupId": absent, "topics": null}]});
-    run.ask("two groups", "OffsetFetch", 8..=10, two);
+    run.call("two groups", "OffsetFetch", 8..=10, two);
     let twice = json!({"groups": [{"groupId": group, "topics": null}, {"groupId": group, "topics": null}]});
-    run.ask("a group twice", "OffsetFetch", 8..=10, twice);
+    run.call("a group twice", "OffsetFetch", 8..=10, twice);
     let as_member = |member: Value, epoch: i32| json!({"groups": [{"groupId": group, "memberId": member, "memberEpoch": epoch, "topics": null}]});
-    run.ask("as a member", "OffsetFetch", 9..=10, as_member(json!("m"), 1));
-    run.ask("as a member without an epoch", "OffsetFetch", 9..=10, as_member(json!("m"), -1));
-    run.ask("an epoch without a member", "OffsetFetch", 9..=10, as_member(Value::Null, 3));
+    run.call("as a member", "OffsetFetch", 9..=10, as_member(json!("m"), 1));
+    run.call("as a member without an epoch", "OffsetFetch", 9..=10, as_member(json!("m"), -1));
+    run.call("an epoch without a member", "OffsetFetch", 9..=10, as_member(Value::Null, 3));
     run.delete(&topic);
     let partitions = json!([{"name": topic, "partitionIndexes": [0]}]);
     let of =
@@ -178,13 +178,13 @@ fn fetching(run: &mut Run) {
         }
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
-    run.ask("of a deleted topic", "OffsetFetch", 1..=9, of);
+    run.call("of a deleted topic", "OffsetFetch", 1..=9, of);
 }
 
-/// The group without a name is Kafka's for good once it has an offset: it goes, so that the rows can be asked again.
+/// The group without a name is Kafka's for good once it has an offset: delete it, so that the rows can run again.
 fn nameless(run: &mut Run) {
-    run.ask("a group without a name", "DescribeGroups", .., json!({"groups": [""]}));
-    run.ask("a group without a name", "DeleteGroups", 2, json!({"groupsNames": [""]}));
+    run.call("a group without a name", "DescribeGroups", .., json!({"groups": [""]}));
+    run.call("a group without a name", "DeleteGroups", 2, json!({"groupsNames": [""]}));
 }
 
 /// Encodes a subscription to one topic in the consumer protocol.
@@ -211,11 +211,11 @@ fn members(run: &mut Run) {
         ("no generation", by(&id, -1)),
         ("a generation without a member", by("", generation)),
     ] {
-        run.ask(row, "OffsetCommit", .., commit(run, &group, &topic, plain.clone(), more));
+        run.call(row, "OffsetCommit", .., commit(run, &group, &topic, plain.clone(), more));
     }
     let mut more = by(&id, generation);
     more["groupInstanceId"] = json!("i");
-    run.ask("an instance that it has not", "OffsetCommit", 7..=10, commit(run, &group, &topic, plain, more));
+    run.call("an instance that it has not", "OffsetCommit", 7..=10, commit(run, &group, &topic, plain, more));
 }
 
 fn deleting(run: &mut Run) {
@@ -229,21 +229,21 @@ fn deleting(run: &mut Run) {
         json!({"groupId": group, "topics": [{"name": topic, "partitions": partitions}]})
     };
     let absent = run.name("absent");
-    run.ask("an unknown group", "OffsetDelete", 0, delete(&absent, &topic, &[0]));
-    run.ask("an empty group", "OffsetDelete", 0, delete("", &topic, &[0]));
-    run.ask("an unknown topic", "OffsetDelete", 0, delete(&group, &absent, &[0]));
-    run.ask("a partition out of range", "OffsetDelete", 0, delete(&group, &topic, &[9]));
-    run.ask("a partition without an offset", "OffsetDelete", 0, delete(&group, &topic, &[1]));
-    run.ask("no partitions", "OffsetDelete", 0, delete(&group, &topic, &[]));
-    run.ask("no topics", "OffsetDelete", 0, json!({"groupId": group}));
-    run.ask("a partition twice", "OffsetDelete", 0, delete(&group, &topic, &[0, 0]));
-    run.ask("it is gone", "OffsetFetch", 8, fetch(run, &group, &topic, json!([0]), plain));
+    run.call("an unknown group", "OffsetDelete", 0, delete(&absent, &topic, &[0]));
+    run.call("an empty group", "OffsetDelete", 0, delete("", &topic, &[0]));
+    run.call("an unknown topic", "OffsetDelete", 0, delete(&group, &absent, &[0]));
+    run.call("a partition out of range", "OffsetDelete", 0, delete(&group, &topic, &[9]));
+    run.call("a partition without an offset", "OffsetDelete", 0, delete(&group, &topic, &[1]));
+    run.call("no partitions", "OffsetDelete", 0, delete(&group, &topic, &[]));
+    run.call("no topics", "OffsetDelete", 0, json!({"groupId": group}));
+    run.call("a partition twice", "OffsetDelete", 0, delete(&group, &topic, &[0, 0]));
+    run.call("it is gone", "OffsetFetch", 8, fetch(run, &group, &topic, json!([0]), plain));
     let (id, _) = groups::member(run, &group, subscription(&other));
-    run.ask("a topic that is read", "OffsetDelete", 0, delete(&group, &other, &[0]));
-    run.ask("a topic that nobody reads", "OffsetDelete", 0, delete(&group, &topic, &[0]));
+    run.call("a topic that is read", "OffsetDelete", 0, delete(&group, &other, &[0]));
+    run.call("a topic that nobody reads", "OffsetDelete", 0, delete(&group, &topic, &[0]));
     run.prepare("LeaveGroup", 5, json!({"groupId": group, "members": [{"memberId": id}]}));
-    run.ask("when all left", "OffsetDelete", 0, delete(&group, &other, &[0]));
+    run.call("when all left", "OffsetDelete", 0, delete(&group, &other, &[0]));
     let odd = run.name("odd");
     groups::member(run, &odd, json!("m"));
-    run.ask("a group whose subscriptions are not known", "OffsetDelete", 0, delete(&odd, &topic, &[0]));
+    run.call("a group whose subscriptions are not known", "OffsetDelete", 0, delete(&odd, &topic, &[0]));
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{UNKNOWN_ID, topic_of};
 use crate::run::Run;
 
-/// Asks all of them.
+/// Runs all rows of this module.
 pub(crate) fn rows(run: &mut Run) {
     producing(run);
     twice(run);
@@ -40,30 +40,30 @@ fn producing(run: &mut Run) {
         run.topic_with("stamped", 1, json!([{"name": "message.timestamp.type", "value": "LogAppendTime"}]));
     let absent = run.name("absent");
     let one = batch(&["a", "b"]);
-    run.ask("a batch", "Produce", .., produce(-1, to(run, &topic, 0, one.clone())));
-    run.ask("a batch, leader only", "Produce", .., produce(1, to(run, &topic, 0, one.clone())));
-    run.ask("stamped by the log", "Produce", .., produce(-1, to(run, &stamped, 0, one.clone())));
-    run.ask("an unknown topic", "Produce", .., produce(-1, to(run, &absent, 0, one.clone())));
-    run.ask("a partition out of range", "Produce", .., produce(-1, to(run, &topic, 2, one.clone())));
-    run.ask("a negative partition", "Produce", 9..=13, produce(-1, to(run, &topic, -1, one.clone())));
+    run.call("a batch", "Produce", .., produce(-1, to(run, &topic, 0, one.clone())));
+    run.call("a batch, leader only", "Produce", .., produce(1, to(run, &topic, 0, one.clone())));
+    run.call("stamped by the log", "Produce", .., produce(-1, to(run, &stamped, 0, one.clone())));
+    run.call("an unknown topic", "Produce", .., produce(-1, to(run, &absent, 0, one.clone())));
+    run.call("a partition out of range", "Produce", .., produce(-1, to(run, &topic, 2, one.clone())));
+    run.call("a negative partition", "Produce", 9..=13, produce(-1, to(run, &topic, -1, one.clone())));
     for acks in [2, -2, 127] {
-        run.ask(&format!("acks {acks}"), "Produce", .., produce(acks, to(run, &topic, 0, one.clone())));
+        run.call(&format!("acks {acks}"), "Produce", .., produce(acks, to(run, &topic, 0, one.clone())));
     }
-    run.ask("no topics", "Produce", .., json!({"acks": -1, "timeoutMs": 1000}));
-    run.ask("no partitions", "Produce", 9, produce(-1, json!({"name": topic})));
-    run.ask(
+    run.call("no topics", "Produce", .., json!({"acks": -1, "timeoutMs": 1000}));
+    run.call("no partitions", "Produce", 9, produce(-1, json!({"name": topic})));
+    run.call(
         "a negative timeout",
         "Produce",
         9,
         json!({"acks": -1, "timeoutMs": -1, "topicData": [to(run, &topic, 0, one.clone())]}),
     );
-    run.ask("no records", "Produce", .., produce(-1, to(run, &topic, 0, json!([]))));
+    run.call("no records", "Produce", .., produce(-1, to(run, &topic, 0, json!([]))));
     let several = json!({"name": topic, "topicId": run.id(&topic), "partitionData": [
         {"index": 0, "records": one}, {"index": 7, "records": one}, {"index": 1, "records": one}]});
-    run.ask("good and bad partitions", "Produce", .., produce(-1, several));
-    run.tell("Produce", 9, produce(0, to(run, &topic, 1, one.clone())));
-    run.ask("behind a batch without acks", "Produce", 9, produce(-1, to(run, &topic, 1, one)));
-    run.ask(
+    run.call("good and bad partitions", "Produce", .., produce(-1, several));
+    run.send("Produce", 9, produce(0, to(run, &topic, 1, one.clone())));
+    run.call("behind a batch without acks", "Produce", 9, produce(-1, to(run, &topic, 1, one)));
+    run.call(
         "a transactional id without a transaction",
         "Produce",
         9,
@@ -99,11 +99,11 @@ fn twice(run: &mut Run) {
         ("a topic twice", both(&[to(&[of(0, &one)]), to(&[of(1, &other)])])),
         ("a topic twice with a partition", both(&[to(&[of(0, &one)]), to(&[of(0, &other)])])),
     ] {
-        run.ask(row, "Produce", 12..=13, request);
+        run.call(row, "Produce", 12..=13, request);
         let read = |index: i32| json!({"partition": index, "fetchOffset": 0, "partitionMaxBytes": 100_000});
         let topics = json!([{"topic": topic, "topicId": id, "partitions": [read(0), read(1)]}]);
         let fetch = json!({"maxWaitMs": 0, "minBytes": 1, "maxBytes": 1_000_000, "topics": topics});
-        run.ask(&format!("what is there after {row}"), "Fetch", 12, fetch);
+        run.call(&format!("what is there after {row}"), "Fetch", 12, fetch);
     }
 }
 
@@ -146,7 +146,7 @@ fn batches(run: &mut Run) {
         let name = format!("batch-{}", row.replace(' ', "-"));
         let topic = run.topic_with(&name, 1, json!([{"name": "max.message.bytes", "value": "1000"}]));
         for version in [3, 9, 13] {
-            run.ask(row, "Produce", version, produce(-1, to(run, &topic, 0, records.clone())));
+            run.call(row, "Produce", version, produce(-1, to(run, &topic, 0, records.clone())));
         }
     }
 }
@@ -161,12 +161,12 @@ fn sequences(run: &mut Run) {
     let id = run.producer();
     let batch = klamm_conformance::batch_of(Some((id, 0, 5)), &["a"]);
     let request = produce(-1, to(run, &topic, 0, json!(batch.to_vec())));
-    run.ask("the first of a producer, not at 0", "Produce", 9, request);
+    run.call("the first of a producer, not at 0", "Produce", 9, request);
 
     for epoch in [-2, i16::MIN] {
         let batch = klamm_conformance::batch_of(Some((run.producer(), epoch, 0)), &["a"]);
         let request = produce(-1, to(run, &topic, 0, json!(batch.to_vec())));
-        run.ask(&format!("the first of a producer, in epoch {epoch}"), "Produce", 9, request);
+        run.call(&format!("the first of a producer, in epoch {epoch}"), "Produce", 9, request);
     }
 
     let topic = run.topic("sequences", 1);
@@ -174,7 +174,7 @@ fn sequences(run: &mut Run) {
     let mut send = |row: &str, epoch: i16, sequence: i32, values: &[&str]| {
         let batch = klamm_conformance::batch_of(Some((id, epoch, sequence)), values);
         let request = produce(-1, to(run, &topic, 0, json!(batch.to_vec())));
-        run.ask(row, "Produce", 9, request);
+        run.call(row, "Produce", 9, request);
     };
     send("the first of a producer", 0, 0, &["a"; 6]);
     send("a gap behind it", 0, 9, &["a"]);
@@ -196,13 +196,13 @@ fn sequences(run: &mut Run) {
     }
     send("the fifth from the end again", 1, 2, &["h"]);
     send("the sixth from the end again", 1, 1, &["h"]);
-    run.ask(
+    run.call(
         "its producers",
         "DescribeProducers",
         0,
         json!({"topics": [{"name": topic, "partitionIndexes": [0]}]}),
     );
-    run.ask("the end", "ListOffsets", 9, look(&topic, 0, -1, -1));
+    run.call("the end", "ListOffsets", 9, look(&topic, 0, -1, -1));
 }
 
 fn producers(run: &mut Run) {
@@ -216,40 +216,40 @@ fn producers(run: &mut Run) {
         ("no partitions", &topic, json!([])),
         ("a partition twice", &topic, json!([0, 0])),
     ] {
-        run.ask(
+        run.call(
             row,
             "DescribeProducers",
             0,
             json!({"topics": [{"name": topic, "partitionIndexes": partitions}]}),
         );
     }
-    run.ask("nothing", "DescribeProducers", 0, json!({}));
+    run.call("nothing", "DescribeProducers", 0, json!({}));
     let init = |fields: Value| {
         let mut request = json!({"transactionalId": null, "transactionTimeoutMs": 60000});
         request.as_object_mut().expect("an object").extend(fields.as_object().expect("an object").clone());
         request
     };
     run.prepare("InitProducerId", 4, init(json!({})));
-    run.ask("a producer", "InitProducerId", .., init(json!({})));
-    run.ask(
+    run.call("a producer", "InitProducerId", .., init(json!({})));
+    run.call(
         "a timeout of 0, without a transactional id",
         "InitProducerId",
         ..,
         init(json!({"transactionTimeoutMs": 0})),
     );
-    run.ask("a negative timeout", "InitProducerId", 4, init(json!({"transactionTimeoutMs": -1})));
-    run.ask(
+    run.call("a negative timeout", "InitProducerId", 4, init(json!({"transactionTimeoutMs": -1})));
+    run.call(
         "an id and an epoch",
         "InitProducerId",
         3..=5,
         init(json!({"producerId": 5, "producerEpoch": 3})),
     );
-    run.ask("an id without an epoch", "InitProducerId", 3..=5, init(json!({"producerId": 5})));
-    run.ask("an epoch without an id", "InitProducerId", 3..=5, init(json!({"producerEpoch": 3})));
+    run.call("an id without an epoch", "InitProducerId", 3..=5, init(json!({"producerId": 5})));
+    run.call("an epoch without an id", "InitProducerId", 3..=5, init(json!({"producerEpoch": 3})));
     // Kafka makes the coordinators of transactions when somebody looks for one.
     run.prepare("FindCoordinator", 4, json!({"keyType": 1, "coordinatorKeys": [run.name("t")]}));
-    run.ask("a transactional id", "InitProducerId", 4, init(json!({"transactionalId": run.name("t")})));
-    run.ask("an empty transactional id", "InitProducerId", .., init(json!({"transactionalId": ""})));
+    run.call("a transactional id", "InitProducerId", 4, init(json!({"transactionalId": run.name("t")})));
+    run.call("an empty transactional id", "InitProducerId", .., init(json!({"transactionalId": ""})));
 }
 
 fn fetch(run: &Run, topic: &str, partition: Value, more: Value) -> Value {
@@ -269,37 +269,37 @@ fn fetching(run: &mut Run) {
     run.append(&topic, 0, &["c"]);
     let nothing = json!({});
     let at = |offset: i64| json!({"fetchOffset": offset});
-    run.ask("all", "Fetch", .., fetch(run, &topic, at(0), nothing.clone()));
-    run.ask("all, committed only", "Fetch", .., fetch(run, &topic, at(0), json!({"isolationLevel": 1})));
-    run.ask("an isolation level of 7", "Fetch", 12, fetch(run, &topic, at(0), json!({"isolationLevel": 7})));
-    run.ask("from inside a batch", "Fetch", 12, fetch(run, &topic, at(1), nothing.clone()));
-    run.ask("at the end", "Fetch", .., fetch(run, &topic, at(3), nothing.clone()));
-    run.ask("beyond the end", "Fetch", .., fetch(run, &topic, at(4), nothing.clone()));
-    run.ask("a negative offset", "Fetch", .., fetch(run, &topic, at(-1), nothing.clone()));
-    run.ask("an offset of -2", "Fetch", 12, fetch(run, &topic, at(-2), nothing.clone()));
-    run.ask(
+    run.call("all", "Fetch", .., fetch(run, &topic, at(0), nothing.clone()));
+    run.call("all, committed only", "Fetch", .., fetch(run, &topic, at(0), json!({"isolationLevel": 1})));
+    run.call("an isolation level of 7", "Fetch", 12, fetch(run, &topic, at(0), json!({"isolationLevel": 7})));
+    run.call("from inside a batch", "Fetch", 12, fetch(run, &topic, at(1), nothing.clone()));
+    run.call("at the end", "Fetch", .., fetch(run, &topic, at(3), nothing.clone()));
+    run.call("beyond the end", "Fetch", .., fetch(run, &topic, at(4), nothing.clone()));
+    run.call("a negative offset", "Fetch", .., fetch(run, &topic, at(-1), nothing.clone()));
+    run.call("an offset of -2", "Fetch", 12, fetch(run, &topic, at(-2), nothing.clone()));
+    run.call(
         "an empty partition",
         "Fetch",
         12..=13,
         fetch(run, &topic, json!({"partition": 1}), nothing.clone()),
     );
-    run.ask(
+    run.call(
         "a partition out of range",
         "Fetch",
         ..,
         fetch(run, &topic, json!({"partition": 2}), nothing.clone()),
     );
-    run.ask(
+    run.call(
         "a negative partition",
         "Fetch",
         11..=13,
         fetch(run, &topic, json!({"partition": -1}), nothing.clone()),
     );
-    run.ask("an unknown topic", "Fetch", .., fetch(run, &absent, at(0), nothing.clone()));
+    run.call("an unknown topic", "Fetch", .., fetch(run, &absent, at(0), nothing.clone()));
     let epoch = run.epoch();
     // Older epochs need a second leader: Kafka's new topics are in epoch 0.
     for (row, epoch) in [("a newer epoch", epoch + 1), ("the epoch", epoch), ("an epoch of -2", -2)] {
-        run.ask(
+        run.call(
             row,
             "Fetch",
             9..=13,
@@ -317,7 +317,7 @@ fn fetching(run: &mut Run) {
         ("no topics", json!({"topics": []})),
     ] {
         for version in [4, 12, 13, 17] {
-            run.ask(row, "Fetch", version, fetch(run, &topic, at(0), more.clone()));
+            run.call(row, "Fetch", version, fetch(run, &topic, at(0), more.clone()));
         }
     }
     for (row, bytes) in [
@@ -325,7 +325,7 @@ fn fetching(run: &mut Run) {
         ("at most 70 bytes of a partition", 70),
         ("at most -1 bytes of a partition", -1),
     ] {
-        run.ask(
+        run.call(
             row,
             "Fetch",
             12..=13,
@@ -334,11 +334,11 @@ fn fetching(run: &mut Run) {
     }
     let of = |index: i32| json!({"partition": index, "fetchOffset": 0, "partitionMaxBytes": 1000});
     let both = json!([{"topic": topic, "topicId": run.id(&topic), "partitions": [of(1), of(0)]}]);
-    run.ask("two partitions", "Fetch", 12..=13, fetch(run, &topic, at(0), json!({"topics": both})));
+    run.call("two partitions", "Fetch", 12..=13, fetch(run, &topic, at(0), json!({"topics": both})));
     let twice = json!([{"topic": topic, "topicId": run.id(&topic), "partitions": [of(0), of(0)]}]);
-    run.ask("a partition twice", "Fetch", 12..=13, fetch(run, &topic, at(0), json!({"topics": twice})));
+    run.call("a partition twice", "Fetch", 12..=13, fetch(run, &topic, at(0), json!({"topics": twice})));
     let none = json!([{"topic": topic, "topicId": run.id(&topic), "partitions": []}]);
-    run.ask("no partitions", "Fetch", 12..=13, fetch(run, &topic, at(0), json!({"topics": none})));
+    run.call("no partitions", "Fetch", 12..=13, fetch(run, &topic, at(0), json!({"topics": none})));
 }
 
 fn sessions(run: &mut Run) {
@@ -359,7 +359,7 @@ fn sessions(run: &mut Run) {
                 .map(|partitions| json!({"topic": topic, "topicId": topic_id, "partitions": partitions}))
                 .collect();
             let request = json!({"maxWaitMs": 0, "minBytes": 1, "maxBytes": 1_000_000, "sessionId": id, "sessionEpoch": epoch, "topics": topics, "forgottenTopicsData": forgotten});
-            run.ask(row, "Fetch", version, request)["sessionId"].as_i64().unwrap_or(0)
+            run.call(row, "Fetch", version, request)["sessionId"].as_i64().unwrap_or(0)
         };
         let none = Value::Null;
         session("an unknown session", 12345, 1, json!([]), none.clone());
@@ -400,21 +400,21 @@ fn offsets(run: &mut Run) {
         ("a time of -7", -7),
         ("a very negative time", i64::MIN),
     ] {
-        run.ask(row, "ListOffsets", .., look(&topic, 0, -1, timestamp));
-        run.ask(&format!("{row}, of nothing"), "ListOffsets", 9, look(&topic, 1, -1, timestamp));
+        run.call(row, "ListOffsets", .., look(&topic, 0, -1, timestamp));
+        run.call(&format!("{row}, of nothing"), "ListOffsets", 9, look(&topic, 1, -1, timestamp));
     }
-    run.ask("the latest time", "ListOffsets", 6..=11, look(&topic, 0, -1, -3));
-    run.ask("the local start", "ListOffsets", 7..=11, look(&topic, 0, -1, -4));
-    run.ask("the end of what is tiered", "ListOffsets", 8..=11, look(&topic, 0, -1, -5));
-    run.ask("what is to be tiered", "ListOffsets", 10..=11, look(&topic, 0, -1, -6));
-    run.ask("a partition out of range", "ListOffsets", .., look(&topic, 2, -1, -1));
-    run.ask("a negative partition", "ListOffsets", 9, look(&topic, -1, -1, -1));
-    run.ask("an unknown topic", "ListOffsets", .., look(&absent, 0, -1, -1));
-    run.ask("a bad name", "ListOffsets", 9, look("a b", 0, -1, -1));
-    run.ask("an empty name", "ListOffsets", 9, look("", 0, -1, -1));
+    run.call("the latest time", "ListOffsets", 6..=11, look(&topic, 0, -1, -3));
+    run.call("the local start", "ListOffsets", 7..=11, look(&topic, 0, -1, -4));
+    run.call("the end of what is tiered", "ListOffsets", 8..=11, look(&topic, 0, -1, -5));
+    run.call("what is to be tiered", "ListOffsets", 10..=11, look(&topic, 0, -1, -6));
+    run.call("a partition out of range", "ListOffsets", .., look(&topic, 2, -1, -1));
+    run.call("a negative partition", "ListOffsets", 9, look(&topic, -1, -1, -1));
+    run.call("an unknown topic", "ListOffsets", .., look(&absent, 0, -1, -1));
+    run.call("a bad name", "ListOffsets", 9, look("a b", 0, -1, -1));
+    run.call("an empty name", "ListOffsets", 9, look("", 0, -1, -1));
     let epoch = run.epoch();
-    run.ask("the epoch", "ListOffsets", 4..=11, look(&topic, 0, epoch, -1));
-    run.ask("a newer epoch", "ListOffsets", 4..=11, look(&topic, 0, epoch + 1, -1));
+    run.call("the epoch", "ListOffsets", 4..=11, look(&topic, 0, epoch, -1));
+    run.call("a newer epoch", "ListOffsets", 4..=11, look(&topic, 0, epoch + 1, -1));
     let committed = |level: i8| {
         topic_of(
             &topic,
@@ -422,17 +422,17 @@ fn offsets(run: &mut Run) {
             json!({"replicaId": -1, "isolationLevel": level}),
         )
     };
-    run.ask("the end of what is committed", "ListOffsets", 2..=11, committed(1));
-    run.ask("an isolation level of 7", "ListOffsets", 9, committed(7));
-    run.ask("nothing", "ListOffsets", .., json!({"replicaId": -1}));
-    run.ask("no partitions", "ListOffsets", 9, topic_of(&topic, json!([]), json!({"replicaId": -1})));
+    run.call("the end of what is committed", "ListOffsets", 2..=11, committed(1));
+    run.call("an isolation level of 7", "ListOffsets", 9, committed(7));
+    run.call("nothing", "ListOffsets", .., json!({"replicaId": -1}));
+    run.call("no partitions", "ListOffsets", 9, topic_of(&topic, json!([]), json!({"replicaId": -1})));
     let twice = json!([{"partitionIndex": 0, "timestamp": -1}, {"partitionIndex": 0, "timestamp": -2}]);
-    run.ask("a partition twice", "ListOffsets", 1..=11, topic_of(&topic, twice, json!({"replicaId": -1})));
+    run.call("a partition twice", "ListOffsets", 1..=11, topic_of(&topic, twice, json!({"replicaId": -1})));
     let at = |index: i32| json!({"partitionIndex": index, "timestamp": -1});
     let apart = json!({"replicaId": -1, "topics": [
         {"name": topic, "partitions": [at(0)]},
         {"name": topic, "partitions": [at(0)]}]});
-    run.ask("a partition twice, in two entries", "ListOffsets", 1..=11, apart);
+    run.call("a partition twice, in two entries", "ListOffsets", 1..=11, apart);
 }
 
 fn epochs(run: &mut Run) {
@@ -440,17 +440,18 @@ fn epochs(run: &mut Run) {
     let absent = run.name("absent");
     run.append(&topic, 0, &["a", "b"]);
     let epoch = run.epoch();
-    let of = |topic: &str, partition: i32, current: i64, asked: i64| {
-        let partition = json!({"partition": partition, "currentLeaderEpoch": current, "leaderEpoch": asked});
+    let of = |topic: &str, partition: i32, current: i64, request: i64| {
+        let partition =
+            json!({"partition": partition, "currentLeaderEpoch": current, "leaderEpoch": request});
         json!({"replicaId": -1, "topics": [{"topic": topic, "partitions": [partition]}]})
     };
-    run.ask("the end of the epoch", "OffsetForLeaderEpoch", .., of(&topic, 0, -1, epoch));
-    run.ask("the end of a later epoch", "OffsetForLeaderEpoch", .., of(&topic, 0, -1, epoch + 5));
-    run.ask("the end of an epoch of -1", "OffsetForLeaderEpoch", .., of(&topic, 0, -1, -1));
-    run.ask("a current epoch", "OffsetForLeaderEpoch", .., of(&topic, 0, epoch, epoch));
-    run.ask("a newer current epoch", "OffsetForLeaderEpoch", .., of(&topic, 0, epoch + 1, epoch));
-    run.ask("a partition out of range", "OffsetForLeaderEpoch", .., of(&topic, 1, -1, 0));
-    run.ask("a negative partition", "OffsetForLeaderEpoch", 4, of(&topic, -1, -1, 0));
-    run.ask("an unknown topic", "OffsetForLeaderEpoch", .., of(&absent, 0, -1, 0));
-    run.ask("nothing", "OffsetForLeaderEpoch", .., json!({"replicaId": -1}));
+    run.call("the end of the epoch", "OffsetForLeaderEpoch", .., of(&topic, 0, -1, epoch));
+    run.call("the end of a later epoch", "OffsetForLeaderEpoch", .., of(&topic, 0, -1, epoch + 5));
+    run.call("the end of an epoch of -1", "OffsetForLeaderEpoch", .., of(&topic, 0, -1, -1));
+    run.call("a current epoch", "OffsetForLeaderEpoch", .., of(&topic, 0, epoch, epoch));
+    run.call("a newer current epoch", "OffsetForLeaderEpoch", .., of(&topic, 0, epoch + 1, epoch));
+    run.call("a partition out of range", "OffsetForLeaderEpoch", .., of(&topic, 1, -1, 0));
+    run.call("a negative partition", "OffsetForLeaderEpoch", 4, of(&topic, -1, -1, 0));
+    run.call("an unknown topic", "OffsetForLeaderEpoch", .., of(&absent, 0, -1, 0));
+    run.call("nothing", "OffsetForLeaderEpoch", .., json!({"replicaId": -1}));
 }

@@ -17,7 +17,7 @@ const ALTER_OFFSETS: &str = "AlterShareGroupOffsets";
 const DELETE_OFFSETS: &str = "DeleteShareGroupOffsets";
 const LEAVE_EPOCH: i64 = -1;
 
-/// Asks all of them.
+/// Runs all rows of this module.
 pub(crate) fn rows(run: &mut Run) {
     run.prepare("FindCoordinator", 4, json!({"keyType": 0, "coordinatorKeys": ["any"]}));
     let topic = run.topic("shared", 2);
@@ -51,8 +51,8 @@ fn configured_group(run: &mut Run, name: &str, more: &[(&str, &str)]) -> String 
         .map(|(name, value)| json!({"name": name, "configOperation": 0, "value": value}))
         .collect();
     let resource = json!({"resourceType": 32, "resourceName": group, "configs": configs});
-    let answer = run.prepare("IncrementalAlterConfigs", 1, json!({"resources": [resource]}));
-    assert_eq!(answer["responses"][0]["errorCode"], "NONE", "{answer}");
+    let response = run.prepare("IncrementalAlterConfigs", 1, json!({"resources": [resource]}));
+    assert_eq!(response["responses"][0]["errorCode"], "NONE", "{response}");
     // Kafka's broker has applied the change once a later topic serves.
     run.topic(&format!("share-barrier-{name}"), 1);
     group
@@ -61,8 +61,8 @@ fn configured_group(run: &mut Run, name: &str, more: &[(&str, &str)]) -> String 
 /// [`configured_group`] whose member `a` has the partitions of `topic`.
 fn ready_group(run: &mut Run, name: &str, topic: &str, more: &[(&str, &str)]) -> String {
     let group = configured_group(run, name, more);
-    run.until(HEARTBEAT, 1, join(&group, "a", topic), |answer| {
-        !answer["assignment"]["topicPartitions"][0].is_null()
+    run.until(HEARTBEAT, 1, join(&group, "a", topic), |response| {
+        !response["assignment"]["topicPartitions"][0].is_null()
     });
     group
 }
@@ -77,16 +77,16 @@ pub(crate) fn heartbeat(group: &str, id: &str, epoch: i64) -> Value {
 
 /// A row with a heartbeat. Gives the member's epoch.
 fn beat(run: &mut Run, row: &str, request: Value) -> i64 {
-    run.ask(row, HEARTBEAT, 1, request)["memberEpoch"].as_i64().expect("an epoch")
+    run.call(row, HEARTBEAT, 1, request)["memberEpoch"].as_i64().expect("an epoch")
 }
 
 fn describe(run: &mut Run, row: &str, group: &str) {
-    run.ask(row, DESCRIBE, 1, json!({"groupIds": [group], "includeAuthorizedOperations": true}));
+    run.call(row, DESCRIBE, 1, json!({"groupIds": [group], "includeAuthorizedOperations": true}));
 }
 
-/// Asks for `topics`, or with null for all.
+/// Requests `topics`, or with null for all.
 fn describe_offsets(run: &mut Run, row: &str, group: &str, topics: Value) {
-    run.ask(row, DESCRIBE_OFFSETS, .., json!({"groups": [{"groupId": group, "topics": topics}]}));
+    run.call(row, DESCRIBE_OFFSETS, .., json!({"groups": [{"groupId": group, "topics": topics}]}));
 }
 
 /// Each of `starts` is a partition and its start offset.
@@ -115,16 +115,16 @@ fn invalid(run: &mut Run, topic: &str) {
         ("an unknown group", json!({"memberEpoch": 1})),
         ("an unknown group, leaving", json!({"memberEpoch": LEAVE_EPOCH})),
     ] {
-        run.ask(row, HEARTBEAT, 1, with(join(&group, "a", topic), more));
+        run.call(row, HEARTBEAT, 1, with(join(&group, "a", topic), more));
     }
     describe(run, "no invalid request made a group", &group);
     describe(run, "an empty group id", "");
-    run.ask("no groups", DESCRIBE, 1, json!({"groupIds": []}));
+    run.call("no groups", DESCRIBE, 1, json!({"groupIds": []}));
     describe_offsets(run, "an unknown group", &group, json!([{"topicName": topic, "partitions": [0]}]));
     describe_offsets(run, "all topics of an unknown group", &group, Value::Null);
-    run.ask("an empty group id", ALTER_OFFSETS, 0, alter("", topic, &[(0, 0)]));
-    run.ask("an empty group id", DELETE_OFFSETS, 0, delete("", topic));
-    run.ask("an unknown group", DELETE_OFFSETS, 0, delete(&group, topic));
+    run.call("an empty group id", ALTER_OFFSETS, 0, alter("", topic, &[(0, 0)]));
+    run.call("an empty group id", DELETE_OFFSETS, 0, delete("", topic));
+    run.call("an unknown group", DELETE_OFFSETS, 0, delete(&group, topic));
 }
 
 fn members(run: &mut Run, topic: &str) {
@@ -152,13 +152,13 @@ fn members(run: &mut Run, topic: &str) {
     beat(run, "an epoch before the previous one", heartbeat(&group, "a", first));
     beat(run, "b leaves", heartbeat(&group, "b", LEAVE_EPOCH));
 
-    run.ask("a group with members", ALTER_OFFSETS, 0, alter(&group, topic, &[(0, 1)]));
-    run.ask("a group with members", DELETE_OFFSETS, 0, delete(&group, topic));
-    run.ask("a share group with members", "DeleteGroups", 2, json!({"groupsNames": [group]}));
+    run.call("a group with members", ALTER_OFFSETS, 0, alter(&group, topic, &[(0, 1)]));
+    run.call("a group with members", DELETE_OFFSETS, 0, delete(&group, topic));
+    run.call("a share group with members", "DeleteGroups", 2, json!({"groupsNames": [group]}));
     beat(run, "a leaves", heartbeat(&group, "a", LEAVE_EPOCH));
     beat(run, "a heartbeat after leaving", heartbeat(&group, "a", third));
     describe(run, "empty", &group);
-    run.ask("an empty share group", "DeleteGroups", 2, json!({"groupsNames": [group]}));
+    run.call("an empty share group", "DeleteGroups", 2, json!({"groupsNames": [group]}));
     describe(run, "deleted", &group);
     describe_offsets(run, "a deleted group", &group, Value::Null);
 }
@@ -166,7 +166,7 @@ fn members(run: &mut Run, topic: &str) {
 fn offsets(run: &mut Run, topic: &str) {
     let (group, absent) = (run.name("share-offsets"), run.name("absent"));
     // Kafka once refused this for an unknown group (KAFKA-19662).
-    run.ask("it creates the group", ALTER_OFFSETS, 0, alter(&group, topic, &[(0, 3)]));
+    run.call("it creates the group", ALTER_OFFSETS, 0, alter(&group, topic, &[(0, 3)]));
     describe(run, "created by its offsets", &group);
     describe_offsets(run, "all topics", &group, Value::Null);
     // Kafka never responds about an unknown partition of this topic.
@@ -177,14 +177,14 @@ fn offsets(run: &mut Run, topic: &str) {
     ] {
         describe_offsets(run, row, &group, json!([{"topicName": name, "partitions": [index]}]));
     }
-    run.ask("an unknown topic", ALTER_OFFSETS, 0, alter(&group, &absent, &[(0, 0)]));
-    run.ask("an unknown partition", ALTER_OFFSETS, 0, alter(&group, topic, &[(9, 0)]));
-    run.ask("the end of the log", ALTER_OFFSETS, 0, alter(&group, topic, &[(0, 10)]));
+    run.call("an unknown topic", ALTER_OFFSETS, 0, alter(&group, &absent, &[(0, 0)]));
+    run.call("an unknown partition", ALTER_OFFSETS, 0, alter(&group, topic, &[(9, 0)]));
+    run.call("the end of the log", ALTER_OFFSETS, 0, alter(&group, topic, &[(0, 10)]));
     describe_offsets(run, "at the end of the log", &group, Value::Null);
-    run.ask("an unknown topic", DELETE_OFFSETS, 0, delete(&group, &absent));
-    run.ask("no topics", DELETE_OFFSETS, 0, json!({"groupId": group, "topics": []}));
-    run.ask("a topic with offsets", DELETE_OFFSETS, 0, delete(&group, topic));
-    run.ask("a topic without offsets", DELETE_OFFSETS, 0, delete(&group, topic));
+    run.call("an unknown topic", DELETE_OFFSETS, 0, delete(&group, &absent));
+    run.call("no topics", DELETE_OFFSETS, 0, json!({"groupId": group, "topics": []}));
+    run.call("a topic with offsets", DELETE_OFFSETS, 0, delete(&group, topic));
+    run.call("a topic without offsets", DELETE_OFFSETS, 0, delete(&group, topic));
     describe_offsets(run, "deleted offsets", &group, Value::Null);
 }
 
@@ -204,8 +204,8 @@ fn other_types(run: &mut Run, topic: &str) {
         beat(run, row, join(group, "a", topic));
         describe(run, row, group);
         describe_offsets(run, row, group, json!([{"topicName": topic, "partitions": [0]}]));
-        run.ask(row, ALTER_OFFSETS, 0, alter(group, topic, &[(0, 0)]));
-        run.ask(row, DELETE_OFFSETS, 0, delete(group, topic));
+        run.call(row, ALTER_OFFSETS, 0, alter(group, topic, &[(0, 0)]));
+        run.call(row, DELETE_OFFSETS, 0, delete(group, topic));
     }
 
     let (row, group) = ("a share group", ready_group(run, "typed", topic, &[]));
@@ -213,18 +213,18 @@ fn other_types(run: &mut Run, topic: &str) {
         "groupId": group, "sessionTimeoutMs": 30000, "rebalanceTimeoutMs": 5000, "memberId": "", "protocolType": "consumer",
         "protocols": [{"name": "range", "metadata": "m"}],
     });
-    run.ask(row, "JoinGroup", 9, classic_join);
-    run.ask(row, "ConsumerGroupHeartbeat", 1, consumer_join(&group));
-    run.ask(row, "ConsumerGroupDescribe", 1, json!({"groupIds": [group]}));
-    run.ask(row, "DescribeGroups", 5..=6, json!({"groups": [group]}));
-    run.ask(row, "OffsetCommit", 9, commit(&group));
-    run.ask(row, "OffsetFetch", 9, json!({"groups": [{"groupId": group, "topics": null}]}));
-    run.ask(row, "OffsetDelete", 0, json!({"groupId": group, "topics": []}));
+    run.call(row, "JoinGroup", 9, classic_join);
+    run.call(row, "ConsumerGroupHeartbeat", 1, consumer_join(&group));
+    run.call(row, "ConsumerGroupDescribe", 1, json!({"groupIds": [group]}));
+    run.call(row, "DescribeGroups", 5..=6, json!({"groups": [group]}));
+    run.call(row, "OffsetCommit", 9, commit(&group));
+    run.call(row, "OffsetFetch", 9, json!({"groups": [{"groupId": group, "topics": null}]}));
+    run.call(row, "OffsetDelete", 0, json!({"groupId": group, "topics": []}));
     for kind in ["share", "consumer"] {
         let request = json!({"typesFilter": [kind]});
-        let mut answer = run.prepare("ListGroups", 5, request.clone());
+        let mut response = run.prepare("ListGroups", 5, request.clone());
         // Other tests have groups in the same Kafka.
-        answer["groups"].as_array_mut().expect("groups").retain(|each| each["groupId"] == group.as_str());
-        run.keep(format!("ListGroups v5: {row} among those of type {kind}"), request, "ListGroups", answer);
+        response["groups"].as_array_mut().expect("groups").retain(|each| each["groupId"] == group.as_str());
+        run.keep(format!("ListGroups v5: {row} among those of type {kind}"), request, "ListGroups", response);
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::UNKNOWN_ID;
 use crate::run::Run;
 
-/// Asks all of them.
+/// Runs all rows of this module.
 pub(crate) fn rows(run: &mut Run) {
     refused(run);
     old_client(run);
@@ -32,10 +32,10 @@ pub(crate) struct Producer {
 fn begin(run: &mut Run, name: &str) -> Producer {
     let name = run.name(name);
     run.prepare("FindCoordinator", 4, json!({"keyType": 1, "coordinatorKeys": [name]}));
-    let told =
+    let response =
         run.prepare("InitProducerId", 4, json!({"transactionalId": name, "transactionTimeoutMs": 60000}));
-    assert_eq!(told["errorCode"], "NONE", "{told}");
-    Producer { name, id: number(&told["producerId"]), epoch: number(&told["producerEpoch"]) }
+    assert_eq!(response["errorCode"], "NONE", "{response}");
+    Producer { name, id: number(&response["producerId"]), epoch: number(&response["producerEpoch"]) }
 }
 
 pub(crate) fn number(value: &Value) -> i64 {
@@ -107,11 +107,11 @@ fn read(topic: &str, isolation: i8) -> Value {
 /// Reads the topic at both isolation levels.
 fn look(run: &mut Run, when: &str, topic: &str) {
     for (isolation, who) in [(0, "all"), (1, "committed")] {
-        run.ask(&format!("{when}, {who}"), "Fetch", 11..=12, read(topic, isolation));
+        run.call(&format!("{when}, {who}"), "Fetch", 11..=12, read(topic, isolation));
         for time in [-1, 0] {
             let end = json!({"replicaId": -1, "isolationLevel": isolation,
                 "topics": [{"name": topic, "partitions": [{"partitionIndex": 0, "timestamp": time}]}]});
-            run.ask(&format!("{when}, {who}, from {time}"), "ListOffsets", 5..=7, end);
+            run.call(&format!("{when}, {who}, from {time}"), "ListOffsets", 5..=7, end);
         }
     }
 }
@@ -128,99 +128,99 @@ fn refused(run: &mut Run) {
         ("another producer id", &known.with(1000, 0)),
         ("a higher epoch", &known.with(0, 1)),
     ] {
-        run.ask(who, "AddPartitionsToTxn", 0..=3, producer.add(topics.clone()));
-        run.ask(who, "AddOffsetsToTxn", .., producer.add_group("g"));
-        run.ask(who, "EndTxn", .., producer.end(true));
+        run.call(who, "AddPartitionsToTxn", 0..=3, producer.add(topics.clone()));
+        run.call(who, "AddOffsetsToTxn", .., producer.add_group("g"));
+        run.call(who, "EndTxn", .., producer.end(true));
     }
-    run.ask("nothing was begun", "EndTxn", .., known.end(true));
-    run.ask("nothing was begun, and it is aborted", "EndTxn", 0..=4, known.end(false));
+    run.call("nothing was begun", "EndTxn", .., known.end(true));
+    run.call("nothing was begun, and it is aborted", "EndTxn", 0..=4, known.end(false));
     let partly =
         json!([{"name": topic, "partitions": [0, 1]}, {"name": run.name("absent"), "partitions": [0]}]);
-    run.ask("partitions that are not there", "AddPartitionsToTxn", 0..=3, known.add(partly));
-    run.ask("no partitions", "AddPartitionsToTxn", 0..=3, known.add(json!([])));
+    run.call("partitions that are not there", "AddPartitionsToTxn", 0..=3, known.add(partly));
+    run.call("no partitions", "AddPartitionsToTxn", 0..=3, known.add(json!([])));
     for timeout in [0, -1, 900_001] {
         let request = json!({"transactionalId": known.name, "transactionTimeoutMs": timeout});
-        run.ask(&format!("a timeout of {timeout}"), "InitProducerId", .., request);
+        run.call(&format!("a timeout of {timeout}"), "InitProducerId", .., request);
     }
-    run.ask("a transaction that was not begun", "Produce", 9..=13, known.produce(run, &topic, 0, true));
-    run.ask("an unknown id", "DescribeTransactions", 0, json!({"transactionalIds": [unknown.name, ""]}));
+    run.call("a transaction that was not begun", "Produce", 9..=13, known.produce(run, &topic, 0, true));
+    run.call("an unknown id", "DescribeTransactions", 0, json!({"transactionalIds": [unknown.name, ""]}));
 }
 
 fn old_client(run: &mut Run) {
     let (topic, group) = (run.topic("old", 2), run.name("old"));
     let me = begin(run, "old");
-    run.ask("a new transactional id", "DescribeTransactions", 0, json!({"transactionalIds": [me.name]}));
-    run.ask("a partition", "AddPartitionsToTxn", 0..=3, me.add(json!([{"name": topic, "partitions": [0]}])));
-    run.ask("an open transaction", "DescribeTransactions", 0, json!({"transactionalIds": [me.name]}));
-    run.ask("a batch", "Produce", 9, me.produce(run, &topic, 0, true));
-    run.ask("the same again", "Produce", 10, me.produce(run, &topic, 0, true));
-    run.ask("a batch outside of the transaction", "Produce", 9, me.produce(run, &topic, 1, false));
-    run.ask("a batch of an older epoch", "Produce", 9, me.with(0, -1).produce(run, &topic, 1, true));
+    run.call("a new transactional id", "DescribeTransactions", 0, json!({"transactionalIds": [me.name]}));
+    run.call("a partition", "AddPartitionsToTxn", 0..=3, me.add(json!([{"name": topic, "partitions": [0]}])));
+    run.call("an open transaction", "DescribeTransactions", 0, json!({"transactionalIds": [me.name]}));
+    run.call("a batch", "Produce", 9, me.produce(run, &topic, 0, true));
+    run.call("the same again", "Produce", 10, me.produce(run, &topic, 0, true));
+    run.call("a batch outside of the transaction", "Produce", 9, me.produce(run, &topic, 1, false));
+    run.call("a batch of an older epoch", "Produce", 9, me.with(0, -1).produce(run, &topic, 1, true));
     look(run, "while it is open", &topic);
     let producers = json!({"topics": [{"name": topic, "partitionIndexes": [0]}]});
-    run.ask("with an open transaction", "DescribeProducers", 0, producers);
-    run.ask("a group", "AddOffsetsToTxn", .., me.add_group(&group));
+    run.call("with an open transaction", "DescribeProducers", 0, producers);
+    run.call("a group", "AddOffsetsToTxn", .., me.add_group(&group));
     run.prepare("FindCoordinator", 4, json!({"keyType": 0, "coordinatorKeys": [group]}));
-    run.ask("offsets", "TxnOffsetCommit", 0..=4, me.commit(&group, &topic, 5, json!({})));
-    run.ask(
+    run.call("offsets", "TxnOffsetCommit", 0..=4, me.commit(&group, &topic, 5, json!({})));
+    run.call(
         "offsets of no member",
         "TxnOffsetCommit",
         3..=4,
         me.commit(&group, &topic, 5, json!({"generationId": 3, "memberId": "m"})),
     );
-    run.ask(
+    run.call(
         "offsets of another producer",
         "TxnOffsetCommit",
         2..=4,
         me.with(1000, 0).commit(&group, &topic, 5, json!({})),
     );
     let of_group = json!({"groupId": group, "topics": [{"name": topic, "partitionIndexes": [0, 1]}], "requireStable": true});
-    run.ask("unstable offsets", "OffsetFetch", 7, of_group.clone());
-    run.ask("its commit", "EndTxn", 3, me.end(true));
+    run.call("unstable offsets", "OffsetFetch", 7, of_group.clone());
+    run.call("its commit", "EndTxn", 3, me.end(true));
     settle(run, &me);
-    run.ask("its commit again", "EndTxn", 0..=4, me.end(true));
-    run.ask("its abort after the commit", "EndTxn", 0..=4, me.end(false));
-    run.ask("a committed one", "DescribeTransactions", 0, json!({"transactionalIds": [me.name]}));
+    run.call("its commit again", "EndTxn", 0..=4, me.end(true));
+    run.call("its abort after the commit", "EndTxn", 0..=4, me.end(false));
+    run.call("a committed one", "DescribeTransactions", 0, json!({"transactionalIds": [me.name]}));
     look(run, "after its commit", &topic);
-    run.ask("stable offsets", "OffsetFetch", 7, of_group);
-    run.ask("a batch after the end", "Produce", 9, me.produce(run, &topic, 1, true));
+    run.call("stable offsets", "OffsetFetch", 7, of_group);
+    run.call("a batch after the end", "Produce", 9, me.produce(run, &topic, 1, true));
 
     run.prepare("AddPartitionsToTxn", 3, me.add(json!([{"name": topic, "partitions": [0, 1]}])));
-    run.ask("a batch of the next", "Produce", 9, me.produce(run, &topic, 1, true));
-    run.ask("its abort", "EndTxn", 3, me.end(false));
+    run.call("a batch of the next", "Produce", 9, me.produce(run, &topic, 1, true));
+    run.call("its abort", "EndTxn", 3, me.end(false));
     settle(run, &me);
-    run.ask("its abort again", "EndTxn", 0..=4, me.end(false));
+    run.call("its abort again", "EndTxn", 0..=4, me.end(false));
     look(run, "after an abort", &topic);
     for states in [json!(["CompleteAbort"]), json!(["Ongoing"]), json!(["None"]), json!([])] {
         let filter = json!({"stateFilters": states, "producerIdFilters": [me.id], "durationFilter": -1});
-        run.ask(&format!("in {states}"), "ListTransactions", .., filter);
+        run.call(&format!("in {states}"), "ListTransactions", .., filter);
     }
     for pattern in ["old.*", "ol", "", "("] {
         let filter =
             json!({"producerIdFilters": [me.id], "transactionalIdPattern": pattern, "durationFilter": -1});
-        run.ask(&format!("of the pattern {pattern:?}"), "ListTransactions", 2, filter);
+        run.call(&format!("of the pattern {pattern:?}"), "ListTransactions", 2, filter);
     }
 }
 
 fn new_client(run: &mut Run) {
     let (topic, group) = (run.topic("new", 1), run.name("new"));
     let me = begin(run, "new");
-    run.ask("a batch that adds its partition", "Produce", 12, me.produce(run, &topic, 0, true));
+    run.call("a batch that adds its partition", "Produce", 12, me.produce(run, &topic, 0, true));
     run.prepare("FindCoordinator", 4, json!({"keyType": 0, "coordinatorKeys": [group]}));
-    run.ask("offsets that add their group", "TxnOffsetCommit", 5, me.commit(&group, &topic, 5, json!({})));
-    let told = run.ask("a commit", "EndTxn", 5, me.end(true));
+    run.call("offsets that add their group", "TxnOffsetCommit", 5, me.commit(&group, &topic, 5, json!({})));
+    let response = run.call("a commit", "EndTxn", 5, me.end(true));
     settle(run, &me);
-    let next = Producer { epoch: number(&told["producerEpoch"]), ..me.clone() };
-    run.ask("a commit whose answer was lost", "EndTxn", 5, me.end(true));
-    run.ask("an abort after a commit", "EndTxn", 5, me.end(false));
-    run.ask("a batch of the epoch before", "Produce", 12, me.produce(run, &topic, 1, true));
+    let next = Producer { epoch: number(&response["producerEpoch"]), ..me.clone() };
+    run.call("a commit whose answer was lost", "EndTxn", 5, me.end(true));
+    run.call("an abort after a commit", "EndTxn", 5, me.end(false));
+    run.call("a batch of the epoch before", "Produce", 12, me.produce(run, &topic, 1, true));
     look(run, "after a commit", &topic);
-    run.ask("the commit of nothing", "EndTxn", 5, next.end(true));
-    let told = run.ask("the abort of nothing", "EndTxn", 5, next.end(false));
+    run.call("the commit of nothing", "EndTxn", 5, next.end(true));
+    let response = run.call("the abort of nothing", "EndTxn", 5, next.end(false));
     settle(run, &me);
-    let next = Producer { epoch: number(&told["producerEpoch"]), ..me.clone() };
-    run.ask("a batch of the next", "Produce", 12..=13, next.produce(run, &topic, 0, true));
-    run.ask("an abort", "EndTxn", 5, next.end(false));
+    let next = Producer { epoch: number(&response["producerEpoch"]), ..me.clone() };
+    run.call("a batch of the next", "Produce", 12..=13, next.produce(run, &topic, 0, true));
+    run.call("an abort", "EndTxn", 5, next.end(false));
     settle(run, &me);
     look(run, "after the second", &topic);
 }
@@ -247,12 +247,12 @@ fn offsets_by_id(run: &mut Run) {
         ("no partitions", of(&id, &[])),
         ("a topic with its id", of(&id, &[0])),
     ] {
-        run.ask(row, "TxnOffsetCommit", 5..=6, request);
+        run.call(row, "TxnOffsetCommit", 5..=6, request);
     }
-    run.ask("a commit of offsets by id", "EndTxn", 5, me.end(true));
+    run.call("a commit of offsets by id", "EndTxn", 5, me.end(true));
     settle(run, &me);
     let committed = json!({"groupId": group, "topics": [{"name": topic, "partitionIndexes": [0]}]});
-    run.ask("offsets that were committed by id", "OffsetFetch", 7, committed);
+    run.call("offsets that were committed by id", "OffsetFetch", 7, committed);
 }
 
 /// Two open transactions commit an offset for one partition, and end in the opposite order.
@@ -265,7 +265,7 @@ fn competing_offsets(run: &mut Run) {
     for (row, producer) in [("a superseded pending offset", second), ("the offset written last", first)] {
         run.prepare("EndTxn", 5, producer.end(true));
         settle(run, &producer);
-        run.ask(row, "OffsetFetch", 7, fetch.clone());
+        run.call(row, "OffsetFetch", 7, fetch.clone());
     }
 }
 
@@ -276,20 +276,20 @@ fn beginning_again(run: &mut Run) {
         let (id, epoch) = if is_known { (producer.id, producer.epoch) } else { (-1, -1) };
         json!({"transactionalId": producer.name, "transactionTimeoutMs": 60000, "producerId": id, "producerEpoch": epoch})
     };
-    let told = run.ask("a second producer", "InitProducerId", 4, init(&old, false));
-    let new = Producer { epoch: number(&told["producerEpoch"]), ..old.clone() };
-    run.ask("the first goes on", "InitProducerId", 3..=4, init(&old, true));
-    run.ask("the second goes on", "InitProducerId", 4, init(&new, true));
-    run.ask("the second goes on, and the answer was lost", "InitProducerId", 4, init(&new, true));
-    run.ask("another producer id goes on", "InitProducerId", 4, init(&new.with(1000, 0), true));
-    run.ask(
+    let response = run.call("a second producer", "InitProducerId", 4, init(&old, false));
+    let new = Producer { epoch: number(&response["producerEpoch"]), ..old.clone() };
+    run.call("the first goes on", "InitProducerId", 3..=4, init(&old, true));
+    run.call("the second goes on", "InitProducerId", 4, init(&new, true));
+    run.call("the second goes on, and the answer was lost", "InitProducerId", 4, init(&new, true));
+    run.call("another producer id goes on", "InitProducerId", 4, init(&new.with(1000, 0), true));
+    run.call(
         "the first adds a partition",
         "AddPartitionsToTxn",
         0..=3,
         old.add(json!([{"name": topic, "partitions": [0]}])),
     );
-    run.ask("the first adds a group", "AddOffsetsToTxn", .., old.add_group("g"));
-    run.ask("the first ends", "EndTxn", .., old.end(true));
+    run.call("the first adds a group", "AddOffsetsToTxn", .., old.add_group("g"));
+    run.call("the first ends", "EndTxn", .., old.end(true));
 }
 
 /// Ends a hanging transaction directly in its partition.
@@ -303,9 +303,9 @@ fn by_hand(run: &mut Run) {
             "topics": [{"name": name, "partitionIndexes": partitions}]}]})
     };
     let absent = run.name("absent");
-    run.ask("an unknown topic", "WriteTxnMarkers", 1, marker(me.epoch, json!([0]), &absent));
-    run.ask("an unknown partition", "WriteTxnMarkers", 1, marker(me.epoch, json!([7]), &topic));
-    run.ask("an open transaction", "WriteTxnMarkers", 1, marker(me.epoch, json!([0]), &topic));
+    run.call("an unknown topic", "WriteTxnMarkers", 1, marker(me.epoch, json!([0]), &absent));
+    run.call("an unknown partition", "WriteTxnMarkers", 1, marker(me.epoch, json!([7]), &topic));
+    run.call("an open transaction", "WriteTxnMarkers", 1, marker(me.epoch, json!([0]), &topic));
     look(run, "ended by hand", &topic);
 }
 
@@ -317,7 +317,7 @@ fn recreated_topic(run: &mut Run) {
     run.prepare("Produce", 9, me.produce(run, &topic, 0, true));
     run.delete(&topic);
     run.topic("recreated", 1);
-    run.ask("a batch for a recreated topic", "Produce", 9, me.produce(run, &topic, 1, true));
-    run.ask("an abort with a recreated topic", "EndTxn", 3, me.end(false));
+    run.call("a batch for a recreated topic", "Produce", 9, me.produce(run, &topic, 1, true));
+    run.call("an abort with a recreated topic", "EndTxn", 3, me.end(false));
     settle(run, &me);
 }

@@ -44,7 +44,7 @@ fn deleted_records_get_dead_letters() {
         let values = reject(&server, &mut raw, 3, |raw| {
             let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 2 }];
             let topics = vec![DeleteRecordsTopic { name: "jobs".into(), partitions }];
-            let deleted = raw.ask(2, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
+            let deleted = raw.call(2, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
             assert_eq!(deleted.topics[0].partitions[0].error_code, ErrorCode::NONE);
         });
         assert_eq!(values, expected);

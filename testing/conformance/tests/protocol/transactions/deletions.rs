@@ -25,7 +25,7 @@ pub(super) fn pending(raw: &mut Raw, committed_offset: i64) -> Transaction {
         topics: vec![TxnOffsetCommitRequestTopic { name: TOPIC.into(), partitions, ..Default::default() }],
         ..Default::default()
     };
-    assert_eq!(raw.ask(3, &request).topics[0].partitions[0].error_code, ErrorCode::NONE);
+    assert_eq!(raw.call(3, &request).topics[0].partitions[0].error_code, ErrorCode::NONE);
     me
 }
 
@@ -34,7 +34,7 @@ pub(super) fn commit_fully(raw: &mut Raw, me: &Transaction) {
     assert_eq!(me.end(raw, 4, true), ErrorCode::NONE);
     let request = DescribeTransactionsRequest { transactional_ids: vec![me.id.as_str().into()] };
     wait_until("the transaction completes", || {
-        raw.ask(0, &request).transaction_states[0].transaction_state == "CompleteCommit"
+        raw.call(0, &request).transaction_states[0].transaction_state == "CompleteCommit"
     });
 }
 
@@ -42,7 +42,7 @@ pub(super) fn stable_offset(raw: &mut Raw) -> (ErrorCode, i64) {
     let topics = Some(vec![OffsetFetchRequestTopic { name: TOPIC.into(), partition_indexes: vec![0] }]);
     let request =
         OffsetFetchRequest { group_id: GROUP.into(), topics, require_stable: true, ..Default::default() };
-    let found = raw.ask(7, &request).topics.remove(0).partitions.remove(0);
+    let found = raw.call(7, &request).topics.remove(0).partitions.remove(0);
     (found.error_code, found.committed_offset)
 }
 
@@ -66,7 +66,7 @@ pub(super) fn crash(server: &mut Server) -> Raw {
 fn recreate_topic(raw: &mut Raw) {
     let delete =
         DeleteTopicsRequest { topic_names: vec![TOPIC.into()], timeout_ms: 30_000, ..Default::default() };
-    assert_eq!(raw.ask(5, &delete).responses[0].error_code, ErrorCode::NONE);
+    assert_eq!(raw.call(5, &delete).responses[0].error_code, ErrorCode::NONE);
     raw.create(TOPIC, 1, &[]);
 }
 
@@ -101,7 +101,7 @@ fn a_deleted_group_stays_deleted() {
         if crashes {
             raw = crash(&mut server);
         }
-        let deleted = raw.ask(2, &DeleteGroupsRequest { groups_names: vec![GROUP.into()] });
+        let deleted = raw.call(2, &DeleteGroupsRequest { groups_names: vec![GROUP.into()] });
         assert_eq!(deleted.results[0].error_code, ErrorCode::NONE);
         commit_fully(&mut raw, &open);
         assert_eq!(stable_offset(&mut raw), (ErrorCode::NONE, -1));
@@ -114,8 +114,8 @@ fn deleting_a_pending_offset_is_refused() {
     let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
     let topics = vec![OffsetDeleteRequestTopic { name: TOPIC.into(), partitions }];
     let delete = OffsetDeleteRequest { group_id: GROUP.into(), topics };
-    assert_eq!(raw.ask(0, &delete).error_code, ErrorCode::NON_EMPTY_GROUP);
+    assert_eq!(raw.call(0, &delete).error_code, ErrorCode::NON_EMPTY_GROUP);
     commit_fully(&mut raw, &open);
-    assert_eq!(raw.ask(0, &delete).error_code, ErrorCode::NONE);
+    assert_eq!(raw.call(0, &delete).error_code, ErrorCode::NONE);
     assert_eq!(stable_offset(&mut raw), (ErrorCode::NONE, -1));
 }

@@ -7,11 +7,11 @@ use klamm_testing::wait_until;
 use serde_json::json;
 
 use super::{assert_committed, exclusive, is_listed, settle};
-use crate::script::{PARTITIONS, Script, State, Told, shared};
+use crate::script::{PARTITIONS, Script, State, Supported, shared};
 
 with_each_client! { script, [], confluent Confluent franz_go FranzGo java Java }
 
-fn script(run: &mut Script) -> Told {
+fn script(run: &mut Script) -> Supported {
     let mut progress = Progress::default();
     run.join("a", json!({"protocol": "classic"}))?;
     progress.step(run, &["a"], "classic")?;
@@ -39,7 +39,7 @@ struct Progress {
 
 impl Progress {
     /// Writes until the group is stable with these members and this type. Then they read to the end and commit.
-    fn step(&mut self, run: &mut Script, members: &[&'static str], group_type: &str) -> Told {
+    fn step(&mut self, run: &mut Script, members: &[&'static str], group_type: &str) -> Supported {
         let each = PARTITIONS as usize / members.len();
         wait_until(&format!("{members:?} are a stable {group_type} group"), || {
             run.append(1);
@@ -69,7 +69,7 @@ impl Progress {
         );
         assert_committed(run, end, group_type);
         self.committed = end;
-        run.tell(format!("{members:?}: {group_type}, {each} partitions each"));
+        run.report(format!("{members:?}: {group_type}, {each} partitions each"));
         Ok(())
     }
 }

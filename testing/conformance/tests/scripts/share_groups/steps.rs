@@ -57,7 +57,7 @@ impl Case {
                 "dead" => self.expect_dead_letters(run, &mut raw, rest),
                 member => self.act(run, member, rest),
             }
-            run.tell(step);
+            run.report(step);
         }
     }
 
@@ -105,7 +105,7 @@ impl Case {
     fn trim(&self, raw: &mut Raw, offset: i64) {
         let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
         let topics = vec![DeleteRecordsTopic { name: self.topic.as_str().into(), partitions }];
-        let response = raw.ask(2, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
+        let response = raw.call(2, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
         assert_eq!(response.topics[0].partitions[0].low_watermark, offset, "{response:?}");
     }
 
@@ -114,7 +114,7 @@ impl Case {
         let topics =
             vec![AlterShareGroupOffsetsRequestTopic { topic_name: self.topic.as_str().into(), partitions }];
         let response =
-            raw.ask(0, &AlterShareGroupOffsetsRequest { group_id: self.group.as_str().into(), topics });
+            raw.call(0, &AlterShareGroupOffsetsRequest { group_id: self.group.as_str().into(), topics });
         assert!(response.error_code.is_ok(), "{response:?}");
         assert!(response.responses[0].partitions[0].error_code.is_ok(), "{response:?}");
     }
@@ -157,12 +157,12 @@ impl Case {
         match verb {
             "joins" => {
                 let limit: Option<i64> = rest.parse().ok();
-                run.client.tell(json!({
+                run.client.call(json!({
                     "do": "share_join", "member": member, "group": self.group, "topic": self.topic, "record_limit": limit,
                 }));
             }
             "leaves" => {
-                run.client.tell(json!({"do": "share_leave", "member": member}));
+                run.client.call(json!({"do": "share_leave", "member": member}));
             }
             "gets" => work_through(run, member, rest),
             "holds" => {
@@ -173,18 +173,18 @@ impl Case {
                 }
             }
             "sends" => {
-                run.client.tell(acknowledging(member, acknowledgements(rest)));
+                run.client.call(acknowledging(member, acknowledgements(rest)));
             }
             "fails" => {
                 let refusal =
-                    run.client.ask(acknowledging(member, acknowledgements(rest))).expect_err(action);
+                    run.client.try_call(acknowledging(member, acknowledgements(rest))).expect_err(action);
                 assert_eq!(refusal.code, Some(INVALID_RECORD_STATE), "{refusal:?}");
             }
             "renews" => {
                 let (held, duration_ms) = first_word(rest);
                 let end = Instant::now() + Duration::from_millis(number(duration_ms) as u64);
                 wait_until(action, || {
-                    run.client.tell(acknowledging(member, acknowledgements(&format!("{held} renew"))));
+                    run.client.call(acknowledging(member, acknowledgements(&format!("{held} renew"))));
                     Instant::now() >= end
                 });
             }
@@ -200,13 +200,13 @@ fn work_through(run: &mut Script, member: &str, list: &str) {
         expected.extend(deliveries(range).into_iter().map(|delivery| (delivery, kind)));
     }
     while !expected.is_empty() {
-        let mut answers = vec![];
+        let mut responses = vec![];
         for (offset, count) in next_records(run, member) {
             let kind = expected.remove(&(offset, count));
             assert!(kind.is_some(), "{member} got {offset}#{count}, and still expects {expected:?}");
-            answers.push(json!([0, offset, kind]));
+            responses.push(json!([0, offset, kind]));
         }
-        run.client.tell(acknowledging(member, answers));
+        run.client.call(acknowledging(member, responses));
     }
 }
 

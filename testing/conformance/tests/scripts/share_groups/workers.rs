@@ -6,17 +6,17 @@ use klamm_testing::wait_until;
 use serde_json::json;
 
 use super::{GROUP_CONFIGS, acknowledging, configure, lags, poll};
-use crate::script::{PARTITIONS, Script, Told};
+use crate::script::{PARTITIONS, Script, Supported};
 
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 
 /// Records arrive while members join and one leaves; some are released first. Each is accepted exactly once.
-pub(super) fn accept_each_once(run: &mut Script) -> Told {
+pub(super) fn accept_each_once(run: &mut Script) -> Supported {
     let mut raw = run.raw();
     configure(&mut raw, &run.group, &GROUP_CONFIGS);
     for member in MEMBERS {
         let join = json!({"do": "share_join", "member": member, "group": run.group, "topic": run.topic});
-        run.client.tell(join);
+        run.client.call(join);
     }
     let (mut accepted, mut working, mut end) = (vec![], BTreeSet::new(), 0);
     wait_until("every member has got records", || {
@@ -40,7 +40,7 @@ pub(super) fn accept_each_once(run: &mut Script) -> Told {
     accepted.sort();
     assert_eq!(accepted, written, "each record once");
     wait_until("there is no lag", || lags(&mut raw, &run.group) == [0; PARTITIONS as usize]);
-    run.tell("each record was accepted once");
+    run.report("each record was accepted once");
     run.to("b", "share_leave", json!({}))?;
     run.to("c", "share_leave", json!({}))
 }
@@ -60,6 +60,6 @@ fn work(run: &mut Script, member: &str, accepted: &mut Vec<(i64, i64)>) -> bool 
         let kind = if is_accepted { "accept" } else { "release" };
         acknowledgements.push(json!([delivery.partition, delivery.offset, kind]));
     }
-    run.client.tell(acknowledging(member, acknowledgements));
+    run.client.call(acknowledging(member, acknowledgements));
     true
 }

@@ -26,7 +26,7 @@ fn await_leader(brokers: &[Server], leader: i32) {
     for broker in brokers {
         let mut raw = Raw::connect(broker.addr());
         wait_until(&format!("broker {leader} has the partition"), || {
-            let metadata = raw.ask(4, &MetadataRequest { topics: None, ..Default::default() });
+            let metadata = raw.call(4, &MetadataRequest { topics: None, ..Default::default() });
             let topics = metadata.topics.iter().filter(|topic| topic.name.as_deref() == Some(TOPIC));
             let mut partitions = topics.flat_map(|topic| &topic.partitions);
             let is_placed = partitions.any(|one| one.leader_id == leader && one.replica_nodes == [leader]);
@@ -37,8 +37,8 @@ fn await_leader(brokers: &[Server], leader: i32) {
 
 /// Returns the tool's output.
 fn run(tools: &mut Client, tool: &str, args: &[&str]) -> String {
-    let answer = tools.tell(json!({"do": "tool", "tool": tool, "args": args}));
-    answer["out"].as_str().expect("text").to_owned()
+    let response = tools.call(json!({"do": "tool", "tool": tool, "args": args}));
+    response["out"].as_str().expect("text").to_owned()
 }
 
 /// The dynamic configurations of all brokers and of the topic.
@@ -62,7 +62,8 @@ fn verify_removes_the_throttle() {
     let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only: false };
     let mut raw = Raw::connect(brokers[1].addr());
     wait_until("the topic is created", || {
-        [ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS].contains(&raw.ask(7, &create).topics[0].error_code)
+        [ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS]
+            .contains(&raw.call(7, &create).topics[0].error_code)
     });
     await_leader(&brokers, 2);
     wait_until("a record is written", || raw.produce(TOPIC, 0, batch(&["kept"])).error_code.is_ok());

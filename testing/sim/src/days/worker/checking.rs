@@ -10,21 +10,22 @@ use crate::{days::ledger::Ledger, disk::SimDisk};
 
 impl Worker {
     /// Where all logs start.
-    pub(super) async fn ask_starts(&mut self, is_quiet: bool) -> Result<(), String> {
+    pub(super) async fn check_log_starts(&mut self, is_quiet: bool) -> Result<(), String> {
         for number in 0..self.ledgers.len() {
             let (topic, index) = (self.ledgers[number].topic, self.ledgers[number].index);
-            let asked_ms = self.now_ms();
-            let told = self.client().await.log_start(topic, index).await.map_err(|lost| lost.to_string())?;
-            let start = told.map_err(|error| format!("{topic}-{index}: {error:?}"))?;
-            let told_ms = self.now_ms();
-            self.ledgers[number].starts(start, asked_ms, told_ms, is_quiet)?;
+            let request_ms = self.now_ms();
+            let result =
+                self.client().await.log_start(topic, index).await.map_err(|lost| lost.to_string())?;
+            let start = result.map_err(|error| format!("{topic}-{index}: {error:?}"))?;
+            let response_ms = self.now_ms();
+            self.ledgers[number].starts(start, request_ms, response_ms, is_quiet)?;
         }
         Ok(())
     }
 
     pub(super) async fn check(&mut self) -> Result<(), String> {
         self.checks += 1;
-        self.ask_starts(true).await?;
+        self.check_log_starts(true).await?;
         let live: u64 = self.ledgers.iter().map(Ledger::live_bytes).sum();
         let sealed = sealed_bytes(&self.disk);
         self.worst_percent = self.worst_percent.max(sealed * 100 / live);
@@ -40,7 +41,7 @@ impl Worker {
                     Ok(next) => next,
                     // Retention goes on meanwhile.
                     Err(ErrorCode::OFFSET_OUT_OF_RANGE) => {
-                        self.ask_starts(true).await?;
+                        self.check_log_starts(true).await?;
                         self.ledgers[number].start
                     }
                     Err(error) => return Err(format!("{}: {error:?}", self.ledgers[number].topic)),
@@ -72,19 +73,19 @@ impl Worker {
             topics: vec![FetchTopic { topic, partitions: vec![partition], ..Default::default() }],
             ..Default::default()
         };
-        let answer = self.client().await.ask(12, &request).await.map_err(|lost| lost.to_string())?;
-        let response = answer.decode::<FetchRequest<'_>>().map_err(|lost| lost.to_string())?;
-        let told = response.responses.first().and_then(|topic| topic.partitions.first());
-        let told = told.ok_or("a fetch says nothing of its partition")?;
+        let reply = self.client().await.call(12, &request).await.map_err(|lost| lost.to_string())?;
+        let response = reply.decode::<FetchRequest<'_>>().map_err(|lost| lost.to_string())?;
+        let result = response.responses.first().and_then(|topic| topic.partitions.first());
+        let result = result.ok_or("a fetch says nothing of its partition")?;
         let ledger = &self.ledgers[number];
-        if told.error_code != ErrorCode::NONE {
-            return Ok(Err(told.error_code));
+        if result.error_code != ErrorCode::NONE {
+            return Ok(Err(result.error_code));
         }
-        if told.high_watermark != ledger.end() {
-            let (end, expected) = (told.high_watermark, ledger.end());
+        if result.high_watermark != ledger.end() {
+            let (end, expected) = (result.high_watermark, ledger.end());
             return Err(format!("{}: it ends at {end}, not {expected}", ledger.topic));
         }
-        let records = told.records.as_ref().map(|records| records.in_frame(answer.frame()));
+        let records = result.records.as_ref().map(|records| records.in_frame(reply.frame()));
         ledger.compare(from, &records.unwrap_or_default()).map(Ok)
     }
 }

@@ -23,13 +23,13 @@ impl Worker {
                 continue;
             }
             let timestamp = if ledger.topic == TIMELESS { -1 } else { time_ms };
-            let count = self.dice.within(1..5);
+            let count = self.rng.within(1..5);
             let (id, epoch) = self.producer;
             let mut builder =
                 BatchBuilder::new(Compression::of(Codec::None)).producer(id, epoch, ledger.end() as i32);
             for _ in 0..count {
-                let mut value = vec![0; self.dice.within(bytes_max / 8..bytes_max / 4) as usize];
-                self.dice.fill(&mut value);
+                let mut value = vec![0; self.rng.within(bytes_max / 8..bytes_max / 4) as usize];
+                self.rng.fill(&mut value);
                 builder.push(timestamp, None, Some(&value), &[]);
             }
             let bytes = builder.build().expect("the batch fits");
@@ -49,22 +49,22 @@ impl Worker {
             let topic_data = topic_data.collect();
             let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
             let client = self.client().await;
-            let answer = match client.ask(9, &request).await {
-                Ok(answer) => answer,
-                Err(lost @ Lost::Answer(_)) => return Err(lost.to_string()),
+            let reply = match client.call(9, &request).await {
+                Ok(reply) => reply,
+                Err(lost @ Lost::BadResponse(_)) => return Err(lost.to_string()),
                 Err(_) => {
                     self.client = None;
                     continue;
                 }
             };
-            let response = answer.decode::<ProduceRequest<'_>>().map_err(|lost| lost.to_string())?;
+            let response = reply.decode::<ProduceRequest<'_>>().map_err(|lost| lost.to_string())?;
             for topic in &response.responses {
-                for told in &topic.partition_responses {
-                    let key = (topic.name.to_string(), told.index);
-                    match told.error_code {
+                for result in &topic.partition_responses {
+                    let key = (topic.name.to_string(), result.index);
+                    match result.error_code {
                         ErrorCode::NONE => {
                             let (count, bytes) = batches.remove(&key).ok_or("an answer to nothing")?;
-                            self.acknowledged(&key, told.base_offset, count, time_ms, bytes)?;
+                            self.acknowledged(&key, result.base_offset, count, time_ms, bytes)?;
                         }
                         ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::REQUEST_TIMED_OUT => {}
                         error => return Err(format!("{key:?} refuses a batch: {error:?}")),

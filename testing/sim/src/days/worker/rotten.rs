@@ -8,22 +8,22 @@ use crate::client::Client;
 impl Worker {
     /// Has a bit flipped while the broker is down, and reads everything.
     pub(super) async fn rot(mut self) -> Result<(), String> {
-        self.told.rot.set(true);
-        self.told.crash.set(true);
+        self.signals.rot.set(true);
+        self.signals.crash.set(true);
         self.client = None;
         tokio::time::sleep(MINUTE).await;
-        let mut said = 0;
+        let mut output = 0;
         for number in 0..self.ledgers.len() {
             match self.read_rotten(number).await? {
-                Some(errors) => said += errors,
+                Some(errors) => output += errors,
                 None => {
-                    self.told.summary.borrow_mut().push_str(": the broker ended");
+                    self.signals.summary.borrow_mut().push_str(": the broker ended");
                     return Ok(());
                 }
             }
         }
-        let what = if said > 0 { ": readers were told" } else { ": nothing was missing" };
-        self.told.summary.borrow_mut().push_str(what);
+        let what = if output > 0 { ": readers were told" } else { ": nothing was missing" };
+        self.signals.summary.borrow_mut().push_str(what);
         Ok(())
     }
 
@@ -31,7 +31,7 @@ impl Worker {
     async fn read_rotten(&mut self, number: usize) -> Result<Option<u64>, String> {
         let (mut next, mut errors) = (self.ledgers[number].start, 0);
         while next < self.ledgers[number].end() {
-            if self.told.ended.get() {
+            if self.signals.ended.get() {
                 return Ok(None);
             }
             if self.client.is_none() {
@@ -46,7 +46,7 @@ impl Worker {
                 Ok(Ok(read)) if read > next => next = read,
                 Ok(Ok(_)) => return Err(format!("{}: nothing at {next}", self.ledgers[number].topic)),
                 Ok(Err(ErrorCode::OFFSET_OUT_OF_RANGE)) => {
-                    self.ask_starts(false).await?;
+                    self.check_log_starts(false).await?;
                     let start = self.ledgers[number].start;
                     if start <= next {
                         return Err(format!("{}: it ends before {next}", self.ledgers[number].topic));
@@ -58,7 +58,7 @@ impl Worker {
                     next = self.ledgers[number].after(next);
                 }
                 Ok(Err(error)) => return Err(format!("{}: {error:?}", self.ledgers[number].topic)),
-                Err(_) if self.told.ended.get() => return Ok(None),
+                Err(_) if self.signals.ended.get() => return Ok(None),
                 Err(what) => return Err(what),
             }
         }

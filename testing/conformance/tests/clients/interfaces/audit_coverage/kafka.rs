@@ -89,23 +89,23 @@ struct Audited<'a> {
 }
 
 impl Audited<'_> {
-    fn ask<R>(&mut self, version: i16, request: &R) -> R::Response<'static>
+    fn call<R>(&mut self, version: i16, request: &R) -> R::Response<'static>
     where
         R: Request,
         R::Response<'static>: Debug,
     {
-        let response = self.raw.ask(version, request);
+        let response = self.raw.call(version, request);
         self.trail.expect(R::API.name(), &format!("{response:?}"));
         response
     }
 }
 
 fn change_topics(client: &mut Audited<'_>) {
-    client.ask(7, &to_create("new"));
+    client.call(7, &to_create("new"));
     let topics = Some(vec![MetadataRequestTopic { name: Some("implicit".into()), ..Default::default() }]);
-    client.ask(12, &MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() });
+    client.call(12, &MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() });
     let topics = vec![CreatePartitionsTopic { name: "new".into(), count: 2, assignments: None }];
-    client.ask(3, &CreatePartitionsRequest { topics, timeout_ms: 10_000, validate_only: false });
+    client.call(3, &CreatePartitionsRequest { topics, timeout_ms: 10_000, validate_only: false });
 
     let config = alter_configs::AlterableConfig { name: "retention.ms".into(), value: Some("-1".into()) };
     let resources = vec![alter_configs::AlterConfigsResource {
@@ -113,7 +113,7 @@ fn change_topics(client: &mut Audited<'_>) {
         resource_name: "new".into(),
         configs: vec![config],
     }];
-    client.ask(2, &AlterConfigsRequest { resources, validate_only: false });
+    client.call(2, &AlterConfigsRequest { resources, validate_only: false });
     let config = incremental_alter_configs::AlterableConfig {
         name: "retention.ms".into(),
         value: Some("3600000".into()),
@@ -124,35 +124,35 @@ fn change_topics(client: &mut Audited<'_>) {
         resource_name: "new".into(),
         configs: vec![config],
     }];
-    client.ask(1, &IncrementalAlterConfigsRequest { resources, validate_only: false });
+    client.call(1, &IncrementalAlterConfigsRequest { resources, validate_only: false });
 
     let partitions = vec![ReassignablePartition { partition_index: 0, replicas: Some(vec![1]) }];
     let topics = vec![ReassignableTopic { name: "new".into(), partitions }];
-    client.ask(1, &AlterPartitionReassignmentsRequest { topics, ..Default::default() });
+    client.call(1, &AlterPartitionReassignmentsRequest { topics, ..Default::default() });
     let topic_names = vec!["new".into()];
-    client.ask(5, &DeleteTopicsRequest { topic_names, timeout_ms: 10_000, ..Default::default() });
+    client.call(5, &DeleteTopicsRequest { topic_names, timeout_ms: 10_000, ..Default::default() });
 }
 
 fn change_records(client: &mut Audited<'_>) {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 1 }];
     let topics = vec![DeleteRecordsTopic { name: "orders".into(), partitions }];
-    client.ask(2, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
+    client.call(2, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
     let topics = vec![WritableTxnMarkerTopic { name: "orders".into(), partition_indexes: vec![0] }];
     let markers = vec![WritableTxnMarker { producer_id: 7, topics, ..Default::default() }];
-    client.ask(1, &WriteTxnMarkersRequest { markers });
+    client.call(1, &WriteTxnMarkersRequest { markers });
 }
 
 fn change_groups(client: &mut Audited<'_>) {
-    client.ask(8, &to_commit("billing", 1));
+    client.call(8, &to_commit("billing", 1));
     let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
     let topics = vec![OffsetDeleteRequestTopic { name: "orders".into(), partitions }];
-    client.ask(0, &OffsetDeleteRequest { group_id: "billing".into(), topics });
-    client.ask(2, &DeleteGroupsRequest { groups_names: vec!["shipping".into()] });
+    client.call(0, &OffsetDeleteRequest { group_id: "billing".into(), topics });
+    client.call(2, &DeleteGroupsRequest { groups_names: vec!["shipping".into()] });
     let partitions = vec![AlterShareGroupOffsetsRequestPartition { partition_index: 0, start_offset: 0 }];
     let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name: "orders".into(), partitions }];
-    client.ask(0, &AlterShareGroupOffsetsRequest { group_id: "workers".into(), topics });
+    client.call(0, &AlterShareGroupOffsetsRequest { group_id: "workers".into(), topics });
     let topics = vec![DeleteShareGroupOffsetsRequestTopic { topic_name: "orders".into() }];
-    client.ask(0, &DeleteShareGroupOffsetsRequest { group_id: "workers".into(), topics });
+    client.call(0, &DeleteShareGroupOffsetsRequest { group_id: "workers".into(), topics });
 }
 
 fn change_access(client: &mut Audited<'_>) {
@@ -165,7 +165,7 @@ fn change_access(client: &mut Audited<'_>) {
         operation: READ,
         permission_type: ALLOW,
     };
-    client.ask(3, &CreateAclsRequest { creations: vec![creation] });
+    client.call(3, &CreateAclsRequest { creations: vec![creation] });
     let filter = DeleteAclsFilter {
         resource_type_filter: TOPIC,
         resource_name_filter: None,
@@ -175,7 +175,7 @@ fn change_access(client: &mut Audited<'_>) {
         operation: READ,
         permission_type: ALLOW,
     };
-    client.ask(3, &DeleteAclsRequest { filters: vec![filter] });
+    client.call(3, &DeleteAclsRequest { filters: vec![filter] });
 
     let upsertions = vec![ScramCredentialUpsertion {
         name: "alice".into(),
@@ -184,15 +184,15 @@ fn change_access(client: &mut Audited<'_>) {
         salt: vec![1_u8; 16].into(),
         salted_password: vec![2_u8; 32].into(),
     }];
-    client.ask(0, &AlterUserScramCredentialsRequest { deletions: Vec::new(), upsertions });
+    client.call(0, &AlterUserScramCredentialsRequest { deletions: Vec::new(), upsertions });
     let entity = vec![RequestEntityData { entity_type: "user".into(), entity_name: Some("alice".into()) }];
     let ops = vec![OpData { key: "producer_byte_rate".into(), value: 1000.0, remove: false }];
     let entries = vec![RequestEntryData { entity, ops }];
-    client.ask(1, &AlterClientQuotasRequest { entries, validate_only: false });
+    client.call(1, &AlterClientQuotasRequest { entries, validate_only: false });
 
-    let token = client.ask(3, &CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() });
-    client.ask(2, &RenewDelegationTokenRequest { hmac: token.hmac.clone(), renew_period_ms: 3_600_000 });
-    client.ask(2, &ExpireDelegationTokenRequest { hmac: token.hmac, expiry_time_period_ms: -1 });
+    let token = client.call(3, &CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() });
+    client.call(2, &RenewDelegationTokenRequest { hmac: token.hmac.clone(), renew_period_ms: 3_600_000 });
+    client.call(2, &ExpireDelegationTokenRequest { hmac: token.hmac, expiry_time_period_ms: -1 });
 }
 
 fn change_features(client: &mut Audited<'_>) {
@@ -202,7 +202,7 @@ fn change_features(client: &mut Audited<'_>) {
         upgrade_type: SAFE_DOWNGRADE,
         ..Default::default()
     };
-    client.ask(1, &UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() });
+    client.call(1, &UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() });
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn each_change_has_an_event() {
     let broker = start();
     broker.admin(r#"POST /api/v1/groups/shipping/reset {"topic":"orders","to":"earliest","execute":true}"#);
     let mut raw = connect(&broker, &broker.token(USER));
-    let apis = raw.ask(0, &ApiVersionsRequest::default()).api_keys;
+    let apis = raw.call(0, &ApiVersionsRequest::default()).api_keys;
     let served: Vec<String> =
         apis.iter().map(|api| ApiKey::try_from(api.api_key).unwrap().name().to_owned()).collect();
     let mut client = Audited { raw, trail: Trail::new(&broker, APIS, &served, DIRECT) };
@@ -232,7 +232,7 @@ fn unregistering_a_broker_has_an_event() {
     third.server.terminate();
     // The controller refuses while it counts the broker as live, and it writes the audit line.
     wait_until("the broker is unregistered", || {
-        connect(&first, &first.token(USER)).ask(0, &UnregisterBrokerRequest { broker_id: 3 });
+        connect(&first, &first.token(USER)).call(0, &UnregisterBrokerRequest { broker_id: 3 });
         let log = [first.server.whole_log(), second.server.whole_log()].concat();
         has_line(&log, "broker unregistered", DIRECT)
     });

@@ -21,9 +21,9 @@ const DENIALS: [ErrorCode; 4] = [
 /// A connection that has logged in with `Bearer TOKEN`. None if the login is refused.
 pub(super) fn connect(broker: &Fixture, login: &str) -> Option<Raw> {
     let mut raw = Raw::connect(broker.server.addr());
-    raw.ask(1, &SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() });
+    raw.call(1, &SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() });
     let auth_bytes = Blob::Owned(format!("n,,\x01auth={login}\x01\x01").into_bytes());
-    let response = raw.try_ask(2, &SaslAuthenticateRequest { auth_bytes })?;
+    let response = raw.try_call(2, &SaslAuthenticateRequest { auth_bytes })?;
     // A challenge is a refusal, too (RFC 7628, 3.2.2).
     (response.error_code.is_ok() && response.auth_bytes.is_empty()).then_some(raw)
 }
@@ -42,7 +42,7 @@ fn create_topic(raw: &mut Raw) -> ErrorCode {
     let topic =
         CreatableTopic { name: "new".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
-    raw.ask(7, &request).topics[0].error_code
+    raw.call(7, &request).topics[0].error_code
 }
 
 fn commit(raw: &mut Raw) -> ErrorCode {
@@ -53,16 +53,16 @@ fn commit(raw: &mut Raw) -> ErrorCode {
         topics: vec![OffsetCommitRequestTopic { name: "orders".into(), partitions, ..Default::default() }],
         ..Default::default()
     };
-    raw.ask(8, &request).topics[0].partitions[0].error_code
+    raw.call(8, &request).topics[0].partitions[0].error_code
 }
 
 fn describe_group(raw: &mut Raw) -> ErrorCode {
     let request = DescribeGroupsRequest { groups: vec!["billing".into()], ..Default::default() };
-    raw.ask(5, &request).groups[0].error_code
+    raw.call(5, &request).groups[0].error_code
 }
 
 fn delete_group(raw: &mut Raw) -> ErrorCode {
-    raw.ask(2, &DeleteGroupsRequest { groups_names: vec!["billing".into()] }).results[0].error_code
+    raw.call(2, &DeleteGroupsRequest { groups_names: vec!["billing".into()] }).results[0].error_code
 }
 
 #[test]
@@ -84,9 +84,9 @@ fn kafka_requests_need_their_rights() {
         row("DescribeGroups", "describe:group", describe_group);
         row("OffsetCommit", "read:group read:topic", commit);
         row("DeleteGroups", "delete:group", delete_group);
-        row("InitProducerId", "write:transactionalid", |raw| raw.ask(4, &init_producer("sink")).error_code);
+        row("InitProducerId", "write:transactionalid", |raw| raw.call(4, &init_producer("sink")).error_code);
         row("DescribeLogDirs", "describe:cluster", |raw| {
-            raw.ask(4, &DescribeLogDirsRequest { topics: None }).error_code
+            raw.call(4, &DescribeLogDirsRequest { topics: None }).error_code
         });
     });
 }

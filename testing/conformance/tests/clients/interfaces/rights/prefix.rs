@@ -88,7 +88,7 @@ fn join(raw: &mut Raw) {
         protocols: vec![JoinGroupRequestProtocol { name: "range".into(), metadata: Blob::Owned(Vec::new()) }],
         ..Default::default()
     };
-    let joined = raw.ask(2, &join);
+    let joined = raw.call(2, &join);
     assert!(joined.error_code.is_ok(), "{joined:?}");
     // Version 0 of ConsumerProtocolAssignment: two topics with one partition each, and no user data.
     let mut assignment: Vec<u8> = vec![0, 0, 0, 0, 0, 2];
@@ -106,12 +106,12 @@ fn join(raw: &mut Raw) {
         assignments: vec![SyncGroupRequestAssignment { member_id, assignment }],
         ..Default::default()
     };
-    assert!(raw.ask(2, &sync).error_code.is_ok());
+    assert!(raw.call(2, &sync).error_code.is_ok());
 }
 
 /// Opens a transaction in `red.orders`, and returns the request that aborts it.
 fn open_transaction(raw: &mut Raw, id: &str) -> String {
-    let producer = raw.ask(4, &init_producer(id));
+    let producer = raw.call(4, &init_producer(id));
     assert!(producer.error_code.is_ok(), "{producer:?}");
     let add = AddPartitionsToTxnRequest {
         v3_and_below_transactional_id: id.into(),
@@ -120,7 +120,7 @@ fn open_transaction(raw: &mut Raw, id: &str) -> String {
         v3_and_below_topics: vec![AddPartitionsToTxnTopic { name: "red.orders".into(), partitions: vec![0] }],
         ..Default::default()
     };
-    raw.ask(3, &add);
+    raw.call(3, &add);
     let mut batch = BatchBuilder::new(Compression::of(Codec::None));
     batch = batch.producer(producer.producer_id, producer.producer_epoch, 0).transactional();
     batch.push(1_790_000_000_000, None, Some(b"ink"), &[]);
@@ -128,7 +128,7 @@ fn open_transaction(raw: &mut Raw, id: &str) -> String {
         transactional_id: Some(id.into()),
         ..to_produce("red.orders", 0, batch.build().unwrap())
     };
-    let written = raw.ask(9, &produce).responses.remove(0).partition_responses.remove(0);
+    let written = raw.call(9, &produce).responses.remove(0).partition_responses.remove(0);
     assert!(written.error_code.is_ok(), "{written:?}");
     let (producer, offset) = (producer.producer_id, written.base_offset);
     let abort = json!({"topic": "red.orders", "partition": 0, "producer": producer, "offset": offset});

@@ -8,7 +8,7 @@ use super::{HEARTBEAT, LEAVE_EPOCH, Member, describe, heartbeat, join, list, wit
 use crate::rows::offsets::subscription;
 use crate::run::Run;
 
-/// Asks all of them.
+/// Runs all rows of this module.
 pub(super) fn rows(run: &mut Run, one: &str, two: &str) {
     not_convertible(run, one);
     in_a_consumer_group(run, one, two);
@@ -25,10 +25,10 @@ struct Classic {
 }
 
 impl Classic {
-    /// Two rows: it asks for a member id, and joins with it.
+    /// Two rows: it requests a member id, and joins with it.
     fn enter(run: &mut Run, row: &str, group: &str, protocols: Value) -> Classic {
         let mut member = Classic { group: group.into(), id: String::new(), generation: -1, protocols };
-        let refused = run.ask(&format!("{row}, without an id"), "JoinGroup", 9, member.joining());
+        let refused = run.call(&format!("{row}, without an id"), "JoinGroup", 9, member.joining());
         member.id = refused["memberId"].as_str().expect("a member id").into();
         member.join(run, row);
         member
@@ -42,7 +42,7 @@ impl Classic {
     }
 
     fn join(&mut self, run: &mut Run, row: &str) {
-        let joined = run.ask(row, "JoinGroup", 9, self.joining());
+        let joined = run.call(row, "JoinGroup", 9, self.joining());
         self.generation = joined["generationId"].as_i64().expect("a generation");
     }
 
@@ -59,11 +59,11 @@ impl Classic {
     /// The leader gives itself `assignment`.
     fn assign(&self, run: &mut Run, row: &str, assignment: Value) {
         let assignments = json!({"assignments": [{"memberId": self.id, "assignment": assignment}]});
-        run.ask(row, "SyncGroup", 5, with(self.syncing(), assignments));
+        run.call(row, "SyncGroup", 5, with(self.syncing(), assignments));
     }
 
     fn leave(&self, run: &mut Run, row: &str) {
-        run.ask(row, "LeaveGroup", 5, json!({"groupId": self.group, "members": [{"memberId": self.id}]}));
+        run.call(row, "LeaveGroup", 5, json!({"groupId": self.group, "members": [{"memberId": self.id}]}));
     }
 }
 
@@ -92,15 +92,15 @@ fn not_convertible(run: &mut Run, topic: &str) {
         let group = run.name(&row.replace(' ', "-"));
         let classic = Classic::enter(run, row, &group, protocols(protocol_type, metadata));
         classic.assign(run, row, assigned);
-        run.ask(&format!("a classic group with {row}"), HEARTBEAT, 1, join(&group, "b", topic));
-        run.ask(&format!("{row}: the group is as before"), "Heartbeat", 4, classic.beating());
+        run.call(&format!("a classic group with {row}"), HEARTBEAT, 1, join(&group, "b", topic));
+        run.call(&format!("{row}: the group is as before"), "Heartbeat", 4, classic.beating());
         classic.leave(run, row);
-        run.ask(&format!("an empty classic group that had {row}"), HEARTBEAT, 1, join(&group, "b", topic));
+        run.call(&format!("an empty classic group that had {row}"), HEARTBEAT, 1, join(&group, "b", topic));
     }
     let (row, group) = ("an assignment with user data", run.name("user-data"));
     let classic = Classic::enter(run, row, &group, protocols("consumer", subscription(topic)));
     classic.assign(run, row, assignment(topic, Some(b"data")));
-    run.ask(&format!("a classic group with {row}"), HEARTBEAT, 1, join(&group, "b", topic));
+    run.call(&format!("a classic group with {row}"), HEARTBEAT, 1, join(&group, "b", topic));
 }
 
 fn in_a_consumer_group(run: &mut Run, one: &str, two: &str) {
@@ -108,9 +108,9 @@ fn in_a_consumer_group(run: &mut Run, one: &str, two: &str) {
     let mut a = Member::join(run, "the member of the consumer protocol", join(&group, "a", two));
     let row = "a classic member joins a consumer group";
     let mut classic = Classic::enter(run, row, &group, protocols("consumer", subscription(one)));
-    run.ask("before its sync", "Heartbeat", 4, classic.beating());
-    run.ask("the coordinator's assignment", "SyncGroup", .., classic.syncing());
-    run.ask("a classic member", "Heartbeat", .., classic.beating());
+    run.call("before its sync", "Heartbeat", 4, classic.beating());
+    run.call("the coordinator's assignment", "SyncGroup", .., classic.syncing());
+    run.call("a classic member", "Heartbeat", .., classic.beating());
     a.acknowledge(run, "beside a classic member");
     describe(run, "members of both protocols", &group);
     for (row, more) in [
@@ -119,11 +119,11 @@ fn in_a_consumer_group(run: &mut Run, one: &str, two: &str) {
         ("an unknown instance id", json!({"groupInstanceId": "i"})),
         ("a member of the consumer protocol", json!({"memberId": "a", "generationId": a.epoch})),
     ] {
-        run.ask(row, "Heartbeat", 4, with(classic.beating(), more.clone()));
-        run.ask(row, "SyncGroup", 5, with(classic.syncing(), more));
+        run.call(row, "Heartbeat", 4, with(classic.beating(), more.clone()));
+        run.call(row, "SyncGroup", 5, with(classic.syncing(), more));
     }
-    run.ask("another protocol", "SyncGroup", 5, with(classic.syncing(), json!({"protocolName": "sticky"})));
-    run.ask("another type", "SyncGroup", 5, with(classic.syncing(), json!({"protocolType": "connect"})));
+    run.call("another protocol", "SyncGroup", 5, with(classic.syncing(), json!({"protocolName": "sticky"})));
+    run.call("another type", "SyncGroup", 5, with(classic.syncing(), json!({"protocolType": "connect"})));
     let sticky = json!([{"name": "sticky", "metadata": subscription(one)}]);
     for (row, more) in [
         ("another type", json!({"memberId": "", "protocolType": "connect"})),
@@ -131,27 +131,27 @@ fn in_a_consumer_group(run: &mut Run, one: &str, two: &str) {
         ("no protocols", json!({"memberId": "", "protocols": []})),
         ("a malformed subscription in a consumer group", protocols("consumer", json!("m"))),
     ] {
-        run.ask(row, "JoinGroup", 9, with(classic.joining(), more));
+        run.call(row, "JoinGroup", 9, with(classic.joining(), more));
     }
     for (row, generation) in
         [("a classic member", classic.generation), ("a wrong generation", classic.generation + 1)]
     {
-        run.ask(row, "OffsetCommit", 8..=9, commit(&group, one, &classic.id, generation));
-        run.ask(row, "OffsetFetch", 9, fetch(&group, one, json!(classic.id), generation));
+        run.call(row, "OffsetCommit", 8..=9, commit(&group, one, &classic.id, generation));
+        run.call(row, "OffsetFetch", 9, fetch(&group, one, json!(classic.id), generation));
     }
 
     a.send(run, "the group's epoch rises", json!({"subscribedTopicNames": [two, run.name("absent")]}));
-    run.ask("the classic member must join again", "Heartbeat", 4, classic.beating());
-    run.ask("the classic member must join again", "SyncGroup", 5, classic.syncing());
+    run.call("the classic member must join again", "Heartbeat", 4, classic.beating());
+    run.call("the classic member must join again", "SyncGroup", 5, classic.syncing());
     classic.join(run, "the classic member joins again");
-    run.ask("its assignment in the new epoch", "SyncGroup", 5, classic.syncing());
+    run.call("its assignment in the new epoch", "SyncGroup", 5, classic.syncing());
     let strangers = json!([{"memberId": "nobody"}, {"memberId": "", "groupInstanceId": "i"}]);
-    run.ask("unknown members", "LeaveGroup", 3..=5, json!({"groupId": group, "members": strangers}));
+    run.call("unknown members", "LeaveGroup", 3..=5, json!({"groupId": group, "members": strangers}));
     classic.leave(run, "the classic member leaves");
     classic.leave(run, "the classic member has left");
     describe(run, "without the classic member", &group);
     let removed = json!({"groupId": group, "members": [{"memberId": "a"}]});
-    run.ask("a member of the consumer protocol is removed", "LeaveGroup", 5, removed);
+    run.call("a member of the consumer protocol is removed", "LeaveGroup", 5, removed);
     a.beat(run, "it was removed");
 
     let row = "a classic member joins an empty consumer group";
@@ -166,25 +166,25 @@ fn converting(run: &mut Run, one: &str, two: &str) {
         Classic::enter(run, "a classic group", &group, protocols("consumer", subscription(one)));
     classic.assign(run, "a classic group", assignment(one, None));
     describe(run, "a classic group", &group);
-    run.ask("a classic group, not joining", HEARTBEAT, .., heartbeat(&group, "b", 1));
-    run.ask("a classic group, leaving", HEARTBEAT, .., heartbeat(&group, "b", LEAVE_EPOCH));
+    run.call("a classic group, not joining", HEARTBEAT, .., heartbeat(&group, "b", 1));
+    run.call("a classic group, leaving", HEARTBEAT, .., heartbeat(&group, "b", LEAVE_EPOCH));
 
     let mut b = Member::join(run, "the upgrade", join(&group, "b", two));
     describe(run, "upgraded", &group);
     list(run, "upgraded", &group, json!({}));
-    run.ask("upgraded", "OffsetCommit", 8, commit(&group, one, &classic.id, classic.generation));
-    run.ask("upgraded", "Heartbeat", 4, classic.beating());
+    run.call("upgraded", "OffsetCommit", 8, commit(&group, one, &classic.id, classic.generation));
+    run.call("upgraded", "Heartbeat", 4, classic.beating());
     classic.join(run, "upgraded");
-    run.ask("upgraded", "SyncGroup", 5, classic.syncing());
+    run.call("upgraded", "SyncGroup", 5, classic.syncing());
     describe(run, "upgraded and stable", &group);
 
     b.leave(run, "the downgrade");
     describe(run, "downgraded", &group);
     list(run, "downgraded", &group, json!({}));
-    run.ask("downgraded", "DescribeGroups", 5, json!({"groups": [group]}));
-    run.ask("downgraded", "Heartbeat", 4, classic.beating());
+    run.call("downgraded", "DescribeGroups", 5, json!({"groups": [group]}));
+    run.call("downgraded", "Heartbeat", 4, classic.beating());
     classic.join(run, "downgraded");
     classic.assign(run, "downgraded", assignment(one, None));
-    run.ask("downgraded and stable", "DescribeGroups", 5, json!({"groups": [group]}));
-    run.ask("the offset stays", "OffsetFetch", 9, fetch(&group, one, Value::Null, -1));
+    run.call("downgraded and stable", "DescribeGroups", 5, json!({"groups": [group]}));
+    run.call("the offset stays", "OffsetFetch", 9, fetch(&group, one, Value::Null, -1));
 }

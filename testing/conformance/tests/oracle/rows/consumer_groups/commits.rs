@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{Member, STATIC_LEAVE_EPOCH, join, with};
 use crate::run::Run;
 
-/// Asks all of them.
+/// Runs all rows of this module.
 pub(super) fn rows(run: &mut Run, one: &str, two: &str) {
     let group = run.name("committing");
     let mut a =
@@ -22,23 +22,23 @@ pub(super) fn rows(run: &mut Run, one: &str, two: &str) {
         ("neither member nor epoch", "", -1),
     ];
     for (row, member, epoch) in senders {
-        run.ask(row, "OffsetCommit", 8..=9, commit(&group, one, member, epoch));
-        run.ask(row, "OffsetFetch", 8..=9, fetch(&group, one, json!(member), epoch));
+        run.call(row, "OffsetCommit", 8..=9, commit(&group, one, member, epoch));
+        run.call(row, "OffsetFetch", 8..=9, fetch(&group, one, json!(member), epoch));
     }
-    run.ask("a null member", "OffsetFetch", 9, fetch(&group, one, Value::Null, -1));
-    run.ask("a null member with an epoch", "OffsetFetch", 9, fetch(&group, one, Value::Null, a.epoch));
-    run.ask("a partition that is not its own", "OffsetCommit", 9, commit(&group, two, "a", a.epoch));
+    run.call("a null member", "OffsetFetch", 9, fetch(&group, one, Value::Null, -1));
+    run.call("a null member with an epoch", "OffsetFetch", 9, fetch(&group, one, Value::Null, a.epoch));
+    run.call("a partition that is not its own", "OffsetCommit", 9, commit(&group, two, "a", a.epoch));
     let request = with(commit(&group, one, "a", a.epoch), json!({"groupInstanceId": "j"}));
-    run.ask("another instance id", "OffsetCommit", 9, request);
+    run.call("another instance id", "OffsetCommit", 9, request);
     in_transaction(run, &group, one, &senders);
 
     let epoch = a.epoch;
     a.send(run, "the member is away", json!({"memberEpoch": STATIC_LEAVE_EPOCH}));
-    run.ask("the member is away", "OffsetCommit", 9, commit(&group, one, "a", epoch));
+    run.call("the member is away", "OffsetCommit", 9, commit(&group, one, "a", epoch));
     a.leave(run, "the member has left");
-    run.ask("the member has left", "OffsetCommit", 9, commit(&group, one, "a", epoch));
-    run.ask("the member has left", "OffsetFetch", 9, fetch(&group, one, json!("a"), epoch));
-    run.ask("by no member, in an empty group", "OffsetCommit", 8..=9, commit(&group, one, "", -1));
+    run.call("the member has left", "OffsetCommit", 9, commit(&group, one, "a", epoch));
+    run.call("the member has left", "OffsetFetch", 9, fetch(&group, one, json!("a"), epoch));
+    run.call("by no member, in an empty group", "OffsetCommit", 8..=9, commit(&group, one, "", -1));
 }
 
 fn in_transaction(run: &mut Run, group: &str, topic: &str, senders: &[(&str, &str, i64)]) {
@@ -52,7 +52,7 @@ fn in_transaction(run: &mut Run, group: &str, topic: &str, senders: &[(&str, &st
     for &(row, member, epoch) in senders {
         let topics = json!([{"name": topic, "topicId": run.id(topic), "partitions": [{"partitionIndex": 0, "committedOffset": 9}]}]);
         let more = json!({"groupId": group, "memberId": member, "generationId": epoch, "topics": topics});
-        run.ask(row, "TxnOffsetCommit", 3..=6, with(producer.clone(), more));
+        run.call(row, "TxnOffsetCommit", 3..=6, with(producer.clone(), more));
     }
     run.prepare("EndTxn", 3, with(producer, json!({"committed": false})));
 }

@@ -26,21 +26,21 @@ fn claiming(max_timestamp: i64, codec: Codec, timestamps: &[i64]) -> Vec<u8> {
     head.with_max_timestamp(max_timestamp).join(&rest).to_vec()
 }
 
-/// Appends batches to a new topic, each a row; then asks what is there, and where its times are.
+/// Appends batches to a new topic, each as a row. Then fetches them, and lists their offsets by timestamp.
 fn story(run: &mut Run, about: &str, configs: Value, batches: &[Vec<u8>]) {
     let topic = run.topic_with(&format!("times-{}", about.replace([' ', ','], "-")), 1, configs);
     for (number, batch) in (1..).zip(batches) {
         let request = produce(-1, to(run, &topic, 0, json!(batch)));
-        run.ask(&format!("{about}: batch {number}"), "Produce", 9, request);
+        run.call(&format!("{about}: batch {number}"), "Produce", 9, request);
         // The log may stamp it: the next batch gets another millisecond on both brokers, so that one time is the latest.
         std::thread::sleep(Duration::from_millis(2));
     }
     let everything = fetch(run, &topic, json!({"fetchOffset": 0}), json!({}));
-    run.ask(&format!("{about}: all of it"), "Fetch", 12, everything);
+    run.call(&format!("{about}: all of it"), "Fetch", 12, everything);
     for (row, time) in
         [("from 1970 on", 0), ("from a moment later on", 1), ("from OLD on", OLD), ("the latest time", -3)]
     {
-        run.ask(&format!("{about}: {row}"), "ListOffsets", 9, look(&topic, 0, -1, time));
+        run.call(&format!("{about}: {row}"), "ListOffsets", 9, look(&topic, 0, -1, time));
     }
 }
 

@@ -76,8 +76,8 @@ fn added_partition(run: &mut Run) {
     run.prepare("CreatePartitions", 3, json!({"timeoutMs": 10000, "topics": [grown]}));
     run.topic("share-grown-barrier", 1);
     run.append(&topic, 1, &["early"]);
-    run.until(HEARTBEAT, 1, join(&group, "a", &topic), |answer| {
-        !answer["assignment"]["topicPartitions"][0]["partitions"][1].is_null()
+    run.until(HEARTBEAT, 1, join(&group, "a", &topic), |response| {
+        !response["assignment"]["topicPartitions"][0]["partitions"][1].is_null()
     });
     let mut a = Session::new(run, &group, "a", &topic);
     a.partition = 1;

@@ -1,4 +1,4 @@
-//! How a reader asks: versions, by name or id, sizes; in a session or without.
+//! The shape of a reader's fetches: versions, by name or id, sizes; in a session or without.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use klamm_protocol::{
 
 use super::{
     BEGIN_ONE_IN, Fetch, Key, LEAVE_ONE_IN, LOG_START_SINCE, PRANK_ONE_IN, Plan, Prank, Reader, Session,
-    Wanted, session::Asked,
+    Wanted, session::PartitionRequest,
 };
-use crate::{Dice, model::Topic};
+use crate::{Rng, model::Topic};
 
 /// How partitions are named in a request, or in all of a session.
 #[derive(Debug, Clone, Copy)]
@@ -22,18 +22,18 @@ pub(super) struct Manner {
 }
 
 impl Manner {
-    fn throw(dice: &mut Dice, ids_are_known: bool, in_session: bool) -> Self {
-        let by_name = dice.one_in(2) || !ids_are_known;
-        let partition_bytes_max = *dice.pick(&[1, 10_000, 300_000, 4_000_000]);
+    fn throw(rng: &mut Rng, ids_are_known: bool, in_session: bool) -> Self {
+        let by_name = rng.one_in(2) || !ids_are_known;
+        let partition_bytes_max = *rng.pick(&[1, 10_000, 300_000, 4_000_000]);
         let version = match (by_name, in_session) {
-            (true, true) => *dice.pick(&[7, 11, 12]),
-            (true, false) => *dice.pick(&[4, 11, 12]),
-            (false, _) => *dice.pick(&[13, 16]),
+            (true, true) => *rng.pick(&[7, 11, 12]),
+            (true, false) => *rng.pick(&[4, 11, 12]),
+            (false, _) => *rng.pick(&[13, 16]),
         };
         Self { version, by_name, partition_bytes_max }
     }
 
-    /// A partition's name in requests and answers.
+    /// A partition's name in requests and responses.
     pub(super) fn key(&self, topic: &Topic, index: i32) -> Key {
         match topic.id.filter(|_| !self.by_name) {
             Some(id) => (String::new(), id, index),
@@ -41,7 +41,7 @@ impl Manner {
         }
     }
 
-    pub(super) fn tells_log_start(&self) -> bool {
+    pub(super) fn reports_log_start(&self) -> bool {
         self.version >= LOG_START_SINCE
     }
 }
@@ -53,9 +53,9 @@ impl Reader {
         self.session = match self.session.take() {
             // The client abandons the session without closing it at the broker.
             Some((_, manner)) if !manner.by_name && !ids_are_known => None,
-            Some(_) if self.dice.one_in(LEAVE_ONE_IN) => None,
-            None if self.dice.one_in(BEGIN_ONE_IN) => {
-                Some((Session::default(), Manner::throw(&mut self.dice, ids_are_known, true)))
+            Some(_) if self.rng.one_in(LEAVE_ONE_IN) => None,
+            None if self.rng.one_in(BEGIN_ONE_IN) => {
+                Some((Session::default(), Manner::throw(&mut self.rng, ids_are_known, true)))
             }
             as_it_was => as_it_was,
         };
@@ -63,19 +63,19 @@ impl Reader {
             Some((session, manner)) => {
                 let manner = *manner;
                 let pranks = [Prank::WrongEpoch, Prank::WrongId, Prank::End, Prank::Begin];
-                let prank = self.dice.one_in(PRANK_ONE_IN).then(|| *self.dice.pick(&pranks));
+                let prank = self.rng.one_in(PRANK_ONE_IN).then(|| *self.rng.pick(&pranks));
                 let model = self.model.borrow();
-                let asked = |wanted: &Wanted| {
+                let requested = |wanted: &Wanted| {
                     let key = manner.key(&model.topics[wanted.topic], wanted.index);
                     let bytes_max = manner.partition_bytes_max;
-                    (key, Asked { part: wanted.part, offset: wanted.asked, bytes_max })
+                    (key, PartitionRequest { part: wanted.part, offset: wanted.requested, bytes_max })
                 };
-                let asked: BTreeMap<Key, Asked> = wanted.iter().map(asked).collect();
-                let plan = session.plan(&asked, prank);
+                let requested: BTreeMap<Key, PartitionRequest> = wanted.iter().map(requested).collect();
+                let plan = session.plan(&requested, prank);
                 Fetch { wanted, manner, plan: Some(plan) }
             }
             None => {
-                let manner = Manner::throw(&mut self.dice, ids_are_known, false);
+                let manner = Manner::throw(&mut self.rng, ids_are_known, false);
                 Fetch { wanted, manner, plan: None }
             }
         };
@@ -86,7 +86,7 @@ impl Reader {
     fn request(&mut self, Fetch { wanted, manner, plan }: &Fetch) -> FetchRequest<'static> {
         let model = self.model.borrow();
         let mut topics: Vec<FetchTopic<'static>> = Vec::new();
-        for Wanted { topic, index, asked, .. } in wanted {
+        for Wanted { topic, index, requested, .. } in wanted {
             let key = manner.key(&model.topics[*topic], *index);
             if plan.as_ref().is_some_and(|plan| !plan.named.contains(&key)) {
                 continue;
@@ -98,7 +98,7 @@ impl Reader {
             topics.last_mut().expect("pushed").partitions.push(FetchPartition {
                 partition,
                 current_leader_epoch: -1,
-                fetch_offset: *asked,
+                fetch_offset: *requested,
                 last_fetched_epoch: -1,
                 log_start_offset: -1,
                 partition_max_bytes: manner.partition_bytes_max,
@@ -107,10 +107,10 @@ impl Reader {
         }
         FetchRequest {
             replica_id: -1,
-            max_wait_ms: *self.dice.pick(&[0, 50, 500]),
-            min_bytes: *self.dice.pick(&[0, 1, 1, 100_000]),
-            max_bytes: *self.dice.pick(&[1, 200_000, 10_000_000]),
-            isolation_level: self.dice.within(0..2) as i8,
+            max_wait_ms: *self.rng.pick(&[0, 50, 500]),
+            min_bytes: *self.rng.pick(&[0, 1, 1, 100_000]),
+            max_bytes: *self.rng.pick(&[1, 200_000, 10_000_000]),
+            isolation_level: self.rng.within(0..2) as i8,
             session_id: plan.as_ref().map_or(0, |plan| plan.id),
             session_epoch: plan.as_ref().map_or(-1, |plan| plan.epoch),
             topics,

@@ -95,7 +95,7 @@ impl Raw {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
-        let made = self.ask(7, &request);
+        let made = self.call(7, &request);
         // The creation of many partitions goes on after the request has timed out.
         assert!(
             [ErrorCode::NONE, ErrorCode::REQUEST_TIMED_OUT].contains(&made.topics[0].error_code),
@@ -119,7 +119,7 @@ impl Raw {
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        self.ask(12, &request).topics.remove(0)
+        self.call(12, &request).topics.remove(0)
     }
 
     /// The id of a topic.
@@ -134,7 +134,7 @@ impl Raw {
         index: i32,
         records: impl Into<Bytes>,
     ) -> PartitionProduceResponse<'static> {
-        self.ask(9, &to_produce(topic, index, records)).responses.remove(0).partition_responses.remove(0)
+        self.call(9, &to_produce(topic, index, records)).responses.remove(0).partition_responses.remove(0)
     }
 
     /// [`Raw::produce`] that must succeed: the first offset.
@@ -142,14 +142,14 @@ impl Raw {
     /// # Panics
     /// When it does not.
     pub fn append(&mut self, topic: &str, index: i32, records: impl Into<Bytes>) -> i64 {
-        let answer = self.produce(topic, index, records);
-        assert_eq!(answer.error_code, ErrorCode::NONE, "{answer:?}");
-        answer.base_offset
+        let response = self.produce(topic, index, records);
+        assert_eq!(response.error_code, ErrorCode::NONE, "{response:?}");
+        response.base_offset
     }
 
     /// Fetches from a partition without waiting.
     pub fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> PartitionData<'static> {
-        self.ask(12, &to_fetch(topic, partition, offset)).responses.remove(0).partitions.remove(0)
+        self.call(12, &to_fetch(topic, partition, offset)).responses.remove(0).partitions.remove(0)
     }
 
     /// A partition's offset at `timestamp`, with the client's idea of the leader epoch.
@@ -163,7 +163,7 @@ impl Raw {
         let partitions = vec![ListOffsetsPartition { partition_index, current_leader_epoch, timestamp }];
         let topics = vec![ListOffsetsTopic { name: topic.into(), partitions }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-        self.ask(9, &request).topics.remove(0).partitions.remove(0)
+        self.call(9, &request).topics.remove(0).partitions.remove(0)
     }
 
     /// The end of a partition.
@@ -193,8 +193,8 @@ impl Raw {
             ..Default::default()
         };
         wait_until("the coordinators serve", || {
-            !self.ask(4, &find).coordinators.iter().any(|each| is_loading(each.error_code))
-                && !self.ask(5, &describe).groups.iter().any(|group| is_loading(group.error_code))
+            !self.call(4, &find).coordinators.iter().any(|each| is_loading(each.error_code))
+                && !self.call(5, &describe).groups.iter().any(|group| is_loading(group.error_code))
         });
     }
 
@@ -208,9 +208,9 @@ impl Raw {
             transaction_timeout_ms: 60_000,
             ..Default::default()
         };
-        eventually(|| match self.ask(4, &request) {
-            answer if answer.error_code.is_ok() => Ok((answer.producer_id, answer.producer_epoch)),
-            answer => Err(format!("{answer:?}")),
+        eventually(|| match self.call(4, &request) {
+            response if response.error_code.is_ok() => Ok((response.producer_id, response.producer_epoch)),
+            response => Err(format!("{response:?}")),
         })
     }
 }
