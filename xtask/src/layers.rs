@@ -10,6 +10,10 @@ use std::{
 
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand};
 
+/// The folders of `crates/`, from the top down. A crate may import only from its own folder and from later ones.
+pub const FOLDERS: &[&str] =
+    &["klamm", "server", "tools", "sql", "machines", "schemas", "clients", "storage", "foundation"];
+
 /// The crates that each crate in `crates/` may import, from the top down.
 pub const ALLOWED: &[(&str, &[&str])] = &[
     // The binary, and the facade of the library.

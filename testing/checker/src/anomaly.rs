@@ -30,7 +30,7 @@ pub enum Anomaly {
     NonMonotonicPollInternal { part: Part, first: i64, second: i64 },
     #[error("{part:?}: consumer {consumer} was at offset {position}, its next poll gave {got}")]
     NonMonotonicPollExternal { part: Part, consumer: u32, position: i64, got: i64 },
-    #[error("{part:?}: offset {expected} was asked for or next, {got} came")]
+    #[error("{part:?}: offset {expected} was requested or next, but {got} came")]
     PollSkip { part: Part, expected: i64, got: i64 },
     #[error("{part:?}: offsets below {acked_end} were acknowledged, the high watermark is {high_watermark}")]
     Invisible { part: Part, acked_end: i64, high_watermark: i64 },
@@ -40,7 +40,7 @@ pub enum Anomaly {
     BeyondWatermark { part: Part, offset: i64, high_watermark: i64 },
     #[error("{part:?}: the log start went back from {from} to {to}")]
     LogStartBack { part: Part, from: i64, to: i64 },
-    #[error("{part:?}: the log start is {log_start}, nobody asked for more than {allowed}")]
+    #[error("{part:?}: the log start is {log_start}, nobody requested more than {allowed}")]
     LogStartTooFar { part: Part, log_start: i64, allowed: i64 },
     #[error("{part:?}: offset {offset} was answered, the log starts at {log_start}")]
     BelowLogStart { part: Part, offset: i64, log_start: i64 },
@@ -83,7 +83,7 @@ pub enum Anomaly {
     #[error("{part:?}: {value:?} at offset {offset} was delivered, and its transaction was aborted")]
     AbortedDelivered { part: Part, offset: i64, value: Value },
     #[error(
-        "{part:?}: a reader of committed records got offset {offset} of {txn:?}, and nobody asked for its commit"
+        "{part:?}: a reader of committed records got offset {offset} of {txn:?}, and nobody requested its commit"
     )]
     AbortedRead { part: Part, offset: i64, txn: Txn },
     #[error(

@@ -78,8 +78,8 @@ pub struct Poll {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begun: Option<u64>,
     /// The offset that was requested; None where a library chose it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub asked: Option<i64>,
+    #[serde(default, skip_serializing_if = "Option::is_none", rename = "asked")]
+    pub requested: Option<i64>,
     /// As the broker said, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub high_watermark: Option<i64>,

@@ -54,17 +54,17 @@ fn value(text: &str) -> Value {
 }
 
 fn poll(words: &[&str], consumer: u32, last: bool, begun: u64) -> Poll {
-    let asked: i64 = words[0].parse().unwrap();
+    let requested: i64 = words[0].parse().unwrap();
     let open = words.iter().position(|word| word.starts_with('[')).unwrap();
     let close = words.iter().position(|word| word.ends_with(']')).unwrap();
     let inside = words[open..=close].iter().map(|word| word.trim_matches(['[', ']']));
-    let records = (asked..).zip(inside.filter(|word| !word.is_empty()).map(value)).collect();
+    let records = (requested..).zip(inside.filter(|word| !word.is_empty()).map(value)).collect();
     let number = |at: usize| words.get(close + at).map(|word| word.parse().unwrap());
     Poll {
         part: P,
         consumer,
         begun: Some(begun),
-        asked: Some(asked),
+        requested: Some(requested),
         high_watermark: number(1),
         log_start: number(2),
         last,

@@ -100,7 +100,7 @@ impl Broker {
 
     /// Returns the argument that follows `flag` on the broker's command line.
     pub(crate) fn argument(&self, flag: &str) -> &str {
-        let at = self.stores.iter().position(|word| word == flag).expect("it is told");
+        let at = self.stores.iter().position(|word| word == flag).expect("the flag is set");
         &self.stores[at + 1]
     }
 

@@ -75,7 +75,7 @@ impl Companions {
         match wrong.len() {
             0 => Ok(acked),
             count => Err(Stop::Broken(format!(
-                "clients were told {count} times what no broker should say:\n{}",
+                "clients got {count} responses that no broker may send:\n{}",
                 wrong[..count.min(20)].join("\n")
             ))),
         }

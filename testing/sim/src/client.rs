@@ -131,7 +131,7 @@ impl Client {
 
     /// The response to the oldest request that has none.
     pub(crate) async fn receive(&mut self) -> Result<ResponseFrame, Lost> {
-        let (number, api, version) = self.in_flight.pop_front().expect("something was asked");
+        let (number, api, version) = self.in_flight.pop_front().expect("a request is in flight");
         let frame = tokio::time::timeout(self.patience, self.frame()).await.map_err(|_| Lost::Late)??;
         let mut decoder = Decoder::trusting(&frame);
         let header = decode_response_header(&mut decoder, api, version)

@@ -129,7 +129,7 @@ impl Seeds {
             (Some(seed), _) if self.twice => many::meta(seed, &[command]),
             (Some(seed), _) => report(seed, world.run(seed), self.log, &format!("sim {command}")),
             (None, Some(mut seeds)) if self.twice => seeds.try_for_each(|seed| many::meta(seed, &[command])),
-            (None, seeds) => many::spread(seeds.expect("clap asks for one"), self.jobs, &[command]),
+            (None, seeds) => many::spread(seeds.expect("clap requires one"), self.jobs, &[command]),
         }
     }
 }

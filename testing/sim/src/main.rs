@@ -150,7 +150,7 @@ fn main() -> ExitCode {
             planted::find(seeds, bug.as_deref(), cluster, jobs)
         }
         (Some(Command::Meta { seed, seeds }), _) => {
-            let seeds = seeds.or(seed.map(|seed| seed..seed + 1)).expect("clap asks for one of them");
+            let seeds = seeds.or(seed.map(|seed| seed..seed + 1)).expect("clap requires one of them");
             seeds.into_iter().try_for_each(|seed| many::meta(seed, &[]))
         }
         (Some(Command::Objects(seeds)), _) => seeds.run(World::Objects),
@@ -176,7 +176,7 @@ fn main() -> ExitCode {
             let seeds = seeds.start + cli.from..seeds.end + cli.from;
             many::seeds(seeds, cli.jobs, cli.minutes)
         }
-        _ => unreachable!("clap asks for one of them"),
+        _ => unreachable!("clap requires one of them"),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use xtask::{
-    layers::{ALLOWED, Graph, IMPURE, PURE, check, run},
+    layers::{ALLOWED, FOLDERS, Graph, IMPURE, PURE, check, run},
     root,
 };
 
@@ -33,6 +33,20 @@ fn rows_allow_only_what_is_used_and_below() {
         assert!(graph.members.contains_key(*name), "{name} is in a table and not in the workspace");
     }
     assert!(IMPURE.contains(&"tokio"));
+}
+
+#[test]
+fn folders_import_only_later_folders() {
+    let graph = Graph::read_members(&root()).unwrap();
+    let rank = |name: &str| {
+        let folder = graph.members[name].split('/').nth(1).unwrap();
+        FOLDERS.iter().position(|each| *each == folder).expect("each folder is listed")
+    };
+    for (name, allowed) in ALLOWED {
+        for to in *allowed {
+            assert!(rank(name) <= rank(to), "{name} imports {to}, which is in a higher folder");
+        }
+    }
 }
 
 /// A workspace of which all is well, with one more edge: what is found.

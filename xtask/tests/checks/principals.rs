@@ -18,6 +18,7 @@ const USES: &[(&str, &str)] = &[
         "server/http/src/api/topic_settings.rs",
         "only the sizes of a topic that the caller may describe are returned",
     ),
+    ("server/mirror/src/service.rs", "a mirror runs only while its owner has Alter on the cluster"),
     (
         "server/node/src/iceberg.rs",
         "each round checks the export's owner first, and reads schemas with that owner's rights",
@@ -26,7 +27,6 @@ const USES: &[(&str, &str)] = &[
     ("server/node/src/node.rs", "the embedding program lists the brokers"),
     ("server/node/src/sql/served.rs", "the embedding program's own statements; a view runs as its creator"),
     ("server/node/src/watch.rs", "the broker's log names the largest topics on a full disk"),
-    ("server/mirror/src/service.rs", "a mirror runs only while its owner has Alter on the cluster"),
 ];
 
 #[test]

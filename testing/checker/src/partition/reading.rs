@@ -21,7 +21,7 @@ impl Partition {
         self.marks(at, poll, found);
         let known_start = poll.begun.and_then(|begun| self.log_start.when(begun)).unwrap_or(0);
         let position = self.positions.get(&poll.consumer).copied();
-        let mut next = poll.asked.or(position);
+        let mut next = poll.requested.or(position);
         let mut before: Option<i64> = None;
         let mut latest: Option<Value> = None;
         for (offset, value) in poll.records.iter().copied() {
@@ -61,7 +61,7 @@ impl Partition {
         if got > expected && got > self.trim_allowed {
             found.push(Anomaly::PollSkip { part, expected: expected.max(self.trim_allowed), got });
         }
-        if first && got < expected && poll.asked.is_none_or(|asked| got < asked) {
+        if first && got < expected && poll.requested.is_none_or(|requested| got < requested) {
             let consumer = poll.consumer;
             found.push(Anomaly::NonMonotonicPollExternal { part, consumer, position: expected, got });
         }

@@ -59,7 +59,7 @@ fn fetches_of_unknown_partitions() {
     let attacked = Attacked::start(&[]);
     let mut raw = attacked.connect();
     let few = raw.call(4, &fetch("nowhere", 10_000));
-    assert_eq!(few.responses[0].partitions.len(), 10_000, "each is told");
+    assert_eq!(few.responses[0].partitions.len(), 10_000, "each partition has a response");
     assert!(raw.try_call(4, &fetch("nowhere", 10_001)).is_none(), "too many are not");
     // A request may name existing partitions beside the unknown ones.
     let mut both = fetch("nowhere", 10_000);

@@ -136,7 +136,7 @@ fn clients_push_their_metrics() {
     let mut client = Client::start(Tool::Java, broker.addr());
     let deadline = Instant::now() + LIMIT;
     loop {
-        client.produce("told", &Record::rich(10, "told"), json!({"acks": "all"}));
+        client.produce("measured", &Record::rich(10, "measured"), json!({"acks": "all"}));
         let (_, text) = get(http, "/metrics").expect("it answers");
         let reported = |line: &str| {
             line.starts_with("klamm_client_metric{")

@@ -20,7 +20,7 @@ fn check(tool: Tool) {
         match round {
             "after kill -9" => server.kill9(),
             "after SIGTERM" => {
-                assert!(server.terminate().success(), "a stop that was asked for is a success")
+                assert!(server.terminate().success(), "a requested stop is a success")
             }
             _ => {}
         }

@@ -102,7 +102,7 @@ fn judge(area: &str, theirs: &[Response], ours: &[Response]) -> Result<usize, St
     let (mut complaints, mut known) = (vec![], 0);
     for (kafka, klamm) in theirs.iter().zip(ours) {
         if kafka.row != klamm.row {
-            complaints.push(format!("Kafka was asked {:?}, Klamm {:?}", kafka.row, klamm.row));
+            complaints.push(format!("Kafka received {:?}, Klamm {:?}", kafka.row, klamm.row));
             break;
         }
         let is_documented = |difference: &Difference| {

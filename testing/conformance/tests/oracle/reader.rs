@@ -118,7 +118,7 @@ impl<'a> Reader<'a> {
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], String> {
-        Ok(self.take(N)?.try_into().expect("as long as was asked"))
+        Ok(self.take(N)?.try_into().expect("it has the requested length"))
     }
 
     fn take(&mut self, count: usize) -> Result<&'a [u8], String> {

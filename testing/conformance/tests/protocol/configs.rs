@@ -142,7 +142,7 @@ pub(crate) fn change_every_version(raw: &mut Raw, version: i16, what: &str) {
 #[test]
 fn topic_configuration_is_described() {
     let (_broker, mut raw) = pair();
-    let name = unique("told");
+    let name = unique("reported");
     raw.create(&name, 1, &[("max.message.bytes", "5000")]);
     let own = row(&mut raw, &name, "max.message.bytes");
     assert_eq!((own.value.as_deref(), own.config_source, own.read_only), (Some("5000"), 1, false));

@@ -29,13 +29,13 @@ fn every_advertised_version_is_served() {
     let topic = unique("versions");
     raw.create(&topic, 1, &[]);
     for (key, versions) in table {
-        let Ok(api) = ApiKey::try_from(key) else { panic!("an API of number {key} is told") };
+        let Ok(api) = ApiKey::try_from(key) else { panic!("an API of number {key} is advertised") };
         for version in versions {
             if api == ApiKey::Produce && PRODUCE_ADVERTISED_ONLY.contains(&version) {
                 continue;
             }
             let known = exercise(&mut raw, &topic, api, version);
-            assert!(known || matches!(broker, Broker::External(_)), "{api} is told and not tested");
+            assert!(known || matches!(broker, Broker::External(_)), "{api} is advertised but not tested");
             if !known {
                 break;
             }

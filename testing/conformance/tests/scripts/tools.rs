@@ -90,7 +90,7 @@ fn agree(runs: &[&str]) {
     }
     for row in known.iter().filter(|row| !row.met && runs.iter().any(|run| has_form(&row.run, run))) {
         complaints.push(format!(
-            "docs/reference/differences.md: nothing differs as told of {}: {}",
+            "docs/reference/differences.md: nothing differs as documented for {}: {}",
             row.run, row.kafka
         ));
     }

@@ -111,7 +111,7 @@ fn until_ended(trial: &mut Trial, trace: &Path, hold: &mut Hold) -> Result<ExitS
     if trial.is_refused() {
         return Err(trial
             .broker
-            .wrong("was left without a load, which was told what no correct broker says"));
+            .wrong("was left without a load, which got a response that no correct broker sends"));
     }
     Err(trial.broker.wrong(&match failed(trace) {
         0 => format!("made no sync ({SYSCALLS}) for {END_LIMIT:?}, and acknowledged {acked} values"),

@@ -102,7 +102,7 @@ impl Reader {
                 last: at.is_last,
                 // A broker that does not know yet that another one leads may respond with stale data.
                 begun: None,
-                asked: Some(requested),
+                requested: Some(requested),
                 high_watermark: Some(result.high_watermark),
                 log_start: Some(result.log_start_offset),
                 records,

@@ -141,7 +141,7 @@ impl Ephemeral {
                 part,
                 consumer,
                 begun,
-                asked: Some(requested),
+                requested: Some(requested),
                 high_watermark: Some(partition.high_watermark),
                 log_start: Some(partition.log_start_offset),
                 last: self.last,
@@ -175,7 +175,7 @@ impl Ephemeral {
                     part,
                     consumer,
                     begun,
-                    asked: requested,
+                    requested,
                     log_start,
                     last,
                     ..Poll::default()

@@ -325,7 +325,7 @@ impl Member {
                 part,
                 consumer: self.consumer,
                 begun,
-                asked: Some(offset),
+                requested: Some(offset),
                 high_watermark: Some(result.high_watermark),
                 log_start: Some(result.log_start_offset),
                 last: false,

@@ -304,7 +304,7 @@ impl Client {
             consumer,
             last,
             begun: newest.then_some(begun),
-            asked: Some(requested),
+            requested: Some(requested),
             high_watermark: newest.then_some(high_watermark),
             log_start: newest.then_some(log_start),
             records: Vec::new(),
@@ -314,7 +314,7 @@ impl Client {
             Err(ReadError::OutOfRange) if newest && log_start > requested => {
                 let mut model = self.model.borrow_mut();
                 model.record(Event::Seek { consumer, part });
-                model.record(Event::Poll(Poll { asked: Some(log_start), ..poll }));
+                model.record(Event::Poll(Poll { requested: Some(log_start), ..poll }));
                 return Some((log_start, false));
             }
             // Out of range at an old owner; or the store did not respond; or a log start that moved under the read.

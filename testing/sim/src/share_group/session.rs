@@ -167,7 +167,7 @@ impl<'a> Session<'a> {
         let is_strict = request.share_acquire_mode == RECORD_LIMIT || !acquires;
         if is_strict && acquired > request.max_records as usize {
             self.queue
-                .refuse(format!("{acquired} records were acquired, and {} asked for", request.max_records));
+                .refuse(format!("{acquired} records were acquired, but {} requested", request.max_records));
         }
         if acquired > 0 {
             self.wish_crash("records are acquired");

@@ -91,7 +91,7 @@ fn refused(run: &mut Run) {
     run.call("an unknown member", "JoinGroup", .., join(&group, "nobody", plain.clone()));
     run.call("no protocols", "JoinGroup", .., join(&group, "", json!({"protocols": []})));
     run.call("an empty protocol type", "JoinGroup", .., join(&group, "", json!({"protocolType": ""})));
-    run.call("a new member has to ask again", "JoinGroup", 4..=9, join(&group, "", plain.clone()));
+    run.call("a new member has to join again", "JoinGroup", 4..=9, join(&group, "", plain.clone()));
     for (api, last) in [("Heartbeat", 4), ("SyncGroup", 5)] {
         let call = |group: &str, member: &str, generation: i64| match api {
             "Heartbeat" => beat(group, member, generation),
@@ -196,7 +196,7 @@ fn together(run: &mut Run) {
     run.call("one of two to come", "SyncGroup", 5, sync(&group, &first, 1, json!({})));
     run.start(&mut other, "the second waits", "JoinGroup", 9, join(&group, &second, two.clone()));
     wait_for_state(run, &group, "PreparingRebalance");
-    run.call("a rebalance is told", "Heartbeat", 4, beat(&group, &first, 1));
+    run.call("a rebalance is reported", "Heartbeat", 4, beat(&group, &first, 1));
     run.call("a sync while joining", "SyncGroup", 5, sync(&group, &first, 1, json!({})));
     run.call("while joining", "DescribeGroups", 5, json!({"groups": [group]}));
     run.start(&mut one, "the first joins again", "JoinGroup", 9, join(&group, &first, two.clone()));
@@ -213,7 +213,7 @@ fn together(run: &mut Run) {
     let both = json!({"assignments": [{"memberId": first, "assignment": "x"}, {"memberId": second, "assignment": "y"}]});
     run.call("the leader tells", "SyncGroup", 5, sync(&group, &first, 2, both));
     run.finish(&mut other);
-    run.call("the follower asks again", "SyncGroup", 5, sync(&group, &second, 2, json!({})));
+    run.call("the follower repeats its request", "SyncGroup", 5, sync(&group, &second, 2, json!({})));
     run.call("two members", "DescribeGroups", .., json!({"groups": [group]}));
     run.call("the follower joins as it is", "JoinGroup", 9, join(&group, &second, two));
     run.call(
@@ -222,7 +222,7 @@ fn together(run: &mut Run) {
         5,
         json!({"groupId": group, "members": [{"memberId": second}]}),
     );
-    run.call("the other is told", "Heartbeat", 4, beat(&group, &first, 2));
+    run.call("the other member learns of the rebalance", "Heartbeat", 4, beat(&group, &first, 2));
 }
 
 /// A request that waits is superseded by the same member's next one, on another connection.

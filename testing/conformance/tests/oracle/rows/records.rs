@@ -374,7 +374,7 @@ fn sessions(run: &mut Run) {
         session("one forgotten twice", id, 4, json!([]), json!([0, 0]));
         session("an unknown one forgotten", id, 5, json!([]), json!([77]));
         session("an unknown partition", id, 6, json!([[5, 0]]), none.clone());
-        session("it is told again", id, 7, json!([]), none.clone());
+        session("it is reported again", id, 7, json!([]), none.clone());
         session("the end of it", id, -1, json!([]), none.clone());
         session("after its end", id, 8, json!([]), none.clone());
     }

@@ -22,7 +22,7 @@ impl Worker {
                 }
             }
         }
-        let what = if output > 0 { ": readers were told" } else { ": nothing was missing" };
+        let what = if output > 0 { ": readers got an error" } else { ": nothing was missing" };
         self.signals.summary.borrow_mut().push_str(what);
         Ok(())
     }
