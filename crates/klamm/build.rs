@@ -15,7 +15,7 @@ const MERGING_FLAGS: [&str; 2] = ["-Wl,--icf=all", "-Wl,-O2"];
 /// The linker flag that shrinks the relocation table by 1.4 MB. The binary then needs glibc 2.36.
 const PACKING_FLAG: &str = "-Wl,-z,pack-relative-relocs";
 
-/// The functions that most requests run, which `bench/hot-functions` lists (`docs/adr/0072-function-order.md`).
+/// The functions that most requests run, which `bench/run hot-functions` lists (`docs/adr/0072-function-order.md`).
 const HOT_FUNCTIONS: &str = include_str!("hot-functions.ld");
 
 fn main() {

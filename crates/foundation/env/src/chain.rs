@@ -7,6 +7,7 @@
 //!
 //! Invariant: a thread never leaves tasks in its chain. It passes them to Tokio when [`CHAIN_TIME_MAX`] is up, and before it blocks.
 
+mod handoff;
 #[cfg(test)]
 mod tests;
 
@@ -31,6 +32,8 @@ use tokio::{
     task::{JoinHandle, coop},
 };
 
+use self::handoff::{InitialTasks, WakeState};
+
 /// After this time, a chain's remaining work is worth other threads. A task whose last poll took longer joins no chain.
 const CHAIN_TIME_MAX: Duration = Duration::from_millis(1);
 /// The most tasks that wait in a chain. A larger fan-out is spread over Tokio's threads.
@@ -38,20 +41,13 @@ const QUEUED_TASKS_MAX: usize = 16;
 /// The most tasks with which a chain starts. This leaves space for the tasks that they wake.
 const INITIAL_TASKS_MAX: usize = QUEUED_TASKS_MAX / 2;
 
-/// The bits of [`Task::state`]. A task with neither is idle, and a finished task stays `RUNNING`.
-const NOTIFIED: u8 = 1;
-const RUNNING: u8 = 2;
-
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 thread_local! {
     static CHAIN: RefCell<Chain> = const { RefCell::new(Chain { open: None, queue: VecDeque::new() }) };
     /// The last chain that this thread has spawned for others to join.
-    static NEXT_CHAIN: RefCell<Weak<InitialTasks>> = const { RefCell::new(Weak::new()) };
+    static NEXT_CHAIN: RefCell<Weak<InitialTasks<Arc<Task>>>> = const { RefCell::new(Weak::new()) };
 }
-
-/// The tasks with which a spawned chain starts. The list is empty once it has started.
-type InitialTasks = Mutex<Vec<Arc<Task>>>;
 
 struct Chain {
     /// The runtime whose tasks may join, and the time at which the chain ends. None if this thread runs no chain.
@@ -62,7 +58,7 @@ struct Chain {
 struct Task {
     /// Locked during a poll. None once the task has finished or was cancelled.
     future: Mutex<Option<BoxFuture<()>>>,
-    state: AtomicU8,
+    state: WakeState,
     was_slow: AtomicBool,
     runtime: Handle,
 }
@@ -124,7 +120,7 @@ async fn supervise<T: Send + 'static>(mut future: BoxFuture<T>) -> T {
     let future: Mutex<Option<BoxFuture<()>>> = Mutex::new(Some(Box::pin(reporting)));
     let task = CancelOnDrop(Arc::new(Task {
         future,
-        state: AtomicU8::new(0),
+        state: WakeState::default(),
         was_slow: AtomicBool::new(false),
         runtime,
     }));
@@ -152,7 +148,7 @@ impl Wake for Task {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if self.state.fetch_or(NOTIFIED, Ordering::AcqRel) == 0 {
+        if self.state.notify() {
             self.schedule();
         }
     }
@@ -176,19 +172,18 @@ impl Task {
 
     /// Joins the chain that this thread has spawned last. Spawns another if that one is full or has started.
     fn join_next_chain(self: &Arc<Self>) {
-        if let Ok(Some(next)) = NEXT_CHAIN.try_with(|next| next.borrow().upgrade()) {
-            let mut tasks = next.lock();
-            let is_waiting = tasks.first().is_some_and(|first| first.runtime.id() == self.runtime.id());
-            if is_waiting && tasks.len() < INITIAL_TASKS_MAX {
-                return tasks.push(Arc::clone(self));
-            }
+        let runtime = self.runtime.id();
+        let admits =
+            |tasks: &[Arc<Self>]| tasks[0].runtime.id() == runtime && tasks.len() < INITIAL_TASKS_MAX;
+        if let Ok(Some(next)) = NEXT_CHAIN.try_with(|next| next.borrow().upgrade())
+            && next.try_join(self, admits)
+        {
+            return;
         }
-        let mut tasks = Vec::with_capacity(INITIAL_TASKS_MAX);
-        tasks.push(Arc::clone(self));
-        let (tasks, runtime) = (Arc::new(Mutex::new(tasks)), self.runtime.id());
+        let tasks = Arc::new(InitialTasks::new(Arc::clone(self), INITIAL_TASKS_MAX));
         let _ = NEXT_CHAIN.try_with(|next| next.replace(Arc::downgrade(&tasks)));
         let enqueue = move |now| {
-            CHAIN.with_borrow_mut(|chain| chain.queue.extend(tasks.lock().drain(..)));
+            CHAIN.with_borrow_mut(|chain| tasks.start(&mut chain.queue));
             now
         };
         self.runtime.spawn(async move { run(runtime, CHAIN_TIME_MAX, enqueue) });
@@ -210,7 +205,7 @@ impl Task {
 
     /// Polls the future once, at the time `started`. Returns the time afterwards.
     fn poll(self: &Arc<Self>, started: Instant) -> Instant {
-        self.state.swap(RUNNING, Ordering::AcqRel);
+        self.state.begin_poll();
         let mut slot = self.future.lock();
         let Some(future) = slot.as_mut() else { return started };
         if future.as_mut().poll(&mut Context::from_waker(&Waker::from(Arc::clone(self)))).is_ready() {
@@ -220,7 +215,7 @@ impl Task {
         drop(slot);
         let now = Instant::now();
         self.was_slow.store(now - started > CHAIN_TIME_MAX, Ordering::Relaxed);
-        if self.state.fetch_and(!RUNNING, Ordering::AcqRel) & NOTIFIED != 0 {
+        if self.state.end_poll() {
             self.schedule();
         }
         now

@@ -60,7 +60,9 @@ impl Owners for ExportOwners {
     fn restrict(&self, topic: &ExportedTopic, registry: &RegistryClient) -> RegistryClient {
         let owner = topic.owner.as_deref().map(Owner::parse);
         registry.restricted_to(
-            owner.and_then(|owner| self.0.registry.subject_read_check(owner.principal().clone(), owner.address())),
+            owner.and_then(|owner| {
+                self.0.registry.subject_read_check(owner.principal().clone(), owner.address())
+            }),
         )
     }
 }

@@ -96,6 +96,7 @@ mod tests {
     use klamm_store::flatten;
 
     use super::*;
+    use crate::command::ValueName;
 
     fn blob(name: &str) -> ValueName {
         ValueName::Blob(name.into())

@@ -106,7 +106,10 @@ fn busy_clients_wait() {
     let (mut busy, began) = (connect(&server, "busy"), Instant::now());
     let throttle_ms = [(); 3].map(|()| busy.call(9, &MetadataRequest::default()).throttle_time_ms);
     assert!(began.elapsed() > Duration::from_millis(900), "the client waits: {:?}", began.elapsed());
-    assert!((500..=1_000).contains(&throttle_ms[2]), "the response reports at most a second: {throttle_ms:?}");
+    assert!(
+        (500..=1_000).contains(&throttle_ms[2]),
+        "the response reports at most a second: {throttle_ms:?}"
+    );
 }
 
 /// Each request has its own connection, because a throttled one would wait.

@@ -20,7 +20,12 @@ fn runtime() -> Runtime {
 fn idle_task(runtime: &Runtime, work: impl FnOnce() + Send + 'static) -> Arc<Task> {
     let future: BoxFuture<()> = Box::pin(async move { work() });
     let runtime = runtime.handle().clone();
-    Arc::new(Task { future: Mutex::new(Some(future)), state: 0.into(), was_slow: false.into(), runtime })
+    Arc::new(Task {
+        future: Mutex::new(Some(future)),
+        state: WakeState::default(),
+        was_slow: false.into(),
+        runtime,
+    })
 }
 
 /// Wakes `count` tasks of `owner` in a chain of `runtime`. Returns how many ran on this thread, once all have run.

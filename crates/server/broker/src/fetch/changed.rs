@@ -149,5 +149,5 @@ fn find_view(
     requested: &RequestedPartition,
 ) -> Result<Arc<PartitionView>, ErrorCode> {
     let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
-    rack.locate_view(&incoming.service, &topic, key.index, requested.leader_epoch)
+    rack.locate_view(incoming.service, &topic, key.index, requested.leader_epoch)
 }

@@ -111,7 +111,7 @@ async fn incremental_fetch<'a>(
     session: FetchSession,
 ) -> CompactFetchResponse<'a> {
     let session_id = session.id;
-    let mut guard = SessionGuard::new(&incoming.service, session);
+    let mut guard = SessionGuard::new(incoming.service, session);
     let partitions = guard.partitions();
     partitions.update(&request);
     request.topics = Vec::new();

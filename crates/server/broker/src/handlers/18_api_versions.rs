@@ -48,7 +48,7 @@ pub(crate) async fn handle<'a>(
         return Ok(ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST, ..Default::default() });
     }
     if let Err(error_code) =
-        check_cluster_and_node_id(&incoming.service, request.cluster_id.as_deref(), request.node_id)
+        check_cluster_and_node_id(incoming.service, request.cluster_id.as_deref(), request.node_id)
     {
         return Ok(ApiVersionsResponse { error_code, ..Default::default() });
     }
@@ -67,7 +67,7 @@ pub(crate) async fn handle<'a>(
         api_keys,
         supported_features: supported_features(incoming),
         finalized_features_epoch: 0,
-        finalized_features: finalized_features(&incoming.service),
+        finalized_features: finalized_features(incoming.service),
         ..Default::default()
     })
 }

@@ -13,7 +13,7 @@ pub(crate) async fn handle<'a>(
     request: SaslAuthenticateRequest<'a>,
 ) -> Result<SaslAuthenticateResponse<'a>, NoResponse> {
     let listener = &incoming.endpoint.listener;
-    let outcome = incoming.login.step(&incoming.service, listener, incoming.peer, &request.auth_bytes).await;
+    let outcome = incoming.login.step(incoming.service, listener, incoming.peer, &request.auth_bytes).await;
     let (error_code, message) = match outcome {
         Ok(step) => {
             return Ok(SaslAuthenticateResponse {

@@ -94,7 +94,7 @@ impl<'r> BatchAdmission<'r> {
                 };
                 partition_responses.push(match admitted {
                     Ok(batch) => {
-                        plan.add(&self.incoming.service, at, batch);
+                        plan.add(self.incoming.service, at, batch);
                         empty_response(partition.index)
                     }
                     Err(refused) => error_response(partition.index, refused),

@@ -110,7 +110,7 @@ pub(crate) async fn append<'a>(
         completion.wait_for_previous().await;
         record_idempotent_outcomes(incoming, &idempotent, &mut responses);
         if let Some((in_flight, stored_at)) = stored {
-            pace_response(&incoming.service, in_flight, stored_at).await;
+            pace_response(incoming.service, in_flight, stored_at).await;
         }
     }
     drop(enqueue_guard);
@@ -198,7 +198,7 @@ fn apply_shard_result(
     for (at, partition) in result.targets {
         let response = at.get_mut(responses);
         match &mut replies {
-            Ok(replies) => apply_reply(&incoming.service, partition, replies.next(), response),
+            Ok(replies) => apply_reply(incoming.service, partition, replies.next(), response),
             Err(error) => response.error_code = errors::shard_error_code(error),
         }
         if !result.is_replicated && response.error_code.is_ok() {

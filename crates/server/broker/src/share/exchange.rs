@@ -222,7 +222,7 @@ impl ShareRequestState<'_> {
                 Ok(source) => parts.push(RoundPartition {
                     id,
                     source,
-                    cursor: self.session.cursor(&incoming.service, id),
+                    cursor: self.session.cursor(incoming.service, id),
                     is_fetched,
                 }),
                 Err(code) => {

@@ -85,7 +85,7 @@ async fn idle_broker_sends_no_store_requests() {
     stores.0.extend((0..4).map(ShardId).map(|id| (id, remote(id, &requests))));
     let parts = stores.start().await;
     let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
-    let _retention = Retention::start(Arc::clone(&broker), Duration::from_secs(300));
+    let _retention = Retention::start(Arc::clone(&broker.maintenance), Duration::from_secs(300));
     broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 3)).await.unwrap();
     assert!(append(&broker, -1, None).await.is_ok());
     let partition = OffsetCommitRequestPartition { committed_offset: 1, ..Default::default() };

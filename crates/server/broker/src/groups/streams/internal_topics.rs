@@ -82,7 +82,7 @@ impl InternalTopicCreator {
         topics: MissingTopics,
         heartbeat_interval: Duration,
     ) -> Option<CreationError> {
-        let service = Arc::clone(&incoming.service);
+        let service = Arc::clone(incoming.service);
         let key = BuildHasherDefault::<DefaultHasher>::new().hash_one((group, incoming.principal.to_text()));
         let backoff = heartbeat_interval * RETRY_HEARTBEAT_INTERVALS;
         let last_failure = {
