@@ -8,6 +8,7 @@
 //!    has a filter. `schema_decoder` decodes records for a filter on fields.
 //! 4. `response` builds the response.
 
+mod available;
 pub(crate) mod batches;
 pub(crate) mod changed;
 pub(crate) mod client_filter;

@@ -11,10 +11,11 @@ use crate::{
     FetchService,
     auth::authorizer::Operation,
     fetch::{
+        available::AvailableData,
         batches::without_empty_batches,
         derived,
         local::apply_quota,
-        long_poll::{self, AvailableData, Polled},
+        long_poll::{self, Polled},
         lookup_context::LookupInputs,
         partition_set::PartitionSet,
         proxied,

@@ -11,7 +11,8 @@ use crate::{
     FetchService, PartitionShard,
     auth::authorizer::Operation,
     fetch::{
-        long_poll::{self, AvailableData, Polled},
+        available::AvailableData,
+        long_poll::{self, Polled},
         read::{FetchReader, PartitionLookup, ReadOutput, ReadablePartition},
         requested::{FetchParams, PartitionKey, RequestedPartition, RequestedPartitions},
         result::PartitionResult,

@@ -14,7 +14,7 @@ use klamm_protocol::{CompactFetchPartition, CompactFetchRequest, ErrorCode};
 use klamm_shard::{ChangeTracker, PartitionView};
 
 use crate::fetch::{
-    long_poll::AvailableData,
+    available::AvailableData,
     lookup_context::{LookupContext, LookupInputs},
     requested::{FetchParams, PartitionKey, RequestedPartition, RequestedPartitions},
     result::PartitionResult,
