@@ -23,13 +23,11 @@ from typing import Any
 
 import checks
 import workload
+from brokers import subjects, tools
+from brokers.cluster import launch
+from brokers.errors import BenchError
+from brokers.processes import ENVIRONMENT, run
 from checks import require, require_equal
-from comparison import subjects, tools
-from comparison.cli import KAFKA_VERSION
-from comparison.cluster import launch
-from comparison.errors import BenchError
-from comparison.processes import ENVIRONMENT, run
-from comparison.runner import wait_for_listeners
 from sides import DEADLINE_S, Failure, Side, wait_for
 from workload import APPLICATION, COMPACTED, GROUPS, INPUTS, REPARTITION, Ledger, Member, Worker
 
@@ -86,14 +84,14 @@ class Migration:
         self.stack, self.binary, self.folder, self.seed, self.rng = stack, binary, folder, seed, random.Random(seed)
         self.ledger, self.kills, self.verdict = Ledger(), Counter[str](), list[str]()
         class_path = (tools.CACHE / "oracle/classpath").read_text().strip()
-        kafka = subjects.kafka("Kafka", KAFKA_VERSION, class_path, False, COMMON + KAFKA, KAFKA_JVM)
+        kafka = subjects.kafka("Kafka", subjects.KAFKA_VERSION, class_path, False, COMMON + KAFKA, KAFKA_JVM)
         self.source = stack.enter_context(launch(kafka, 1, None, folder / "kafka"))
         klamm = subjects.klamm("Klamm", binary, COMMON + KLAMM, with_http=True)
         self.target = stack.enter_context(launch(klamm, 3, None, folder / "klamm"))
         for cluster in (self.source, self.target):
             for broker in cluster.brokers:
                 stack.callback(shutil.copy, broker.log, folder / f"{broker.log.parent.name}-{broker.log.name}")
-            wait_for_listeners(cluster)
+            cluster.wait_for_listeners()
         self.kafka, self.klamm = Side("Kafka", self.source.bootstrap), Side("Klamm", self.target.bootstrap)
 
     def command(self, *words: str) -> list[str | Path]:
@@ -147,7 +145,7 @@ class Migration:
         say(f"kill {self.kills.total()}: {name} (broker {number}) for {down_s:.1f} s, {when}")
         time.sleep(down_s)
         cluster.brokers[number - 1].start()
-        wait_for_listeners(cluster)
+        cluster.wait_for_listeners()
 
     def wait_for_copies(self) -> None:
         """So each kill hits a mirror that works."""
@@ -203,7 +201,7 @@ class Migration:
         self.kafka.delete(DELETED_TOPIC)
         for broker in self.target.brokers:
             broker.start()
-        wait_for_listeners(self.target)
+        self.target.wait_for_listeners()
         wait_for("the rewind is copied", partial(self.has_offset, REWOUND, 10))
         say("while all of Klamm was down, Kafka rewound a group, and deleted a group and a topic")
 

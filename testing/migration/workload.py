@@ -11,8 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from comparison.processes import Server
-from comparison.tools import CACHE, ROOT
+from brokers.processes import Server
+from brokers.tools import CACHE, ROOT
 from confluent_kafka import Consumer, KafkaException, Producer
 from sides import DEADLINE_S, REQUEST_S, Failure, Partition, Side, wait_for
 
@@ -188,7 +188,7 @@ class Member:
 def count_words(side: Side, folder: Path, stopping: threading.Event) -> None:
     """Kafka Streams with exactly_once_v2. It is started again if it gives up, and ends by SIGKILL."""
     environment = {"KLAMM_CACHE": str(CACHE), "JAVA_TOOL_OPTIONS": f"-Djava.io.tmpdir={folder}"}
-    command = [ROOT / "testing/conformance/client", "word-count", side.bootstrap, "lines", "counts"]
+    command: list[str | Path] = [ROOT / "testing/conformance/client", "word-count", side.bootstrap, "lines", "counts"]
     application = Server(command, folder / f"streams-{side.name}.log", environment)
     try:
         while not stopping.wait(0.2):
