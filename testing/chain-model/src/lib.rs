@@ -54,14 +54,14 @@ impl Task {
     }
 }
 
-/// Sends a message from each of three threads, and returns how many the task has received.
+/// Sends three messages from two threads, and returns how many the task has received. A third thread would take loom many minutes.
 fn send_concurrently(wanted: u8) -> u8 {
     let task = Arc::new(Task::default());
-    let threads = [Arc::clone(&task), Arc::clone(&task)].map(|task| thread::spawn(move || task.send(wanted)));
+    let shared = Arc::clone(&task);
+    let other = thread::spawn(move || shared.send(wanted));
     task.send(wanted);
-    for thread in threads {
-        thread.join().unwrap();
-    }
+    task.send(wanted);
+    other.join().unwrap();
     task.received.load(Relaxed)
 }
 
