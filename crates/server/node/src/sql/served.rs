@@ -178,7 +178,7 @@ impl Host for BrokerHost {
     }
 
     fn audit(&self, caller: &Caller, change: &str, kind: &str, name: &str) {
-        audit::sql_catalog_changed(&self.broker, &principal(caller), caller.from, change, kind, name);
+        audit::sql_catalog_changed(&self.broker.audit, &principal(caller), caller.from, change, kind, name);
     }
 
     fn runs_views_of(&self, broker: i32) -> bool {
