@@ -14,7 +14,7 @@ use syn::{Attribute, Fields, FnArg, Item, Meta, Pat, Token, TraitItem, UseTree};
 use syn::{parse_quote, punctuated::Punctuated};
 use types::{bounds, generics, path, predicates, result, text, ty};
 
-/// What `./test` selects in at least one build. Items behind other features are for the project's own tests.
+/// The features that `./test` selects in at least one build. Items behind other features are for the project's own tests.
 const FEATURES: &str = "grpc iceberg libzstd onnx slatedb sql tikv tls traces";
 
 type Items = Result<Vec<Value>, Box<dyn Error>>;

@@ -48,7 +48,7 @@ pub(crate) struct Arrival {
     pub(crate) put: Option<PutDemand>,
 }
 
-/// What requests need of the put budget.
+/// The demand of requests on the put budget.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PutDemand {
     /// The estimated size of their records.
@@ -76,7 +76,7 @@ pub(crate) enum GateCall {
     Withdraw,
 }
 
-/// What the shard does until the next event.
+/// The actions of the shard until the next event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Schedule {
     /// True if more requests may be received from the queue.
