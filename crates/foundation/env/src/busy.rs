@@ -6,7 +6,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 /// (`block_in_place`). On a single-threaded runtime, such as the simulator's, they wait.
 pub fn busy<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => crate::chain::block_in_place(work),
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),
     }
 }

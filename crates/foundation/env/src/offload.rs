@@ -45,7 +45,7 @@ pub async fn offload<T>(work: impl FnOnce() -> T) -> T {
         return work();
     }
     let _permit = acquire(&CORES.permits).await;
-    crate::chain::block_in_place(|| {
+    tokio::task::block_in_place(|| {
         // The thread that takes over this one's tasks has just been woken, often on the same core, where it would wait for the next
         // tick of the scheduler. Short jobs don't delay it, and a yield for each would slow them down on a loaded machine.
         if CORES.last_job_was_long.load(Ordering::Relaxed) {

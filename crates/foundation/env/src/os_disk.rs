@@ -13,10 +13,9 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use rustix::fs::FlockOperation;
-use tokio::sync::oneshot;
 
 use crate::{
-    Blocks, Counted, Disk, File, FolderLock, LatencyHistogram, OpenMode, Space, chain, config_file,
+    Blocks, Counted, Disk, File, FolderLock, LatencyHistogram, OpenMode, Space, config_file,
     folders::FolderHandles,
     platform::{NATIVE, Platform},
     range_reader::RangeReader,
@@ -49,19 +48,6 @@ async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
-}
-
-/// Like [`run_blocking`], but a [`crate::chained`] caller continues on the blocking thread. So the responses that wait for a write leave
-/// without another thread switch.
-async fn run_blocking_and_continue<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    let (sender, result) = oneshot::channel();
-    tokio::task::spawn_blocking(move || {
-        let outcome = work();
-        chain::notify_and_continue(|| drop(sender.send(outcome)));
-    });
-    result.await.map_err(|_| io::Error::other("the write panicked or was cancelled"))?
 }
 
 fn parent(path: &Path) -> &Path {
@@ -283,7 +269,7 @@ impl File for OsFile {
 
     async fn append(&self, mut blocks: Blocks, pieces: Vec<Bytes>, durable: bool) -> io::Result<Blocks> {
         let (platform, file, syncs) = (self.platform, Arc::clone(&self.file), Arc::clone(&self.syncs));
-        run_blocking_and_continue(move || {
+        run_blocking(move || {
             blocks.append(&pieces, |position, bytes| platform.write_blocks(&file, position, bytes))?;
             if durable {
                 sync_data(&file, &syncs)?;
@@ -322,7 +308,7 @@ impl File for OsFile {
 
     async fn sync_data(&self) -> io::Result<()> {
         let (file, syncs) = (Arc::clone(&self.file), Arc::clone(&self.syncs));
-        run_blocking_and_continue(move || sync_data(&file, &syncs)).await
+        run_blocking(move || sync_data(&file, &syncs)).await
     }
 
     async fn size(&self) -> io::Result<u64> {

@@ -81,7 +81,7 @@ impl PeerConnection {
             failure: Arc::clone(&failure),
         };
         let task = ConnectionTask { env, me, peer, limiter, version, calls, waiting: Mutex::default() };
-        tokio::spawn(klamm_env::chained(task.run(failure, failures)));
+        tokio::spawn(task.run(failure, failures));
         connection
     }
 

@@ -113,11 +113,7 @@ async fn accept<H: PeerHandler>(listener: Box<dyn Listener>, shared: Arc<ServerS
         };
         match (accepted, Arc::clone(&unauthenticated).try_acquire_owned()) {
             (Ok(connection), Ok(handshake_permit)) => {
-                connections.spawn(klamm_env::chained(serve(
-                    connection,
-                    handshake_permit,
-                    Arc::clone(&shared),
-                )));
+                connections.spawn(serve(connection, handshake_permit, Arc::clone(&shared)));
             }
             (Ok(_), Err(_)) => shared.log_refused_connection("too many unauthenticated connections"),
             (Err(error), _) => {

@@ -113,7 +113,7 @@ impl FrameWriter {
     /// Yields to other ready tasks before a small write, so that their frames can share its system call.
     pub(crate) async fn linger(&mut self) {
         if self.queued_bytes > 0 {
-            klamm_env::yield_to_ready_tasks().await;
+            tokio::task::yield_now().await;
         }
     }
 

@@ -84,7 +84,7 @@ impl<M: Machine> Shard<M> {
         let (progress, is_remote) = (Arc::<ShardProgress>::default(), store.is_shared);
         let context =
             Context { env, store, config, state: state_sender, stop_signal, progress: Arc::clone(&progress) };
-        tokio::spawn(klamm_env::chained(run(context, requests, view)));
+        tokio::spawn(run(context, requests, view));
         Self { queue, enqueue_lock: Arc::default(), state, stop, progress, is_remote }
     }
 }

@@ -87,15 +87,7 @@ impl GroupShard {
             local_shards,
             notifier,
         ));
-        tokio::spawn(klamm_env::chained(task::run(
-            env,
-            shard.clone(),
-            Arc::clone(&image),
-            cluster,
-            config,
-            admission,
-            receiver,
-        )));
+        tokio::spawn(task::run(env, shard.clone(), Arc::clone(&image), cluster, config, admission, receiver));
         Self { shard, image, transaction_completed, consumer_config, requests, memory }
     }
 

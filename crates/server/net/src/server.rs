@@ -166,9 +166,7 @@ fn admit<S: Service>(
             });
         }
         Ok(Some(session)) => {
-            tokio::spawn(klamm_env::chained(
-                ConnectionDriver::new(connection, session, admitted, peer).run(),
-            ));
+            tokio::spawn(ConnectionDriver::new(connection, session, admitted, peer).run());
         }
         Err(panic) => {
             add(&shared.counters.panics, 1);

@@ -9,10 +9,10 @@ use std::{
     },
 };
 
-use klamm_env::{ChainedTask, Disk, Gate};
+use klamm_env::{Disk, Gate};
 use klamm_model::{ShardId, Slot};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
     DiskSpace, catalog::Catalog, flush, format::head::Heads, preallocation, read::ReadCaches,
@@ -85,7 +85,7 @@ pub struct FileStore {
     pub(crate) merge_lock: Arc<tokio::sync::Mutex<()>>,
     /// The slots that this process last wrote to the record of deletions.
     pub(crate) recorded_deletions: Mutex<Option<Vec<Range<Slot>>>>,
-    tasks: Mutex<Vec<ChainedTask>>,
+    tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 /// The state that `open` recovered from the directory.
@@ -129,8 +129,8 @@ impl FileStore {
         shared.publish_gauges(&shared.writer.lock());
         shared.flush_needed.notify_one();
         let tasks = vec![
-            ChainedTask::spawn(flush::run(Arc::clone(&shared))),
-            ChainedTask::spawn(preallocation::run(Arc::clone(&shared))),
+            tokio::spawn(flush::run(Arc::clone(&shared))),
+            tokio::spawn(preallocation::run(Arc::clone(&shared))),
         ];
         Self {
             shared,
@@ -156,7 +156,8 @@ impl FileStore {
         self.shared.close();
         let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
-            task.abort_and_join().await;
+            task.abort();
+            let _ = task.await;
         }
         drop(self.merge_lock.lock().await); // waits for a merge that is committing
         drop(self.shared.resize_lock.lock().await); // waits for a resize in progress
@@ -166,7 +167,7 @@ impl FileStore {
 
 impl Drop for FileStore {
     fn drop(&mut self) {
-        self.tasks.get_mut().iter().for_each(ChainedTask::abort);
+        self.tasks.get_mut().iter().for_each(JoinHandle::abort);
         self.shared.gate.close();
     }
 }

@@ -232,7 +232,7 @@ pub async fn open(
         tokio::spawn(Arc::clone(&node).send_heartbeats()),
         tokio::spawn(Arc::clone(&node).replace_crashed_leaders()),
         tokio::spawn(Arc::clone(&node).run_gc()),
-        tokio::spawn(klamm_env::chained(Arc::clone(&node).report_pressure())),
+        tokio::spawn(Arc::clone(&node).report_pressure()),
         tokio::spawn(Arc::clone(&node).run_scrub()),
     ];
     Ok(Arc::new(Replicas { node, shards: Arc::default(), tasks, server, port, stalls: Mutex::default() }))

@@ -11,7 +11,7 @@ mod writer;
 use std::{collections::BTreeMap, io, ops::Range};
 
 use bytes::Bytes;
-use klamm_env::{ChainedTask, watch};
+use klamm_env::watch;
 use klamm_machine::Corrupt;
 use klamm_model::{BrokerId, Epoch, Offset, PartitionId, ShardId, Slot, TopicId};
 use klamm_store::Place::{Journal, Segment};
@@ -20,7 +20,7 @@ use klamm_store::{
     SegmentError, SegmentId, ShardStore, SpacePressure, TrimError, acquire, flatten,
 };
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, task::JoinHandle};
 
 pub(crate) use self::append::AppendPermit;
 use self::writer::WriterJob;
@@ -87,7 +87,7 @@ pub(crate) struct SharedLog {
     jobs: mpsc::Sender<WriterJob>,
     /// The durable end of the log: all slots below it are synced.
     durable: watch::Receiver<Slot>,
-    task: ChainedTask,
+    task: JoinHandle<()>,
 }
 
 impl SharedLog {
@@ -126,7 +126,7 @@ impl SharedLog {
         }
         let (jobs, receiver) = mpsc::channel(QUEUED_JOBS_MAX);
         let (durable_sender, durable) = watch::channel(ownership.next.slot);
-        let task = ChainedTask::spawn(writer::run(store.clone(), receiver, durable_sender));
+        let task = tokio::spawn(writer::run(store.clone(), receiver, durable_sender));
         let file_start = files.last_key_value().map_or(start, |(slot, _)| *slot);
         tracing::debug!(slots = ownership.next.slot.0 - start.0, %file_start, "read the log of the replicas");
         let end = LogEnd {
