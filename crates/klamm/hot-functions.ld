@@ -24,7 +24,12 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5bytes9bytes_mut8BytesMut8split_to17h*
   .text._ZN74_$LT$bytes..bytes_mut..BytesMut$u20$as$u20$bytes..buf..buf_mut..BufMut$GT$9put_slice17h*
   .text._ZN92_$LT$bytes..bytes..Bytes$u20$as$u20$core..convert..From$LT$alloc..vec..Vec$LT$u8$GT$$GT$$GT$4from17h*
+  .text.unlikely._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$11finish_grow17h*
+  .text.unlikely._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$7reserve21do_reserve_and_handle17h*
   .text.unlikely._ZN5bytes5bytes17shallow_clone_vec17h*
+)
+*clap_mangen-*(
+  .text._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
 )
 *compiler_builtins-*(
   .text.__floattidf
@@ -45,10 +50,17 @@ OVERWRITE_SECTIONS { .text : {
 )
 *gimli-*(
   .text._RNvMs2_NtCs*_5alloc7raw_vecNtB5_11RawVecInner10deallocateCs*_5gimli
+  .text._RNvMs4_NtCs*_5alloc7raw_vecNtB5_11RawVecInner14grow_amortizedCs*_5gimli
+  .text._RNvMs4_NtCs*_5alloc7raw_vecNtB5_11RawVecInner15try_allocate_inCs*_5gimli
+  .text.unlikely._RNvMs4_NtCs*_5alloc7raw_vecNtB5_11RawVecInner11finish_growCs*_5gimli
+)
+*klamm_backup-*(
+  .text._ZN4core3ptr54drop_in_place$LT$tokio..runtime..scheduler..Handle$GT$17h*
 )
 *klamm_broker-*(
   .text._RNvXsZ_NtCs*_5alloc6stringNtB5_6StringNtNtCs*_4core3fmt5Write9write_str
   .text._ZN104_$LT$alloc..collections..btree..set..Iter$LT$T$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN106_$LT$klamm_broker..fetch..changed..TrackedPartitions$u20$as$u20$klamm_broker..fetch..long_poll..Polled$GT$7refresh17h*
   .text._ZN11klamm_shard6handle14Shard$LT$M$GT$16submit_revocable28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard6handle14Shard$LT$M$GT$7enqueue28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN124_$LT$arc_swap..strategy..hybrid..HybridStrategy$LT$Cfg$GT$$u20$as$u20$arc_swap..strategy..sealed..InnerStrategy$LT$T$GT$$GT$4load28_$u7b$$u7b$closure$u7d$$u7d$17h*
@@ -56,6 +68,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_broker13observability11request_log10RequestLog19log_refused_batches17h*
   .text._ZN12klamm_broker13observability7traffic20TopicTrafficCounters5count17h*
   .text._ZN12klamm_broker4auth10authorizer60_$LT$impl$u20$klamm_broker..auth..service..AccessService$GT$3may17h*
+  .text._ZN12klamm_broker4auth4sasl5Login10is_revoked17h*
   .text._ZN12klamm_broker4auth4sasl5Login9principal17h*
   .text._ZN12klamm_broker5fetch13partition_set12PartitionSet10mark_stale17h*
   .text._ZN12klamm_broker5fetch13partition_set12PartitionSet12prepare_read17h*
@@ -63,16 +76,14 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_broker5fetch13partition_set12PartitionSet14find_or_insert17h*
   .text._ZN12klamm_broker5fetch13partition_set12PartitionSet6shrink17h*
   .text._ZN12klamm_broker5fetch13partition_set12PartitionSet6update17h*
-  .text._ZN12klamm_broker5fetch13partition_set12PartitionSet7refresh17h*
   .text._ZN12klamm_broker5fetch13partition_set12PartitionSet7replace17h*
   .text._ZN12klamm_broker5fetch13partition_set12PartitionSet8list_all17h*
   .text._ZN12klamm_broker5fetch16connection_cache20ConnectionFetchCache4take17h*
   .text._ZN12klamm_broker5fetch16connection_cache20ConnectionFetchCache8put_back17h*
   .text._ZN12klamm_broker5fetch4read15StateBeforeRead11into_result17h*
+  .text._ZN12klamm_broker5fetch5local11apply_quota17h*
   .text._ZN12klamm_broker5fetch5racks12ConsumerRack2of17h*
-  .text._ZN12klamm_broker5fetch5racks12ConsumerRack5state17h*
   .text._ZN12klamm_broker5fetch7batches21without_empty_batches17h*
-  .text._ZN12klamm_broker5fetch7changed13wait_for_data28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_broker5fetch7changed14read_in_memory17h*
   .text._ZN12klamm_broker5fetch7changed5fetch28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_broker5fetch7changed9find_view17h*
@@ -80,18 +91,17 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_broker5fetch8response14build_response17h*
   .text._ZN12klamm_broker5fetch8sessions12SessionCache6insert17h*
   .text._ZN12klamm_broker5fetch8sessions12SessionCache6remove17h*
-  .text._ZN12klamm_broker5fetch5local11apply_quota17h*
   .text._ZN12klamm_broker5zones7proxies58_$LT$impl$u20$klamm_broker..request..context..Incoming$GT$13proxied_owner17h*
-  .text._ZN12klamm_broker7cluster8metadata12serving_view17h*
-  .text._ZN12klamm_broker7cluster8metadata15MetadataService18shard_of_partition17h*
-  .text._ZN12klamm_broker7cluster8metadata15MetadataService5topic17h*
-  .text._ZN12klamm_broker7cluster8metadata15MetadataService6locate17h*
   .text._ZN12klamm_broker6config10log_config9LogConfig4with17h*
   .text._ZN12klamm_broker6config7dynamic62_$LT$impl$u20$klamm_broker..config..service..ConfigService$GT$8tunables17h*
   .text._ZN12klamm_broker6mirror66_$LT$impl$u20$klamm_broker..cluster..metadata..MetadataService$GT$20require_not_mirrored17h*
   .text._ZN12klamm_broker7cluster12local_shards11LocalShards5shard17h*
   .text._ZN12klamm_broker7cluster12local_shards11LocalShards8tunables17h*
   .text._ZN12klamm_broker7cluster5nodes11LeaderHints6leader17h*
+  .text._ZN12klamm_broker7cluster8metadata12serving_view17h*
+  .text._ZN12klamm_broker7cluster8metadata15MetadataService18shard_of_partition17h*
+  .text._ZN12klamm_broker7cluster8metadata15MetadataService5topic17h*
+  .text._ZN12klamm_broker7cluster8metadata15MetadataService6locate17h*
   .text._ZN12klamm_broker7produce10validation12LogValidator18check_decompressed17h*
   .text._ZN12klamm_broker7produce10validation12LogValidator20decompress_and_check17h*
   .text._ZN12klamm_broker7produce10validation12LogValidator21correct_max_timestamp17h*
@@ -124,9 +134,13 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12klamm_broker7request10throttling58_$LT$impl$u20$klamm_broker..request..context..Incoming$GT$24try_charge_fetched_bytes17h*
   .text._ZN12klamm_broker7request10throttling58_$LT$impl$u20$klamm_broker..request..context..Incoming$GT$9has_quota17h*
   .text._ZN12klamm_broker7request10throttling7account17h*
+  .text._ZN12klamm_broker7request15response_memory13ResponseLease3add17h*
+  .text._ZN12klamm_broker7request15response_memory9Recipient10free_bytes17h*
+  .text._ZN12klamm_broker7request15response_memory9Recipient6charge17h*
   .text._ZN12klamm_broker7request7context8Incoming21find_authorized_topic17h*
   .text._ZN12klamm_broker7request7session12request_span17h*
   .text._ZN12klamm_broker7request7session7Session11extra_bytes17h*
+  .text._ZN12klamm_broker7request7session7Session11poll_closed17h*
   .text._ZN12klamm_broker7request7session7Session15frame_bytes_max17h*
   .text._ZN12klamm_broker7request7session7Session15is_before_login17h*
   .text._ZN12klamm_broker7request7session7Session18allows_empty_frame17h*
@@ -153,12 +167,13 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr116drop_in_place$LT$alloc..vec..Vec$LT$$LP$$RF$str$C$core..option..Option$LT$alloc..string..String$GT$$C$i8$RP$$GT$$GT$17h*
   .text._ZN4core3ptr116drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$klamm_protocol..generated..produce..PartitionProduceData$GT$$GT$17h*
   .text._ZN4core3ptr129drop_in_place$LT$klamm_shard..handle..Shard$LT$klamm_partition..machine..Partitions$GT$..enqueue..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr134drop_in_place$LT$futures_util..future..join_all..JoinAll$LT$klamm_broker..produce..append..submit..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr138drop_in_place$LT$klamm_shard..handle..Shard$LT$klamm_partition..machine..Partitions$GT$..submit_revocable..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr148drop_in_place$LT$imbl..vector..GenericVector$LT$klamm_partition..transactions..AbortedTransaction$C$archery..shared_pointer..kind..arc..ArcK$GT$$GT$17h*
   .text._ZN4core3ptr175drop_in_place$LT$$u5b$$LP$alloc..vec..Vec$LT$klamm_broker..produce..response..ResponseIndex$GT$$C$klamm_broker..produce..relay..relay..$u7b$$u7b$closure$u7d$$u7d$$RP$$u5d$$GT$17h*
   .text._ZN4core3ptr195drop_in_place$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$$u5b$futures_util..future..maybe_done..MaybeDone$LT$klamm_broker..produce..append..submit..$u7b$$u7b$closure$u7d$$u7d$$GT$$u5d$$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr216drop_in_place$LT$klamm_broker..request..context..Incoming..wait_for$LT$bool$C$klamm_broker..fetch..changed..wait_for_data..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr218drop_in_place$LT$core..iter..adapters..filter..Filter$LT$alloc..vec..into_iter..IntoIter$LT$klamm_broker..cluster..nodes..Node$GT$$C$klamm_broker..cluster..nodes..LeaderHints..nodes..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
+  .text._ZN4core3ptr264drop_in_place$LT$klamm_broker..request..context..Incoming..wait_for$LT$bool$C$klamm_broker..fetch..long_poll..wait$LT$klamm_broker..fetch..changed..TrackedPartitions$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr62drop_in_place$LT$$u5b$klamm_partition..command..Reply$u5d$$GT$17h*
   .text._ZN4core3ptr63drop_in_place$LT$alloc..vec..Vec$LT$bytes..bytes..Bytes$GT$$GT$17h*
   .text._ZN4core3ptr64drop_in_place$LT$klamm_partition..transactions..Transactions$GT$17h*
@@ -178,27 +193,31 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr89drop_in_place$LT$klamm_broker..handlers..produce..handle..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr91drop_in_place$LT$klamm_broker..handlers..fetch..full_fetch..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr91drop_in_place$LT$klamm_shard..handle..Shard$LT$klamm_partition..machine..Partitions$GT$$GT$17h*
-  .text._ZN4core3ptr93drop_in_place$LT$klamm_broker..fetch..changed..wait_for_data..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr98drop_in_place$LT$klamm_broker..handlers..fetch..incremental_fetch..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr98drop_in_place$LT$klamm_shard..handle..RevokeOnDrop$LT$klamm_partition..machine..Partitions$GT$$GT$17h*
+  .text._ZN4core3ptr99drop_in_place$LT$bytes..bytes..Owned$LT$klamm_broker..request..response_memory..LastSegment$GT$$GT$17h*
   .text._ZN4core4hash11BuildHasher8hash_one17h*
   .text._ZN4core4iter6traits8iterator8Iterator3any17h*
   .text._ZN4core4iter6traits8iterator8Iterator3any5check28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$6retain28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN5bytes5bytes10owned_drop17h*
   .text._ZN5tokio4sync4mpsc4list11Tx$LT$T$GT$10find_block17h*
   .text._ZN5tokio4sync4mpsc7bounded15Sender$LT$T$GT$8try_send17h*
   .text._ZN5tokio4sync7oneshot7channel17h*
-  .text._ZN71_$LT$core..hash..sip..Hasher$LT$S$GT$$u20$as$u20$core..hash..Hasher$GT$5write17h*
+  .text._ZN72_$LT$klamm_shard..handle..ShardState$u20$as$u20$core..cmp..PartialEq$GT$2eq17h*
   .text._ZN87_$LT$klamm_broker..fetch..lookup_context..RackState$u20$as$u20$core..cmp..PartialEq$GT$2eq17h*
   .text._ZN88_$LT$klamm_broker..fetch..incremental..SessionGuard$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN88_$LT$tokio..sync..oneshot..Receiver$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN8arc_swap4debt4list9LocalNode4with17h*
+  .text._ZN8indexmap3map25IndexMap$LT$K$C$V$C$S$GT$4hash17h*
+  .text._ZN95_$LT$klamm_broker..request..response_memory..ResponseLease$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN97_$LT$futures_util..future..join_all..JoinAll$LT$F$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text.unlikely._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
   .text.unlikely._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$11finish_grow17h*
 )
 *klamm_cluster-*(
   .text._ZN100_$LT$imbl..nodes..btree..Iter$LT$K$C$V$C$P$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN13klamm_cluster11revocations11Revocations16is_revoked_since17h*
   .text._ZN13klamm_cluster5state7Cluster11topic_named17h*
   .text._ZN13klamm_cluster5state7Cluster22has_issued_producer_id17h*
   .text._ZN13klamm_cluster5state7Cluster8replicas17h*
@@ -210,52 +229,60 @@ OVERWRITE_SECTIONS { .text : {
   .text.unlikely._ZN4imbl5nodes5btree21Iter$LT$K$C$V$C$P$GT$12peek_initial17h*
 )
 *klamm_env-*(
+  .text._ZN102_$LT$core..iter..adapters..map..Map$LT$I$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
+  .text._ZN3std2os4unix2fs7FileExt12write_all_at17h*
   .text._ZN4core3ptr125drop_in_place$LT$$LT$klamm_env..os_disk..OsFile$u20$as$u20$klamm_env..disk..File$GT$..append..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr126drop_in_place$LT$tokio..runtime..task..core..Stage$LT$klamm_env..chain..Task..start_chain..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
-  .text._ZN4core3ptr130drop_in_place$LT$tokio..runtime..task..core..Stage$LT$klamm_env..chain..Task..join_next_chain..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
-  .text._ZN4core3ptr133drop_in_place$LT$tokio..sync..oneshot..Inner$LT$core..result..Result$LT$klamm_env..blocks..Blocks$C$std..io..error..Error$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr136drop_in_place$LT$tokio..sync..oneshot..Receiver$LT$core..result..Result$LT$klamm_env..blocks..Blocks$C$std..io..error..Error$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr207drop_in_place$LT$tokio..runtime..task..core..Cell$LT$klamm_env..chain..Task..start_chain..$u7b$$u7b$closure$u7d$$u7d$$C$alloc..sync..Arc$LT$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr211drop_in_place$LT$tokio..runtime..task..core..Cell$LT$klamm_env..chain..Task..join_next_chain..$u7b$$u7b$closure$u7d$$u7d$$C$alloc..sync..Arc$LT$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr440drop_in_place$LT$tokio..runtime..task..core..Cell$LT$tokio..runtime..blocking..task..BlockingTask$LT$klamm_env..os_disk..run_blocking_and_continue$LT$klamm_env..blocks..Blocks$C$$LT$klamm_env..os_disk..OsFile$u20$as$u20$klamm_env..disk..File$GT$..append..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$tokio..runtime..blocking..schedule..BlockingSchedule$GT$$GT$17h*
+  .text._ZN4core3ptr247drop_in_place$LT$tokio..runtime..task..core..Stage$LT$tokio..runtime..blocking..task..BlockingTask$LT$$LT$klamm_env..os_disk..OsFile$u20$as$u20$klamm_env..disk..File$GT$..append..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$17h*
+  .text._ZN4core3ptr251drop_in_place$LT$klamm_env..os_disk..run_blocking$LT$klamm_env..blocks..Blocks$C$$LT$klamm_env..os_disk..OsFile$u20$as$u20$klamm_env..disk..File$GT$..append..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr301drop_in_place$LT$tokio..runtime..task..core..Cell$LT$tokio..runtime..blocking..task..BlockingTask$LT$$LT$klamm_env..os_disk..OsFile$u20$as$u20$klamm_env..disk..File$GT$..append..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$tokio..runtime..blocking..schedule..BlockingSchedule$GT$$GT$17h*
+  .text._ZN4core3ptr326drop_in_place$LT$alloc..boxed..Box$LT$tokio..runtime..task..core..Cell$LT$tokio..runtime..blocking..task..BlockingTask$LT$$LT$klamm_env..os_disk..OsFile$u20$as$u20$klamm_env..disk..File$GT$..append..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$tokio..runtime..blocking..schedule..BlockingSchedule$GT$$GT$$GT$17h*
+  .text._ZN4core3ptr56drop_in_place$LT$tokio..runtime..task..core..Trailer$GT$17h*
   .text._ZN4core3ptr63drop_in_place$LT$alloc..vec..Vec$LT$bytes..bytes..Bytes$GT$$GT$17h*
-  .text._ZN4core3ptr72drop_in_place$LT$tokio..runtime..context..runtime..EnterRuntimeGuard$GT$17h*
-  .text._ZN4core3ptr90drop_in_place$LT$alloc..vec..Vec$LT$alloc..sync..Arc$LT$klamm_env..chain..Task$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr99drop_in_place$LT$alloc..vec..drain..Drain$LT$alloc..sync..Arc$LT$klamm_env..chain..Task$GT$$GT$$GT$17h*
-  .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9drop_slow17h*
-  .text._ZN5alloc4task9raw_waker10drop_waker17h*
-  .text._ZN5alloc4task9raw_waker11clone_waker17h*
-  .text._ZN5alloc4task9raw_waker11wake_by_ref17h*
-  .text._ZN5alloc4task9raw_waker4wake17h*
-  .text._ZN5tokio7runtime4task3raw7dealloc17h*
+  .text._ZN4core5slice29_$LT$impl$u20$$u5b$T$u5d$$GT$11copy_within17h*
+  .text._ZN4core5slice5index5range17h*
+  .text._ZN5tokio7runtime4task3raw15try_read_output17h*
+  .text._ZN5tokio7runtime4task3raw21drop_join_handle_slow17h*
+  .text._ZN5tokio7runtime4task3raw4poll17h*
+  .text._ZN5tokio7runtime4task4core17Core$LT$T$C$S$GT$4poll17h*
   .text._ZN5tokio7runtime4task4core17Core$LT$T$C$S$GT$9set_stage17h*
-  .text._ZN5tokio7runtime4task4list19OwnedTasks$LT$S$GT$10bind_inner17h*
+  .text._ZN5tokio7runtime4task7harness11poll_future17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$10poll_inner17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$14drop_reference17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$21drop_join_handle_slow17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$4poll17h*
   .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$8complete17h*
+  .text._ZN5tokio7runtime8blocking4pool14spawn_blocking17h*
+  .text._ZN5tokio7runtime8blocking4pool7Spawner14spawn_blocking17h*
+  .text._ZN5tokio7runtime8blocking4pool7Spawner20spawn_blocking_inner17h*
   .text._ZN68_$LT$klamm_env..os_disk..OsFile$u20$as$u20$klamm_env..disk..File$GT$6append17h*
   .text._ZN68_$LT$klamm_env..os_disk..OsFile$u20$as$u20$klamm_env..disk..File$GT$6append28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN69_$LT$klamm_env..clock..OsClock$u20$as$u20$klamm_env..clock..Clock$GT$7wall_ms17h*
   .text._ZN69_$LT$klamm_env..clock..OsClock$u20$as$u20$klamm_env..clock..Clock$GT$9monotonic17h*
+  .text._ZN70_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN80_$LT$klamm_env..steady_clock..SteadyClock$u20$as$u20$klamm_env..clock..Clock$GT$10may_expire17h*
   .text._ZN80_$LT$klamm_env..steady_clock..SteadyClock$u20$as$u20$klamm_env..clock..Clock$GT$7wall_ms17h*
   .text._ZN80_$LT$klamm_env..steady_clock..SteadyClock$u20$as$u20$klamm_env..clock..Clock$GT$9monotonic17h*
   .text._ZN80_$LT$klamm_env..steady_clock..SteadyClock$u20$as$u20$klamm_env..clock..Clock$GT$9steady_ms17h*
   .text._ZN94_$LT$klamm_env..platform..linux..Linux$u20$as$u20$klamm_env..platform..interface..Platform$GT$12write_blocks17h*
+  .text._ZN96_$LT$tokio..runtime..task..join..JoinHandle$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
+  .text._ZN9klamm_env12state_memory10StateLease3set17h*
+  .text._ZN9klamm_env12state_memory11StateMemory14require_within17h*
+  .text._ZN9klamm_env12state_memory11StateMemory7allowed17h*
+  .text._ZN9klamm_env12state_memory11StateMemory7require17h*
   .text._ZN9klamm_env12steady_clock12ClockOffsets21observe_system_offset17h*
-  .text._ZN9klamm_env5chain4Task11start_chain17h*
-  .text._ZN9klamm_env5chain4Task11start_chain28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN9klamm_env5chain4Task15join_next_chain28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN9klamm_env5chain4Task4poll17h*
-  .text._ZN9klamm_env5chain4Task8schedule17h*
-  .text._ZN9klamm_env5chain5close17h*
   .text._ZN9klamm_env5times16LatencyHistogram5count17h*
+  .text._ZN9klamm_env6blocks4Gate11run_if_open17h*
+  .text._ZN9klamm_env6blocks6Blocks10window_mut17h*
   .text._ZN9klamm_env6blocks6Blocks11grow_window17h*
   .text._ZN9klamm_env6blocks6Blocks5write17h*
+  .text._ZN9klamm_env6blocks6Blocks6append17h*
+  .text._ZN9klamm_env6memory11MemoryLease3set17h*
   .text._ZN9klamm_env6memory11MemoryLease5share17h*
   .text._ZN9klamm_env7os_disk9sync_data17h*
 )
-*klamm_group-*(
+*klamm_iceberg_format-*(
+  .text._ZN71_$LT$core..hash..sip..Hasher$LT$S$GT$$u20$as$u20$core..hash..Hasher$GT$5write17h*
   .text.unlikely._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
-  .text.unlikely._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$11finish_grow17h*
 )
 *klamm_machine-*(
   .text._ZN13klamm_machine7payload13PayloadWriter10seal_arena17h*
@@ -263,29 +290,26 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN13klamm_machine7payload13PayloadWriter2u817h*
   .text._ZN13klamm_machine7payload13PayloadWriter3i3217h*
   .text._ZN13klamm_machine7payload13PayloadWriter3i6417h*
+  .text._ZN13klamm_machine7payload13PayloadWriter3len17h*
   .text._ZN13klamm_machine7payload13PayloadWriter3raw17h*
+  .text._ZN13klamm_machine7payload13PayloadWriter4mark17h*
   .text._ZN13klamm_machine7payload13PayloadWriter6finish17h*
   .text._ZN13klamm_machine7payload13PayloadWriter6shared17h*
-  .text.unlikely._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
-  .text.unlikely._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$11finish_grow17h*
-  .text.unlikely._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$14grow_amortized17h*
 )
 *klamm_member-*(
-  .text._ZN111_$LT$alloc..collections..btree..map..IterMut$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN108_$LT$alloc..collections..btree..map..Iter$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN11klamm_shard6handle14Shard$LT$M$GT$5state17h*
+  .text._ZN12futures_util6stream17futures_unordered4task9waker_ref12drop_arc_raw17h*
+  .text._ZN12klamm_member4host12RunningShard5state17h*
   .text._ZN12klamm_member4host9ShardHost9reconcile28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_member6member16reconcile_shards28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_member6member5State25wait_for_heartbeat_period28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN136_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..collect..FromIterator$LT$$LP$K$C$V$RP$$GT$$GT$9from_iter17h*
-  .text._ZN5alloc11collections5btree8navigate227_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$7next_kv17h*
-  .text._ZN5alloc11collections5btree8navigate235_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$C$alloc..collections..btree..node..marker..KV$GT$$GT$14next_leaf_edge17h*
   .text._ZN5alloc11collections5btree8navigate39LazyLeafRange$LT$BorrowType$C$K$C$V$GT$10init_front17h*
   .text._ZN9klamm_env5watch17Receiver$LT$T$GT$6borrow17h*
 )
-*klamm_mirror-*(
-  .text._ZN82_$LT$parking_lot..raw_rwlock..RawRwLock$u20$as$u20$lock_api..rwlock..RawRwLock$GT$13unlock_shared17h*
-)
 *klamm_model-*(
-  .text._ZN11klamm_model3ids11PartitionId10from_bytes17h*
+  .text._ZN11klamm_model3ids11PartitionId8to_bytes17h*
   .text._ZN11klamm_model3ids5Epoch12leader_epoch17h*
 )
 *klamm_net-*(
@@ -330,10 +354,15 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5alloc4task9raw_waker11clone_waker17h*
   .text._ZN5alloc4task9raw_waker11wake_by_ref17h*
   .text._ZN5alloc4task9raw_waker4wake17h*
+  .text._ZN5tokio7runtime4task3raw4poll17h*
+  .text._ZN5tokio7runtime4task4core17Core$LT$T$C$S$GT$4poll17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$14drop_reference17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$4poll17h*
   .text._ZN7tracing10instrument1_94_$LT$impl$u20$core..ops..drop..Drop$u20$for$u20$tracing..instrument..Instrumented$LT$T$GT$$GT$4drop12__drop_inner17h*
   .text._ZN81_$LT$bytes..buf..limit..Limit$LT$T$GT$$u20$as$u20$bytes..buf..buf_mut..BufMut$GT$11advance_mut17h*
   .text._ZN81_$LT$bytes..buf..limit..Limit$LT$T$GT$$u20$as$u20$bytes..buf..buf_mut..BufMut$GT$9chunk_mut17h*
   .text._ZN81_$LT$klamm_node..service..KafkaSession$u20$as$u20$klamm_net..service..Session$GT$4call17h*
+  .text._ZN83_$LT$klamm_node..process..NodeProcess$u20$as$u20$klamm_broker..process..Process$GT$16has_object_store17h*
   .text._ZN91_$LT$tracing..instrument..Instrumented$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN96_$LT$tokio..io..util..read_buf..ReadBuf$LT$R$C$B$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN97_$LT$futures_util..future..future..Map$LT$Fut$C$F$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
@@ -359,9 +388,13 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN9klamm_net5calls11catch_panic17h*
 )
 *klamm_partition-*(
+  .text._ZN131_$LT$klamm_partition..record..StoredBatch$u20$as$u20$klamm_machine..codec..Codec$LT$klamm_partition..codec..PartitionFormat$GT$$GT$3put17h*
+  .text._ZN135_$LT$klamm_partition..record..PartitionRecord$u20$as$u20$klamm_machine..codec..Codec$LT$klamm_partition..codec..PartitionFormat$GT$$GT$3put17h*
   .text._ZN15klamm_partition12transactions12Transactions18last_stable_offset17h*
   .text._ZN15klamm_partition12transactions12Transactions6append17h*
   .text._ZN15klamm_partition12transactions12Transactions7aborted17h*
+  .text._ZN15klamm_partition15producer_counts14ProducerCounts11is_clone_of17h*
+  .text._ZN15klamm_partition15producer_counts14ProducerCounts6update17h*
   .text._ZN15klamm_partition6epochs12record_batch17h*
   .text._ZN15klamm_partition6record11StoredBatch6header17h*
   .text._ZN15klamm_partition6record11StoredBatch6marker17h*
@@ -370,11 +403,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN79_$LT$klamm_partition..machine..Partitions$u20$as$u20$klamm_machine..Machine$GT$11space_bytes17h*
   .text._ZN79_$LT$klamm_partition..machine..Partitions$u20$as$u20$klamm_machine..Machine$GT$6decide17h*
   .text._ZN79_$LT$klamm_partition..machine..Partitions$u20$as$u20$klamm_machine..Machine$GT$6replay17h*
-  .text._ZN82_$LT$klamm_partition..record..PartitionRecord$u20$as$u20$klamm_machine..Record$GT$6encode17h*
   .text._ZN90_$LT$imbl..vector..Iter$LT$A$C$P$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
-)
-*klamm_peer-*(
-  .text._ZN9klamm_env5chain9supervise28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
 )
 *klamm_protocol-*(
   .text._ZN101_$LT$klamm_protocol..generated..headers..RequestHeader$u20$as$u20$klamm_protocol..message..Decode$GT$6decode17h*
@@ -419,7 +448,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr208drop_in_place$LT$core..iter..adapters..map..Map$LT$alloc..vec..into_iter..IntoIter$LT$klamm_protocol..encoder..OutputSegment$GT$$C$klamm_protocol..encoder..Encoder..finish..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr96drop_in_place$LT$alloc..vec..Vec$LT$klamm_protocol..generated..produce..TopicProduceData$GT$$GT$17h*
   .text._ZN99_$LT$klamm_protocol..generated..fetch..PartitionData$u20$as$u20$klamm_protocol..message..Encode$GT$6encode17h*
-  .text.unlikely._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
 )
 *klamm_records-*(
   .text._ZN13klamm_records10recompress10recompress17h*
@@ -432,15 +460,11 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN13klamm_records6record11read_record17h*
   .text._ZN13klamm_records6record19read_nullable_bytes17h*
   .text._ZN13klamm_records6varint6Reader6varint17h*
-  .text._ZN13klamm_records6varint6Reader7varlong17h*
   .text._ZN13klamm_records8validate8validate17h*
   .text._ZN88_$LT$klamm_records..split..Batches$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
 )
-*klamm_registry-*(
-  .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9drop_slow17h*
-  .text._ZN72_$LT$alloc..sync..Weak$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
-)
 *klamm_shard-*(
+  .text._ZN103_$LT$alloc..vec..into_iter..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
   .text._ZN115_$LT$core..iter..adapters..take_while..TakeWhile$LT$I$C$P$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
   .text._ZN11klamm_shard10partitions10Partitions3get17h*
   .text._ZN11klamm_shard10partitions4read15fetch_from_tail17h*
@@ -456,51 +480,50 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN11klamm_shard10partitions9partition13PartitionView12transactions17h*
   .text._ZN11klamm_shard10partitions9partition13PartitionView15available_bytes17h*
   .text._ZN11klamm_shard10partitions9partition13PartitionView5phase17h*
-  .text._ZN11klamm_shard7runtime12group_commit11GroupCommit16on_batch_written17h*
-  .text._ZN11klamm_shard7runtime14write_interval13WriteInterval9remaining17h*
   .text._ZN11klamm_shard7runtime17sleep_unless_zero28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard7runtime18Owner$LT$M$C$V$GT$5serve28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard7runtime3run28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN11klamm_shard7runtime7backlog15BacklogThrottle5delay17h*
   .text._ZN11klamm_shard7runtime9appending58_$LT$impl$u20$klamm_shard..runtime..Owner$LT$M$C$V$GT$$GT$14append_records28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard7runtime9appending58_$LT$impl$u20$klamm_shard..runtime..Owner$LT$M$C$V$GT$$GT$6append28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard7runtime9appending58_$LT$impl$u20$klamm_shard..runtime..Owner$LT$M$C$V$GT$$GT$6append28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN11klamm_shard7runtime9gathering11BatchLinger16on_batch_written17h*
-  .text._ZN11klamm_shard7runtime9gathering11BatchLinger16remaining_linger17h*
   .text._ZN11klamm_shard8pipeline13PayloadCursor5slice17h*
+  .text._ZN11klamm_shard9scheduler9Scheduler16on_batch_written17h*
+  .text._ZN11klamm_shard9scheduler9Scheduler6decide17h*
   .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$12release_task17h*
-  .text._ZN12futures_util6stream17futures_unordered4task9waker_ref12drop_arc_raw17h*
   .text._ZN12futures_util6stream17futures_unordered4task9waker_ref13clone_arc_raw17h*
   .text._ZN12futures_util6stream17futures_unordered4task9waker_ref19wake_by_ref_arc_raw17h*
   .text._ZN133_$LT$klamm_shard..partitions..view..PartitionsView$u20$as$u20$klamm_shard..view..View$LT$klamm_partition..machine..Partitions$GT$$GT$10plan_merge17h*
+  .text._ZN133_$LT$klamm_shard..partitions..view..PartitionsView$u20$as$u20$klamm_shard..view..View$LT$klamm_partition..machine..Partitions$GT$$GT$7measure17h*
   .text._ZN133_$LT$klamm_shard..partitions..view..PartitionsView$u20$as$u20$klamm_shard..view..View$LT$klamm_partition..machine..Partitions$GT$$GT$7publish17h*
   .text._ZN133_$LT$klamm_shard..partitions..view..PartitionsView$u20$as$u20$klamm_shard..view..View$LT$klamm_partition..machine..Partitions$GT$$GT$9take_dead17h*
   .text._ZN137_$LT$futures_util..stream..futures_unordered..task..Task$LT$Fut$GT$$u20$as$u20$futures_util..stream..futures_unordered..task..ArcWake$GT$11wake_by_ref17h*
   .text._ZN4core3ptr104drop_in_place$LT$klamm_shard..view..PositionedRecord$LT$klamm_partition..record..PartitionRecord$GT$$GT$17h*
-  .text._ZN4core3ptr108drop_in_place$LT$$u5b$klamm_shard..pipeline..DraftEntry$LT$klamm_partition..machine..Partitions$GT$$u5d$$GT$17h*
   .text._ZN4core3ptr116drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$$LP$klamm_partition..record..PartitionRecord$C$usize$RP$$GT$$GT$17h*
+  .text._ZN4core3ptr121drop_in_place$LT$alloc..vec..Vec$LT$klamm_shard..pipeline..DraftEntry$LT$klamm_partition..machine..Partitions$GT$$GT$$GT$17h*
   .text._ZN4core3ptr125drop_in_place$LT$alloc..vec..drain..Drain$LT$klamm_shard..handle..Request$LT$klamm_partition..machine..Partitions$GT$$GT$$GT$17h*
+  .text._ZN4core3ptr127drop_in_place$LT$alloc..vec..Vec$LT$klamm_shard..view..PositionedRecord$LT$klamm_partition..record..PartitionRecord$GT$$GT$$GT$17h*
   .text._ZN4core3ptr134drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$klamm_shard..pipeline..Waiting$LT$klamm_partition..machine..Partitions$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr1540drop_in_place$LT$$LP$futures_util..stream..stream..next..Next$LT$futures_util..stream..futures_ordered..FuturesOrdered$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$core..future..future..Future$u2b$Output$u20$$u3d$$u20$core..result..Result$LT$$LP$$RP$$C$klamm_store..journal..AppendError$GT$$u2b$core..marker..Send$GT$$GT$$GT$$GT$$C$core..future..poll_fn..PollFn$LT$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$..serve..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$..serve..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..cleaning..SegmentCleaner..wait_for_job..$u7b$$u7b$closure$u7d$$u7d$$C$$RF$mut$u20$core..pin..Pin$LT$$RF$mut$u20$klamm_shard..runtime..stop_requested..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..runtime..put_budget..BudgetGate..changed..$u7b$$u7b$closure$u7d$$u7d$$C$core..pin..Pin$LT$$RF$mut$u20$tokio..time..sleep..Sleep$GT$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$tokio..sync..mpsc..bounded..Receiver$LT$klamm_shard..handle..Request$LT$klamm_partition..machine..Partitions$GT$$GT$..recv_many..$u7b$$u7b$closure$u7d$$u7d$$RP$$GT$17h*
+  .text._ZN4core3ptr137drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$klamm_shard..pipeline..DraftEntry$LT$klamm_partition..machine..Partitions$GT$$GT$$GT$17h*
+  .text._ZN4core3ptr1534drop_in_place$LT$$LP$futures_util..stream..stream..next..Next$LT$futures_util..stream..futures_ordered..FuturesOrdered$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$core..future..future..Future$u2b$Output$u20$$u3d$$u20$core..result..Result$LT$$LP$$RP$$C$klamm_store..journal..AppendError$GT$$u2b$core..marker..Send$GT$$GT$$GT$$GT$$C$core..future..poll_fn..PollFn$LT$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$..serve..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$..serve..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..cleaning..SegmentCleaner..wait_for_job..$u7b$$u7b$closure$u7d$$u7d$$C$$RF$mut$u20$core..pin..Pin$LT$$RF$mut$u20$klamm_shard..runtime..stop_requested..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..runtime..gate..BudgetGate..changed..$u7b$$u7b$closure$u7d$$u7d$$C$core..pin..Pin$LT$$RF$mut$u20$tokio..time..sleep..Sleep$GT$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$C$tokio..sync..mpsc..bounded..Receiver$LT$klamm_shard..handle..Request$LT$klamm_partition..machine..Partitions$GT$$GT$..recv_many..$u7b$$u7b$closure$u7d$$u7d$$RP$$GT$17h*
   .text._ZN4core3ptr227drop_in_place$LT$klamm_shard..runtime..appending..$LT$impl$u20$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$$GT$..append..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr235drop_in_place$LT$klamm_shard..runtime..appending..$LT$impl$u20$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$$GT$..append_records..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr237drop_in_place$LT$klamm_shard..runtime..deciding..$LT$impl$u20$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$$GT$..decide_and_append..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr239drop_in_place$LT$klamm_shard..runtime..background..$LT$impl$u20$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$$GT$..roll_if_requested..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr256drop_in_place$LT$klamm_shard..runtime..appending..$LT$impl$u20$klamm_shard..runtime..Owner$LT$klamm_partition..machine..Partitions$C$klamm_shard..partitions..view..PartitionsView$GT$$GT$..append..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr343drop_in_place$LT$futures_util..stream..futures_unordered..task..Task$LT$futures_util..stream..futures_ordered..OrderWrapper$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$core..future..future..Future$u2b$Output$u20$$u3d$$u20$core..result..Result$LT$$LP$$RP$$C$klamm_store..journal..AppendError$GT$$u2b$core..marker..Send$GT$$GT$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr386drop_in_place$LT$futures_util..future..either..Either$LT$futures_util..future..ready..Ready$LT$core..result..Result$LT$$LP$$RP$$C$klamm_store..journal..AppendError$GT$$GT$$C$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$core..future..future..Future$u2b$Output$u20$$u3d$$u20$core..result..Result$LT$$LP$$RP$$C$klamm_store..journal..AppendError$GT$$u2b$core..marker..Send$GT$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr61drop_in_place$LT$klamm_partition..record..PartitionRecord$GT$17h*
   .text._ZN4core3ptr75drop_in_place$LT$$u5b$$LP$i64$C$klamm_shard..view..ServedBytes$RP$$u5d$$GT$17h*
   .text._ZN4core3ptr77drop_in_place$LT$alloc..vec..Vec$LT$klamm_partition..command..Command$GT$$GT$17h*
+  .text._ZN4core3ptr89drop_in_place$LT$klamm_shard..runtime..sleep_unless_zero..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr93drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$klamm_partition..command..Command$GT$$GT$17h*
   .text._ZN4core4iter6traits8iterator8Iterator8try_fold17h*
   .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9drop_slow17h*
   .text._ZN5bytes5bytes12static_clone17h*
+  .text._ZN5bytes5bytes5Bytes5slice17h*
   .text._ZN5tokio4sync4mpsc4list11Rx$LT$T$GT$3pop17h*
   .text._ZN5tokio4sync7oneshot15Sender$LT$T$GT$4send17h*
+  .text._ZN5tokio7runtime4task3raw4poll17h*
   .text._ZN82_$LT$klamm_partition..transactions..Transactions$u20$as$u20$core..clone..Clone$GT$5clone17h*
   .text._ZN98_$LT$futures_util..future..either..Either$LT$A$C$B$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
-  .text._ZN9klamm_env5chain9supervise28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text.unlikely._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
 )
 *klamm_store-*(
@@ -515,77 +538,88 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN11klamm_store6driver7Written9is_wanted17h*
   .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9drop_slow17h*
 )
-*klamm_store_bundles-*(
-  .text.unlikely._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
-)
 *klamm_store_file-*(
+  .text._ZN100_$LT$klamm_store..internal..adapter..Adapter$LT$S$GT$$u20$as$u20$klamm_store..segments..Segments$GT$9make_room17h*
   .text._ZN11klamm_store7carrier16Carrier$LT$D$GT$23put_until_outcome_known28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_file4keys8KeyIndex6insert17h*
   .text._ZN16klamm_store_file5flush14notify_waiters17h*
+  .text._ZN16klamm_store_file5flush3run28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN16klamm_store_file6driver110_$LT$impl$u20$klamm_store..internal..journal..JournalAppend$u20$for$u20$klamm_store_file..store..FileStore$GT$8pressure17h*
   .text._ZN16klamm_store_file6driver14validate_entry17h*
-  .text._ZN16klamm_store_file6driver92_$LT$impl$u20$klamm_store..driver..Driver$u20$for$u20$klamm_store_file..store..FileStore$GT$3put28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_file6shared6Shared12is_key_taken17h*
   .text._ZN16klamm_store_file6writer6Writer5stage17h*
   .text._ZN16klamm_store_file7catalog7Catalog4find17h*
   .text._ZN16klamm_store_file7placing50_$LT$impl$u20$klamm_store_file..shared..Shared$GT$12mark_written17h*
   .text._ZN16klamm_store_file7placing50_$LT$impl$u20$klamm_store_file..shared..Shared$GT$6submit17h*
   .text._ZN16klamm_store_file7placing50_$LT$impl$u20$klamm_store_file..shared..Shared$GT$9try_stage17h*
-  .text._ZN16klamm_store_file8segments96_$LT$impl$u20$klamm_store..segments..Segments$u20$for$u20$klamm_store_file..store..FileStore$GT$12active_bytes17h*
-  .text._ZN16klamm_store_file8segments96_$LT$impl$u20$klamm_store..segments..Segments$u20$for$u20$klamm_store_file..store..FileStore$GT$4room17h*
-  .text._ZN16klamm_store_file8segments96_$LT$impl$u20$klamm_store..segments..Segments$u20$for$u20$klamm_store_file..store..FileStore$GT$8pressure17h*
-  .text._ZN16klamm_store_file8segments96_$LT$impl$u20$klamm_store..segments..Segments$u20$for$u20$klamm_store_file..store..FileStore$GT$9make_room17h*
-  .text._ZN16klamm_store_file8segments96_$LT$impl$u20$klamm_store..segments..Segments$u20$for$u20$klamm_store_file..store..FileStore$GT$9room_owed17h*
+  .text._ZN16klamm_store_file8segments109_$LT$impl$u20$klamm_store..internal..segments..SegmentSeal$u20$for$u20$klamm_store_file..store..FileStore$GT$12active_bytes17h*
+  .text._ZN16klamm_store_file8segments110_$LT$impl$u20$klamm_store..internal..segments..SegmentSpace$u20$for$u20$klamm_store_file..store..FileStore$GT$4room17h*
+  .text._ZN16klamm_store_file8segments110_$LT$impl$u20$klamm_store..internal..segments..SegmentSpace$u20$for$u20$klamm_store_file..store..FileStore$GT$9make_room17h*
+  .text._ZN16klamm_store_file8segments110_$LT$impl$u20$klamm_store..internal..segments..SegmentSpace$u20$for$u20$klamm_store_file..store..FileStore$GT$9room_owed17h*
   .text._ZN4core3ptr108drop_in_place$LT$alloc..collections..vec_deque..drain..Drain$LT$klamm_store_file..writer..SyncWaiter$GT$$GT$17h*
+  .text._ZN4core3ptr125drop_in_place$LT$tokio..sync..oneshot..Sender$LT$core..result..Result$LT$$LP$$RP$$C$klamm_store..driver..PutError$GT$$GT$$GT$17h*
   .text._ZN4core3ptr127drop_in_place$LT$tokio..sync..oneshot..Receiver$LT$core..result..Result$LT$$LP$$RP$$C$klamm_store..driver..PutError$GT$$GT$$GT$17h*
   .text._ZN4core3ptr138drop_in_place$LT$klamm_store_file..driver..$LT$impl$u20$klamm_store_file..store..FileStore$GT$..put_entry..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr146drop_in_place$LT$klamm_store..carrier..Carrier$LT$klamm_store_file..store..FileStore$GT$..put_until_outcome_known..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr160drop_in_place$LT$$LT$alloc..sync..Arc$LT$klamm_store_file..store..FileStore$GT$$u20$as$u20$klamm_store..driver..Driver$GT$..put..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr172drop_in_place$LT$klamm_store_file..driver..$LT$impl$u20$klamm_store..driver..Driver$u20$for$u20$klamm_store_file..store..FileStore$GT$..put..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr178drop_in_place$LT$$LT$klamm_store..carrier..Carrier$LT$klamm_store_file..store..FileStore$GT$$u20$as$u20$klamm_store..journal..Journal$GT$..append..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr183drop_in_place$LT$$LT$klamm_store..internal..adapter..Adapter$LT$klamm_store_file..store..FileStore$GT$$u20$as$u20$klamm_store..driver..Driver$GT$..put..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr190drop_in_place$LT$klamm_store_file..driver..$LT$impl$u20$klamm_store..internal..journal..JournalAppend$u20$for$u20$klamm_store_file..store..FileStore$GT$..put..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr193drop_in_place$LT$klamm_store..carrier..Carrier$LT$klamm_store..internal..adapter..Adapter$LT$klamm_store_file..store..FileStore$GT$$GT$..put_until_outcome_known..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr202drop_in_place$LT$$LT$alloc..collections..vec_deque..drain..Drain$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$..drop..DropGuard$LT$klamm_store_file..writer..SyncWaiter$C$alloc..alloc..Global$GT$$GT$17h*
+  .text._ZN4core3ptr207drop_in_place$LT$$LT$alloc..sync..Arc$LT$klamm_store..internal..adapter..Adapter$LT$klamm_store_file..store..FileStore$GT$$GT$$u20$as$u20$klamm_store..driver..Driver$GT$..put..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr225drop_in_place$LT$$LT$klamm_store..carrier..Carrier$LT$klamm_store..internal..adapter..Adapter$LT$klamm_store_file..store..FileStore$GT$$GT$$u20$as$u20$klamm_store..journal..Journal$GT$..append..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr58drop_in_place$LT$klamm_store_file..staged..StagedGroup$GT$17h*
-  .text._ZN4core3ptr59drop_in_place$LT$$u5b$klamm_store..driver..Written$u5d$$GT$17h*
   .text._ZN4core3ptr63drop_in_place$LT$alloc..vec..Vec$LT$bytes..bytes..Bytes$GT$$GT$17h*
-  .text._ZN4core3ptr67drop_in_place$LT$$u5b$klamm_store_file..writer..SyncWaiter$u5d$$GT$17h*
+  .text._ZN4core3ptr72drop_in_place$LT$alloc..vec..Vec$LT$klamm_store..driver..Written$GT$$GT$17h*
   .text._ZN4core3ptr79drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$bytes..bytes..Bytes$GT$$GT$17h*
   .text._ZN4core3ptr80drop_in_place$LT$klamm_store_file..flush..flush..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr81drop_in_place$LT$alloc..vec..drain..Drain$LT$klamm_store..driver..Written$GT$$GT$17h*
   .text._ZN4core3ptr93drop_in_place$LT$klamm_store_file..flush..flush_with_retries..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr96drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$klamm_store_file..writer..SyncWaiter$GT$$GT$17h*
   .text._ZN5tokio4sync7oneshot15Sender$LT$T$GT$4send17h*
+  .text._ZN5tokio4sync7oneshot7channel17h*
   .text._ZN67_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$core..clone..Clone$GT$5clone17h*
   .text._ZN73_$LT$alloc..sync..Arc$LT$D$GT$$u20$as$u20$klamm_store..driver..Driver$GT$3put28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN87_$LT$core..future..poll_fn..PollFn$LT$F$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN88_$LT$klamm_store..carrier..Carrier$LT$D$GT$$u20$as$u20$klamm_store..journal..Journal$GT$6append17h*
   .text._ZN88_$LT$klamm_store..carrier..Carrier$LT$D$GT$$u20$as$u20$klamm_store..journal..Journal$GT$6append28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN88_$LT$tokio..sync..oneshot..Receiver$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN8crc_fast5crc326fusion3x8622crc32_iscsi_small_fast17h*
   .text._ZN8crc_fast5crc326fusion3x865iscsi13sse_pclmulqdq22crc32_iscsi_sse_v4s3x317h*
-  .text._ZN9klamm_env5chain9supervise28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text.unlikely._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
-)
-*klamm_store_redis-*(
-  .text._ZN48_$LT$$RF$A$u20$as$u20$core..alloc..Allocator$GT$10deallocate17h*
-)
-*klamm_text_files-*(
+  .text._ZN96_$LT$klamm_store..internal..adapter..Adapter$LT$S$GT$$u20$as$u20$klamm_store..driver..Driver$GT$3put28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text.unlikely._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
   .text.unlikely._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$11finish_grow17h*
   .text.unlikely._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$7reserve21do_reserve_and_handle17h*
 )
+*klamm_store_redis-*(
+  .text._ZN5tokio7runtime4task3raw8schedule17h*
+)
+*klamm_transaction-*(
+  .text._ZN17klamm_transaction5state15TransactionalId6as_str17h*
+)
+*miniz_oxide-*(
+  .text._RINvNtCs*_4core5slice20copy_from_slice_implhECs*_11miniz_oxide
+)
 *mio-*(
   .text._ZN3mio3sys4unix5waker5Waker4wake17h*
   .text._ZN3mio4poll4Poll4poll17h*
+  .text._ZN3mio5event5event5Event11is_readable17h*
+  .text._ZN3mio5event5event5Event11is_writable17h*
+  .text._ZN3mio5event5event5Event14is_read_closed17h*
+  .text._ZN3mio5event5event5Event15is_write_closed17h*
+  .text._ZN3mio5event5event5Event5token17h*
+  .text._ZN3mio5event5event5Event8is_error17h*
   .text._ZN70_$LT$$RF$mio..net..tcp..stream..TcpStream$u20$as$u20$std..io..Read$GT$4read17h*
   .text._ZN71_$LT$$RF$mio..net..tcp..stream..TcpStream$u20$as$u20$std..io..Write$GT$14write_vectored17h*
   .text._ZN71_$LT$$RF$mio..net..tcp..stream..TcpStream$u20$as$u20$std..io..Write$GT$5write17h*
+  .text._ZN83_$LT$mio..event..events..Iter$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
 )
 *object_store-*(
   .text._ZN12object_store4path4Path7is_root17h*
 )
 *redis-*(
-  .text._ZN89_$LT$tokio..net..tcp..stream..TcpStream$u20$as$u20$tokio..io..async_write..AsyncWrite$GT$10poll_flush17h*
+  .text._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$10deallocate17h*
+  .text._ZN68_$LT$$RF$mut$u20$T$u20$as$u20$tokio..io..async_write..AsyncWrite$GT$10poll_flush17h*
 )
-*roff-*(
-  .text.unlikely._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$11finish_grow17h*
-  .text.unlikely._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$7reserve21do_reserve_and_handle17h*
+*sharded_slab-*(
+  .text._ZN3std4sync6poison5mutex14Mutex$LT$T$GT$4lock17h*
 )
 *std-*(
   .text._RNvMNtCs*_3std4timeNtB2_7Instant14duration_since
@@ -619,17 +653,13 @@ OVERWRITE_SECTIONS { .text : {
   .text._rjem_je_base_alloc_edata
   .text._rjem_je_base_ehooks_get
   .text._rjem_je_bin_choose
-  .text._rjem_je_bin_dalloc_locked_handle_newly_nonempty
-  .text._rjem_je_bin_lower_slab
   .text._rjem_je_bin_refill_slabcur_no_fresh_slab
-  .text._rjem_je_bin_refill_slabcur_with_fresh_slab
   .text._rjem_je_bin_slab_reg_alloc_batch
   .text._rjem_je_bitmap_init
   .text._rjem_je_decay_maybe_advance_epoch
   .text._rjem_je_decay_ns_until_purge
   .text._rjem_je_ecache_alloc
   .text._rjem_je_ecache_alloc_grow
-  .text._rjem_je_ecache_evict
   .text._rjem_je_edata_avail_first
   .text._rjem_je_edata_cache_get
   .text._rjem_je_edata_cache_put
@@ -638,7 +668,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._rjem_je_edata_heap_insert
   .text._rjem_je_edata_heap_remove
   .text._rjem_je_edata_heap_remove_first
-  .text._rjem_je_emap_register_interior
   .text._rjem_je_emap_remap
   .text._rjem_je_emap_split_commit
   .text._rjem_je_emap_split_prepare
@@ -672,7 +701,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._rjem_realloc
   .text._rjem_sdallocx
   .text.arena_choose_impl.constprop.0
-  .text.arena_slab_alloc
   .text.base_alloc_impl
   .text.base_extent_bump_alloc_helper
   .text.do_rallocx
@@ -689,8 +717,13 @@ OVERWRITE_SECTIONS { .text : {
   .text.tcache_gc_event
   .text.tcache_try_gc_bin
 )
+*tikv_jemallocator-*(
+  .text._ZN17tikv_jemallocator15layout_to_flags17h*
+)
 *tokio-*(
   .text._ZN3std3sys9backtrace28__rust_begin_short_backtrace17h*
+  .text._ZN4core3ptr56drop_in_place$LT$tokio..task..coop..RestoreOnPending$GT$17h*
+  .text._ZN4core3ptr60drop_in_place$LT$tokio..runtime..task..core..TaskIdGuard$GT$17h*
   .text._ZN4core3ptr70drop_in_place$LT$core..option..Option$LT$tokio..runtime..Timer$GT$$GT$17h*
   .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9drop_slow17h*
   .text._ZN5tokio3net3tcp6stream9TcpStream14poll_read_priv17h*
@@ -701,6 +734,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5tokio4sync15batch_semaphore9Semaphore7acquire17h*
   .text._ZN5tokio4sync15batch_semaphore9Semaphore7release17h*
   .text._ZN5tokio4sync4task12atomic_waker11AtomicWaker15register_by_ref17h*
+  .text._ZN5tokio4sync4task12atomic_waker11AtomicWaker4wake17h*
   .text._ZN5tokio4sync6notify11NotifyGuard14notify_waiters17h*
   .text._ZN5tokio4sync6notify13notify_locked17h*
   .text._ZN5tokio4sync6notify15NotifiedProject13drop_notified17h*
@@ -715,61 +749,65 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5tokio4sync7oneshot5State4load17h*
   .text._ZN5tokio4task4coop4stop17h*
   .text._ZN5tokio4time5sleep5sleep17h*
-  .text._ZN5tokio4util4rand2rt16RngSeedGenerator9next_seed17h*
+  .text._ZN5tokio4util9wake_list8WakeList8wake_all17h*
   .text._ZN5tokio7process3imp17GlobalOrphanQueue12reap_orphans17h*
-  .text._ZN5tokio7runtime10task_hooks9TaskHooks5spawn17h*
   .text._ZN5tokio7runtime2io12registration12Registration10poll_ready17h*
   .text._ZN5tokio7runtime2io12scheduled_io11ScheduledIo4wake17h*
   .text._ZN5tokio7runtime2io6driver6Driver4turn17h*
-  .text._ZN5tokio7runtime4park10drop_waker17h*
-  .text._ZN5tokio7runtime4park16CachedParkThread5waker17h*
   .text._ZN5tokio7runtime4task3raw7RawTask21drop_join_handle_slow17h*
   .text._ZN5tokio7runtime4task4core11TaskIdGuard5enter17h*
   .text._ZN5tokio7runtime4task4core7Trailer9set_waker17h*
+  .text._ZN5tokio7runtime4task4core7Trailer9wake_join17h*
+  .text._ZN5tokio7runtime4task5state5State18transition_to_idle17h*
   .text._ZN5tokio7runtime4task5state5State21drop_join_handle_fast17h*
   .text._ZN5tokio7runtime4task5state5State21transition_to_running17h*
   .text._ZN5tokio7runtime4task5state5State22transition_to_complete17h*
   .text._ZN5tokio7runtime4task5state5State22transition_to_terminal17h*
+  .text._ZN5tokio7runtime4task5state5State26unset_waker_after_complete17h*
   .text._ZN5tokio7runtime4task5state5State33transition_to_join_handle_dropped17h*
   .text._ZN5tokio7runtime4task5state5State7ref_dec17h*
+  .text._ZN5tokio7runtime4task5waker10drop_waker17h*
+  .text._ZN5tokio7runtime4task5waker11clone_waker17h*
+  .text._ZN5tokio7runtime4task5waker11wake_by_ref17h*
+  .text._ZN5tokio7runtime4task5waker11wake_by_val17h*
+  .text._ZN5tokio7runtime4task7harness14set_join_waker17h*
+  .text._ZN5tokio7runtime4task7harness15can_read_output17h*
   .text._ZN5tokio7runtime4time54_$LT$impl$u20$tokio..runtime..time..handle..Handle$GT$10reregister17h*
   .text._ZN5tokio7runtime4time54_$LT$impl$u20$tokio..runtime..time..handle..Handle$GT$15process_at_time17h*
   .text._ZN5tokio7runtime4time5entry1_91_$LT$impl$u20$core..ops..drop..Drop$u20$for$u20$tokio..runtime..time..entry..TimerEntry$GT$4drop17h*
+  .text._ZN5tokio7runtime4time5wheel5Wheel15next_expiration17h*
   .text._ZN5tokio7runtime4time5wheel5Wheel6remove17h*
   .text._ZN5tokio7runtime4time6Driver13park_internal17h*
   .text._ZN5tokio7runtime6driver6Driver4park17h*
   .text._ZN5tokio7runtime6signal6Driver7process17h*
-  .text._ZN5tokio7runtime7context7current50_$LT$impl$u20$tokio..runtime..context..Context$GT$11set_current17h*
   .text._ZN5tokio7runtime8blocking4pool7Spawner10spawn_task17h*
   .text._ZN5tokio7runtime9scheduler12multi_thread4idle4Idle16worker_to_notify17h*
   .text._ZN5tokio7runtime9scheduler12multi_thread4park5Inner12park_condvar17h*
   .text._ZN5tokio7runtime9scheduler12multi_thread4park8Unparker6unpark17h*
-  .text._ZN5tokio7runtime9scheduler12multi_thread6handle140_$LT$impl$u20$tokio..runtime..task..Schedule$u20$for$u20$alloc..sync..Arc$LT$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$$GT$7release17h*
+  .text._ZN5tokio7runtime9scheduler12multi_thread5stats5Stats30end_processing_scheduled_tasks17h*
+  .text._ZN5tokio7runtime9scheduler12multi_thread6handle140_$LT$impl$u20$tokio..runtime..task..Schedule$u20$for$u20$alloc..sync..Arc$LT$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$$GT$8schedule17h*
+  .text._ZN5tokio7runtime9scheduler12multi_thread6handle140_$LT$impl$u20$tokio..runtime..task..Schedule$u20$for$u20$alloc..sync..Arc$LT$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$$GT$9yield_now17h*
   .text._ZN5tokio7runtime9scheduler12multi_thread6worker3run17h*
   .text._ZN5tokio7runtime9scheduler12multi_thread6worker4Core11maintenance17h*
+  .text._ZN5tokio7runtime9scheduler12multi_thread6worker4Core15next_local_task17h*
   .text._ZN5tokio7runtime9scheduler12multi_thread6worker73_$LT$impl$u20$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$13schedule_task17h*
   .text._ZN5tokio7runtime9scheduler12multi_thread6worker73_$LT$impl$u20$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$16next_remote_task17h*
   .text._ZN5tokio7runtime9scheduler12multi_thread6worker73_$LT$impl$u20$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$16push_remote_task17h*
-  .text._ZN5tokio7runtime9scheduler12multi_thread6worker73_$LT$impl$u20$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$34schedule_option_task_without_yield17h*
   .text._ZN5tokio7runtime9scheduler12multi_thread6worker7Context13park_internal17h*
   .text._ZN5tokio7runtime9scheduler12multi_thread6worker7Context8run_task17h*
   .text._ZN5tokio7runtime9scheduler6Handle7current17h*
   .text._ZN71_$LT$tokio..sync..notify..Notified$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN74_$LT$tokio..time..sleep..Sleep$u20$as$u20$core..future..future..Future$GT$4poll17h*
-  .text._ZN77_$LT$tokio..task..coop..RestoreOnPending$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN78_$LT$tokio..sync..notify..Notified$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN79_$LT$tokio..sync..batch_semaphore..Acquire$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
-  .text._ZN81_$LT$tokio..runtime..task..core..TaskIdGuard$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN84_$LT$tokio..task..coop..with_budget..ResetGuard$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN86_$LT$tokio..sync..batch_semaphore..Acquire$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN87_$LT$tokio..net..tcp..stream..TcpStream$u20$as$u20$tokio..io..async_read..AsyncRead$GT$9poll_read17h*
   .text._ZN89_$LT$tokio..net..tcp..stream..TcpStream$u20$as$u20$tokio..io..async_write..AsyncWrite$GT$10poll_write17h*
   .text._ZN89_$LT$tokio..net..tcp..stream..TcpStream$u20$as$u20$tokio..io..async_write..AsyncWrite$GT$19poll_write_vectored17h*
-  .text._ZN91_$LT$tokio..runtime..context..current..SetCurrentGuard$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
-  .text._ZN93_$LT$tokio..runtime..context..runtime..EnterRuntimeGuard$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 )
 *tracing_subscriber-*(
-  .text._RNvXs_NtCs*_5alloc5allocNtB4_6GlobalNtNtCs*_4core5alloc9Allocator10deallocate
+  .text._ZN4core3ptr117drop_in_place$LT$std..sync..poison..mutex..MutexGuard$LT$alloc..collections..vec_deque..VecDeque$LT$usize$GT$$GT$$GT$17h*
 )
 /* Three brokers */
 *addr2line-*(
@@ -779,18 +817,32 @@ OVERWRITE_SECTIONS { .text : {
 *alloc-*(
   .text._RNvNvNtCs*_5alloc3fmt6format12format_inner
   .text._RNvXs4_NtCs*_5alloc6stringNtB5_6StringNtNtCs*_4core5clone5Clone5clone
+  .text._RNvXsZ_NtCs*_5alloc6stringNtB5_6StringNtNtCs*_4core3fmt5Write10write_char
   .text._RNvXsZ_NtCs*_5alloc6stringNtB5_6StringNtNtCs*_4core3fmt5Write9write_str
   .text.unlikely._RINvNvMs2_NtCs*_5alloc7raw_vecINtB8_11RawVecInnerpE7reserve21do_reserve_and_handleNtNtBa_5alloc6GlobalEBa_
   .text.unlikely._RNvMs4_NtCs*_5alloc7raw_vecNtB5_11RawVecInner11finish_growB7_
 )
+*arc_swap-*(
+  .text._ZN79_$LT$arc_swap..debt..list..NodeReservation$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN8arc_swap4debt4list4Node10fast_slots17h*
+  .text._ZN8arc_swap4debt4list4Node12helping_slot17h*
+  .text._ZN8arc_swap4debt4list4Node14reserve_writer17h*
+)
+*base2histogram-*(
+  .text._ZN14base2histogram9histogram5scale9log_scale8LogScale25calculate_bucket_uncached17h*
+  .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$7reserve17h*
+)
+*chacha20-*(
+  .text._ZN4core5slice20copy_from_slice_impl17h*
+)
+*chrono-*(
+  .text._ZN98_$LT$core..slice..iter..ChunksExact$LT$T$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$24__iterator_get_unchecked17h*
+)
 *clap_complete-*(
-  .text._RNvXs1i_NtCs*_5alloc6stringNtB6_6StringNtNtCs*_4core3cmp10PartialOrd11partial_cmp
-  .text._ZN157_$LT$$LT$alloc..vec..into_iter..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$..drop..DropGuard$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
-  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
-  .text._ZN86_$LT$alloc..vec..into_iter..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
 )
 *clap_mangen-*(
-  .text._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$16with_capacity_in17h*
+  .text._RNvXsZ_NtCs*_5alloc6stringNtB5_6StringNtNtCs*_4core3fmt5Write9write_str
 )
 *compiler_builtins-*(
   .text._RNvNtNtCs*_17compiler_builtins3int19specialized_div_rem12u128_div_rem
@@ -799,101 +851,164 @@ OVERWRITE_SECTIONS { .text : {
   .text.__umodti3
 )
 *core-*(
+  .text._RNvMsa_NtCs*_4core3fmtNtB5_9Formatter12pad_integral
   .text._RNvMsu_NtNtCs*_4core3str7patternNtB5_11StrSearcher3new
   .text._RNvNtCs*_4core3fmt5write
+  .text._RNvNtNtCs*_4core5slice6memchr14memchr_aligned
+  .text._RNvNvMsa_NtCs*_4core3fmtNtB7_9Formatter12pad_integral12write_prefix
+  .text._RNvXs2_NtNtCs*_4core3str5lossyNtB5_10Utf8ChunksNtNtNtNtB9_4iter6traits8iterator8Iterator4next
+  .text._RNvXsd_NtNtNtCs*_4core3fmt3num3impyNtB9_7Display3fmt
+)
+*data_encoding-*(
+  .text._ZN132_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$alloc..vec..spec_extend..SpecExtend$LT$$RF$T$C$core..slice..iter..Iter$LT$T$GT$$GT$$GT$11spec_extend17h*
 )
 *der-*(
-  .text._RNvMNtCs*_5alloc5allocNtB2_6Global18alloc_impl_runtime
+  .text._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$16shrink_unchecked17h*
+)
+*encoding_rs-*(
+  .text._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$14grow_amortized17h*
+  .text._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$15try_allocate_in17h*
+  .text.unlikely._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$11finish_grow17h*
+)
+*fancy_regex-*(
+  .text._ZN4core3str21_$LT$impl$u20$str$GT$12strip_prefix17h*
+)
+*futures_task-*(
+  .text._ZN12futures_task10noop_waker10noop_clone17h*
 )
 *gimli-*(
   .text._RINvNtNtNtCs*_5alloc11collections5btree4node12slice_insertyECs*_5gimli
   .text._RINvNtNtNtCs*_5alloc11collections5btree4node13move_to_sliceINtNtNtCs*_4core3ptr8non_null7NonNullINtB2_8LeafNodeyNtNtNtCs*_5gimli4read6abbrev12AbbreviationEEEB2c_
-  .text._RNvMs4_NtCs*_5alloc7raw_vecNtB5_11RawVecInner14grow_amortizedCs*_5gimli
-  .text._RNvMs4_NtCs*_5alloc7raw_vecNtB5_11RawVecInner15try_allocate_inCs*_5gimli
   .text._RNvXs1_NtCs*_5alloc7raw_vecINtB5_6RawVechENtNtNtCs*_4core3ops4drop4Drop4dropCs*_5gimli
-  .text.unlikely._RNvMs4_NtCs*_5alloc7raw_vecNtB5_11RawVecInner11finish_growCs*_5gimli
+)
+*jsonschema-*(
+  .text._ZN4core5slice4sort6shared9smallsort25insertion_sort_shift_left17h*
 )
 *klamm_backup-*(
-  .text._ZN4core3ptr54drop_in_place$LT$tokio..runtime..scheduler..Handle$GT$17h*
-  .text._ZN4core5slice4sort6shared9smallsort11insert_tail17h*
-  .text._ZN4core5slice4sort6shared9smallsort25insertion_sort_shift_left17h*
-  .text._ZN5alloc11collections5btree8navigate235_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$C$alloc..collections..btree..node..marker..KV$GT$$GT$14next_leaf_edge17h*
+  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$3get17h*
+  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$5entry17h*
+  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$7get_mut17h*
+  .text._ZN5alloc11collections5btree6search142_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$11search_tree17h*
+  .text._ZN5alloc11collections5btree6search91_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$Type$GT$$GT$14find_key_index17h*
+  .text._ZN5alloc11collections5btree8navigate263_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$16deallocating_end17h*
+  .text._ZN5alloc11collections5btree8navigate263_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$17deallocating_next17h*
   .text._ZN5alloc11collections5btree8navigate39LazyLeafRange$LT$BorrowType$C$K$C$V$GT$10init_front17h*
-  .text._ZN5alloc11collections5btree8navigate75LazyLeafRange$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$GT$10take_front17h*
-  .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$7reserve17h*
-  .text._ZN5bytes3buf7buf_mut6BufMut6put_u817h*
+  .text._ZN5alloc5boxed16Box$LT$T$C$A$GT$13new_uninit_in17h*
+  .text._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
+  .text._ZN5prost8encoding4bool6encode17h*
   .text._ZN5prost8encoding6uint326encode17h*
   .text._ZN5prost8encoding6uint646encode17h*
-  .text._ZN5prost8encoding6varint13encode_varint17h*
-  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN5prost8encoding7fixed646encode17h*
 )
 *klamm_backup_api-*(
-  .text._ZN59_$LT$$RF$mut$u20$T$u20$as$u20$bytes..buf..buf_impl..Buf$GT$7advance17h*
+  .text._ZN5bytes3buf8buf_impl3Buf13has_remaining17h*
+  .text._ZN5prost8encoding4bool5merge17h*
+  .text._ZN5prost8encoding5int326encode17h*
   .text._ZN5prost8encoding5int645merge17h*
   .text._ZN5prost8encoding6varint13decode_varint17h*
-  .text._ZN65_$LT$bytes..bytes..Bytes$u20$as$u20$bytes..buf..buf_impl..Buf$GT$7advance17h*
 )
 *klamm_broker-*(
   .text._RNvMsv_NtCs*_4core3numj16from_ascii_radix
+  .text._ZN108_$LT$alloc..collections..btree..map..Iter$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
   .text._ZN12klamm_broker6config10log_config9LogConfig3set17h*
+  .text._ZN12klamm_broker6limits6ledger6Ledger16measure_metadata17h*
   .text._ZN12klamm_broker7cluster12local_shards11LocalShards10is_cut_off17h*
+  .text._ZN12klamm_broker7cluster12local_shards11LocalShards12commit_waits17h*
   .text._ZN12klamm_broker7cluster12local_shards11LocalShards17proxy_waits_since17h*
+  .text._ZN12klamm_broker7cluster12local_shards11LocalShards7cluster17h*
+  .text._ZN12klamm_broker7cluster8departed15DepartedBrokers6update17h*
+  .text._ZN12klamm_broker7iceberg11is_exported17h*
   .text._ZN12klamm_broker7produce6append23expedite_stalled_shards17h*
   .text._ZN4core3str21_$LT$impl$u20$str$GT$12trim_matches17h*
   .text._ZN4core5slice29_$LT$impl$u20$$u5b$T$u5d$$GT$20sort_unstable_by_key28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN4imbl5nodes5btree23Cursor$LT$K$C$V$C$P$GT$13seek_to_first17h*
   .text._ZN86_$LT$klamm_broker..produce..window..InFlightGuard$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN96_$LT$imbl..ord..map..Iter$LT$K$C$V$C$P$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text.unlikely._ZN4imbl5nodes5btree21Iter$LT$K$C$V$C$P$GT$12peek_initial17h*
 )
 *klamm_client-*(
   .text._ZN108_$LT$alloc..collections..btree..map..Iter$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
-  .text._ZN4core3ops8function5impls80_$LT$impl$u20$core..ops..function..FnOnce$LT$A$GT$$u20$for$u20$$RF$mut$u20$F$GT$9call_once17h*
   .text._ZN5alloc11collections5btree8navigate227_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$7next_kv17h*
   .text._ZN5alloc11collections5btree8navigate235_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$C$alloc..collections..btree..node..marker..KV$GT$$GT$14next_leaf_edge17h*
+  .text._ZN5tokio2io5split14Inner$LT$T$GT$9with_lock17h*
   .text._ZN5tokio4time7timeout7timeout17h*
+  .text._ZN5tokio4util11linked_list19LinkedList$LT$L$GT$10push_front17h*
+  .text._ZN5tokio4util12sharded_list19ShardGuard$LT$L$GT$4push17h*
+  .text._ZN5tokio7runtime4task4list19OwnedTasks$LT$S$GT$10bind_inner17h*
+  .text._ZN87_$LT$tokio..io..util..flush..Flush$LT$A$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
 )
 *klamm_cluster-*(
   .text._ZN102_$LT$core..iter..adapters..map..Map$LT$I$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN108_$LT$alloc..collections..btree..map..Iter$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
   .text._ZN108_$LT$core..iter..adapters..filter..Filter$LT$I$C$P$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN115_$LT$core..iter..adapters..filter_map..FilterMap$LT$I$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
   .text._ZN13klamm_cluster10assignment4Plan7prefers17h*
   .text._ZN13klamm_cluster10assignment4Plan9assign_to17h*
   .text._ZN13klamm_cluster10assignment6assign17h*
   .text._ZN13klamm_cluster4pins47_$LT$impl$u20$klamm_cluster..state..Cluster$GT$13shards_needed17h*
   .text._ZN13klamm_cluster4pins47_$LT$impl$u20$klamm_cluster..state..Cluster$GT$6pin_of17h*
-  .text._ZN13klamm_cluster5pools47_$LT$impl$u20$klamm_cluster..state..Cluster$GT$12lacks_quorum17h*
+  .text._ZN13klamm_cluster5pools47_$LT$impl$u20$klamm_cluster..state..Cluster$GT$18has_quorum_in_sync17h*
+  .text._ZN13klamm_cluster5pools47_$LT$impl$u20$klamm_cluster..state..Cluster$GT$18has_quorum_without17h*
   .text._ZN13klamm_cluster5pools47_$LT$impl$u20$klamm_cluster..state..Cluster$GT$20missing_homed_shards17h*
   .text._ZN13klamm_cluster5state7Cluster6shards17h*
+  .text._ZN13klamm_cluster6owners47_$LT$impl$u20$klamm_cluster..state..Cluster$GT$10configs_of17h*
   .text._ZN13klamm_cluster7brokers47_$LT$impl$u20$klamm_cluster..state..Cluster$GT$15eligible_owners17h*
+  .text._ZN13klamm_cluster7brokers47_$LT$impl$u20$klamm_cluster..state..Cluster$GT$17live_brokers_from17h*
   .text._ZN13klamm_cluster7brokers47_$LT$impl$u20$klamm_cluster..state..Cluster$GT$5owner17h*
   .text._ZN13klamm_cluster7brokers47_$LT$impl$u20$klamm_cluster..state..Cluster$GT$6broker17h*
   .text._ZN13klamm_cluster7brokers47_$LT$impl$u20$klamm_cluster..state..Cluster$GT$7brokers17h*
+  .text._ZN13klamm_cluster7machine82_$LT$impl$u20$klamm_machine..Machine$u20$for$u20$klamm_cluster..state..Cluster$GT$6replay17h*
+  .text._ZN13klamm_cluster9balancing17accepting_brokers17h*
+  .text._ZN13klamm_cluster9balancing8Balancer14allowed_owners17h*
   .text._ZN13klamm_cluster9balancing8Balancer15plan_load_moves17h*
   .text._ZN13klamm_cluster9balancing8Balancer16plan_assignments17h*
   .text._ZN13klamm_cluster9balancing8Balancer16plan_assignments28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN13klamm_cluster9balancing8Balancer6report17h*
   .text._ZN4core3ops8function2Fn4call17h*
+  .text._ZN4core3ptr114drop_in_place$LT$alloc..collections..btree..map..BTreeMap$LT$alloc..string..String$C$alloc..string..String$GT$$GT$17h*
   .text._ZN4core3ptr52drop_in_place$LT$klamm_cluster..assignment..Plan$GT$17h*
   .text._ZN4core3ptr76drop_in_place$LT$alloc..vec..Vec$LT$klamm_cluster..assignment..Shard$GT$$GT$17h*
+  .text._ZN4core3ptr77drop_in_place$LT$alloc..vec..Vec$LT$klamm_cluster..assignment..Broker$GT$$GT$17h*
+  .text._ZN4core3str7pattern14TwoWaySearcher9next_back17h*
   .text._ZN4core5slice4sort6shared9smallsort25insertion_sort_shift_left17h*
   .text._ZN4imbl5nodes5btree23Cursor$LT$K$C$V$C$P$GT$4next17h*
   .text._ZN5alloc11collections5btree3map25IntoIter$LT$K$C$V$C$A$GT$10dying_next17h*
   .text.unlikely._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
 )
 *klamm_env-*(
-  .text._ZN4core3ptr55drop_in_place$LT$tokio..net..tcp..stream..TcpStream$GT$17h*
-  .text._ZN74_$LT$klamm_env..os_net..OsListener$u20$as$u20$klamm_env..net..Listener$GT$6accept17h*
+  .text._ZN102_$LT$tokio..runtime..blocking..task..BlockingTask$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
+  .text._ZN4core3ptr46drop_in_place$LT$alloc..vec..Vec$LT$u8$GT$$GT$17h*
+  .text._ZN4core4iter6traits8iterator8Iterator3sum17h*
+  .text._ZN5tokio7runtime4task4core17Cell$LT$T$C$S$GT$3new17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$15try_read_output17h*
+  .text._ZN87_$LT$core..future..poll_fn..PollFn$LT$F$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
+  .text._ZN87_$LT$tokio..io..poll_evented..PollEvented$LT$E$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN9klamm_env12steady_clock11SteadyClock12cluster_time17h*
   .text._ZN9klamm_env12steady_clock11SteadyClock15local_steady_ms17h*
   .text._ZN9klamm_env12steady_clock11SteadyClock16set_cluster_time17h*
 )
+*klamm_group-*(
+  .text._ZN4imbl5nodes5btree23Cursor$LT$K$C$V$C$P$GT$4init17h*
+)
 *klamm_grpc-*(
-  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$3get17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$5entry17h*
-  .text._ZN5alloc11collections5btree6search142_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$11search_tree17h*
   .text._ZN5alloc11collections5btree6search91_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$Type$GT$$GT$14find_key_index17h*
-  .text._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
   .text._ZN5tokio4sync4mpsc4list11Tx$LT$T$GT$10find_block17h*
-  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN82_$LT$tokio..sync..mpsc..chan..Tx$LT$T$C$S$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN85_$LT$tokio..sync..mpsc..bounded..Permit$LT$T$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN9klamm_env5watch15Shared$LT$T$GT$7read_if17h*
+)
+*klamm_http-*(
+  .text._ZN11klamm_shard5image14Image$LT$M$GT$4load17h*
+  .text._ZN120_$LT$arc_swap..strategy..hybrid..HybridProtection$LT$T$GT$$u20$as$u20$arc_swap..strategy..sealed..Protected$LT$T$GT$$GT$10into_inner17h*
+  .text._ZN124_$LT$arc_swap..strategy..hybrid..HybridStrategy$LT$Cfg$GT$$u20$as$u20$arc_swap..strategy..sealed..InnerStrategy$LT$T$GT$$GT$4load28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN4core3ops8function6FnOnce9call_once17h*
+  .text._ZN8arc_swap4debt4list9LocalNode4with17h*
+  .text._ZN8lock_api6rwlock19RwLock$LT$R$C$T$GT$4read17h*
+  .text._ZN9klamm_env5watch15Shared$LT$T$GT$7read_if17h*
+)
+*klamm_iceberg-*(
+  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$7get_mut17h*
 )
 *klamm_machine-*(
   .text._ZN13klamm_machine7payload13PayloadReader2u817h*
@@ -903,15 +1018,14 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN13klamm_machine7payload13PayloadReader4text17h*
   .text._ZN13klamm_machine7payload13PayloadReader5bytes17h*
   .text._ZN13klamm_machine7payload13PayloadReader5count17h*
+  .text._ZN13klamm_machine7payload13PayloadReader6finish17h*
+  .text._ZN13klamm_machine7payload13PayloadReader8peek_tag17h*
   .text._ZN13klamm_machine7payload13PayloadWriter5bytes17h*
+  .text._ZN13klamm_machine7payload13PayloadWriter5count17h*
+  .text._ZN5bytes3buf8buf_impl3Buf13copy_to_slice17h*
+  .text._ZN5bytes3buf8buf_impl3Buf17try_copy_to_slice17h*
 )
 *klamm_member-*(
-  .text._RNvMNtCs*_4core4timeNtB2_8Duration11checked_add
-  .text._RNvMNtCs*_4core4timeNtB2_8Duration11checked_sub
-  .text._RNvMNtCs*_4core4timeNtB2_8Duration14saturating_sub
-  .text._RNvMNtCs*_4core4timeNtB2_8Duration3new
-  .text._RNvMs3_NtNtCs*_4core4sync6atomicNtB5_10AtomicBool4load
-  .text._RNvXs_NtCs*_4core4timeNtB4_8DurationNtNtNtB6_3ops5arith3Add3add
   .text._ZN100_$LT$imbl..nodes..btree..Iter$LT$K$C$V$C$P$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
   .text._ZN102_$LT$core..iter..adapters..map..Map$LT$I$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
   .text._ZN102_$LT$core..iter..adapters..map..Map$LT$I$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
@@ -919,224 +1033,313 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN103_$LT$alloc..vec..into_iter..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
   .text._ZN103_$LT$alloc..vec..into_iter..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$8try_fold17h*
   .text._ZN104_$LT$core..iter..adapters..copied..Copied$LT$I$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
-  .text._ZN104_$LT$core..iter..adapters..copied..Copied$LT$I$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
   .text._ZN106_$LT$core..iter..adapters..chain..Chain$LT$A$C$B$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
-  .text._ZN106_$LT$core..iter..adapters..chain..Chain$LT$A$C$B$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$9size_hint17h*
-  .text._ZN108_$LT$alloc..collections..btree..map..Iter$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
-  .text._ZN108_$LT$core..iter..adapters..filter..Filter$LT$I$C$P$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN106_$LT$core..iter..adapters..chain..Chain$LT$A$C$B$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN106_$LT$core..iter..adapters..chain..Chain$LT$A$C$B$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$8try_fold17h*
+  .text._ZN10klamm_peer4call4Call14decode_request17h*
+  .text._ZN10klamm_peer4call4Call15decode_response17h*
+  .text._ZN10klamm_peer4call6encode17h*
   .text._ZN10klamm_peer5crash22CrashDetector$LT$K$GT$9set_peers17h*
-  .text._ZN10klamm_peer5crash7Watcher3run28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN10klamm_peer5peers11PendingCall8response28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer5peers5Peers4call28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer5peers5Peers4send28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer5peers5Peers7request28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer6server5serve28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer6stream11FrameWriter5write28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer7serving10read_calls28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN110_$LT$alloc..collections..btree..map..Values$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN10klamm_peer7serving14queue_response28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN111_$LT$alloc..collections..btree..map..IterMut$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
   .text._ZN111_$LT$alloc..vec..Vec$LT$T$GT$$u20$as$u20$alloc..vec..spec_from_iter_nested..SpecFromIterNested$LT$T$C$I$GT$$GT$9from_iter17h*
   .text._ZN112_$LT$alloc..collections..btree..set..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
-  .text._ZN115_$LT$core..iter..adapters..filter_map..FilterMap$LT$I$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
-  .text._ZN116_$LT$alloc..collections..btree..map..IntoIter$LT$K$C$V$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN114_$LT$core..iter..adapters..flatten..FlatMap$LT$I$C$U$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN116_$LT$alloc..collections..btree..set..Intersection$LT$T$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN117_$LT$futures_util..stream..futures_unordered..FuturesUnordered$LT$Fut$GT$$u20$as$u20$futures_core..stream..Stream$GT$9poll_next17h*
   .text._ZN11klamm_shard5image14Image$LT$M$GT$4load17h*
-  .text._ZN11klamm_shard6handle14Shard$LT$M$GT$10submit_one28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN11klamm_shard6handle14Shard$LT$M$GT$11waits_since17h*
-  .text._ZN11klamm_shard6handle14Shard$LT$M$GT$5state17h*
-  .text._ZN11klamm_shard6handle14Shard$LT$M$GT$6submit28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard7runtime17sleep_unless_zero28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard7runtime8deciding58_$LT$impl$u20$klamm_shard..runtime..Owner$LT$M$C$V$GT$$GT$14decide_command17h*
   .text._ZN11klamm_shard7runtime8deciding58_$LT$impl$u20$klamm_shard..runtime..Owner$LT$M$C$V$GT$$GT$14decide_request17h*
   .text._ZN11klamm_shard7runtime9appending58_$LT$impl$u20$klamm_shard..runtime..Owner$LT$M$C$V$GT$$GT$14append_records28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN11klamm_shard7runtime9appending58_$LT$impl$u20$klamm_shard..runtime..Owner$LT$M$C$V$GT$$GT$16on_entry_durable17h*
-  .text._ZN11klamm_shard7runtime9appending58_$LT$impl$u20$klamm_shard..runtime..Owner$LT$M$C$V$GT$$GT$6append28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN11klamm_shard7runtime9appending58_$LT$impl$u20$klamm_shard..runtime..Owner$LT$M$C$V$GT$$GT$6append28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN11klamm_shard8pipeline19DraftEntry$LT$M$GT$4push17h*
+  .text._ZN11klamm_shard9following17Follower$LT$M$GT$10advance_to28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard9following17Follower$LT$M$GT$19replay_next_entries28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_shard9following6replay17h*
-  .text._ZN11klamm_store5entry6crc32c17h*
   .text._ZN120_$LT$alloc..collections..btree..set..BTreeSet$LT$T$GT$$u20$as$u20$core..iter..traits..collect..FromIterator$LT$T$GT$$GT$9from_iter17h*
-  .text._ZN120_$LT$arc_swap..strategy..hybrid..HybridProtection$LT$T$GT$$u20$as$u20$arc_swap..strategy..sealed..Protected$LT$T$GT$$GT$10into_inner17h*
-  .text._ZN124_$LT$arc_swap..strategy..hybrid..HybridStrategy$LT$Cfg$GT$$u20$as$u20$arc_swap..strategy..sealed..InnerStrategy$LT$T$GT$$GT$4load28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN12futures_util6future6future9FutureExt5boxed17h*
   .text._ZN12futures_util6future8join_all8join_all17h*
   .text._ZN12futures_util6stream17futures_unordered18ready_to_run_queue26ReadyToRunQueue$LT$Fut$GT$7dequeue17h*
-  .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$28atomic_load_head_and_len_all17h*
-  .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$4push17h*
+  .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$12release_task17h*
+  .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$6unlink17h*
+  .text._ZN12futures_util6stream17futures_unordered4task9waker_ref13clone_arc_raw17h*
+  .text._ZN12futures_util6stream17futures_unordered4task9waker_ref19wake_by_ref_arc_raw17h*
   .text._ZN12klamm_member10controller10Controller12report_loads17h*
-  .text._ZN12klamm_member10controller10Controller14own_store_wait17h*
   .text._ZN12klamm_member10controller10Controller19wait_for_next_check28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_member10controller10Controller22longest_broker_silence17h*
-  .text._ZN12klamm_member10controller10Controller22longest_broker_silence28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN12klamm_member10controller10Controller25brokers_stalled_on_stores17h*
-  .text._ZN12klamm_member10controller10Controller28fence_brokers_without_stores28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN12klamm_member10controller10Controller3run28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_member10controller10Controller7urgency17h*
   .text._ZN12klamm_member10controller14is_only_broker17h*
-  .text._ZN12klamm_member4host12RunningShard11waits_since17h*
-  .text._ZN12klamm_member4host12RunningShard5state17h*
+  .text._ZN12klamm_member10heartbeats4send28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_member4host9ShardHost4stop28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN12klamm_member4host9ShardHost8failures17h*
+  .text._ZN12klamm_member5calls125_$LT$impl$u20$klamm_machine..codec..Codec$LT$klamm_member..calls..Extension$GT$$u20$for$u20$core..option..Option$LT$M$GT$$GT$3get17h*
+  .text._ZN12klamm_member5calls136_$LT$impl$u20$klamm_machine..codec..Codec$LT$klamm_member..calls..CallFormat$GT$$u20$for$u20$klamm_member..standing..report..Reports$GT$3get17h*
+  .text._ZN12klamm_member5calls136_$LT$impl$u20$klamm_machine..codec..Codec$LT$klamm_member..calls..CallFormat$GT$$u20$for$u20$klamm_member..standing..report..Reports$GT$3put17h*
   .text._ZN12klamm_member6clocks10PeerClocks19update_cluster_time17h*
+  .text._ZN12klamm_member6common13MemberContext10address_of17h*
   .text._ZN12klamm_member6common13MemberContext11shard_loads17h*
-  .text._ZN12klamm_member6common13MemberContext18longest_store_wait17h*
-  .text._ZN12klamm_member6common13MemberContext19refuses_connections28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN12klamm_member6common13MemberContext18commits_wait_since17h*
   .text._ZN12klamm_member6common13MemberContext7prepare28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_member6member15report_replicas28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_member6member5State10controller17h*
   .text._ZN12klamm_member6member6Member5start28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN12klamm_member6member7handler11CallHandler8dispatch28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_member6member9run_roles28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_member6timing21time_until_next_check17h*
+  .text._ZN12klamm_member7monitor12handle_probe17h*
+  .text._ZN12klamm_member7monitor13apply_to_raft17h*
+  .text._ZN12klamm_member7monitor14millis_between17h*
+  .text._ZN12klamm_member7monitor7Monitor4step17h*
+  .text._ZN12klamm_member7monitor7Monitor9on_probed17h*
   .text._ZN12klamm_member8follower15replay_metadata28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN12klamm_member8settings8Settings14missing_shards17h*
+  .text._ZN12klamm_member8standing5Roles10has_quorum17h*
+  .text._ZN12klamm_member8standing6gossip6Gossip10is_current17h*
+  .text._ZN12klamm_member8standing6gossip6Gossip11reports_for17h*
+  .text._ZN12klamm_member8standing6gossip6Gossip6record17h*
+  .text._ZN12klamm_member8standing6gossip6Gossip7current17h*
+  .text._ZN12klamm_member8standing6gossip6Gossip7receive17h*
+  .text._ZN12klamm_member8standing6gossip8Received11downtime_to17h*
+  .text._ZN12klamm_member8standing6report6Report10silence_of17h*
+  .text._ZN12klamm_member8standing6report6Report11duration_of17h*
+  .text._ZN12klamm_member8standing8Standing13excused_until17h*
+  .text._ZN12klamm_member8standing8Standing13root_symptoms17h*
+  .text._ZN12klamm_member8standing8Standing13root_symptoms28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN12klamm_member8standing8Standing7publish17h*
+  .text._ZN12klamm_member8standing8Standing7serving17h*
+  .text._ZN12klamm_member8standing9authority50_$LT$impl$u20$klamm_member..standing..Standing$GT$10withdrawal17h*
+  .text._ZN12klamm_member8standing9authority50_$LT$impl$u20$klamm_member..standing..Standing$GT$7last_of17h*
+  .text._ZN12klamm_member8standing9authority50_$LT$impl$u20$klamm_member..standing..Standing$GT$9withdrawn17h*
   .text._ZN137_$LT$alloc..collections..btree..dedup_sorted_iter..DedupSortedIter$LT$K$C$V$C$I$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN137_$LT$futures_util..stream..futures_unordered..task..Task$LT$Fut$GT$$u20$as$u20$futures_util..stream..futures_unordered..task..ArcWake$GT$11wake_by_ref17h*
   .text._ZN4core3ops8function5impls79_$LT$impl$u20$core..ops..function..FnMut$LT$A$GT$$u20$for$u20$$RF$mut$u20$F$GT$8call_mut17h*
-  .text._ZN4core3ops8function6FnOnce9call_once17h*
-  .text._ZN4core3ptr101drop_in_place$LT$klamm_env..watch..Receiver$LT$$LP$$RP$$GT$..changed..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr102drop_in_place$LT$klamm_member..member..handler..CallHandler..dispatch..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr103drop_in_place$LT$tokio..sync..semaphore..Semaphore..acquire_many_owned..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr104drop_in_place$LT$klamm_member..member..State..wait_for_heartbeat_period..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr106drop_in_place$LT$core..option..Option$LT$alloc..boxed..Box$LT$dyn$u20$klamm_env..net..Listener$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr109drop_in_place$LT$core..option..Option$LT$alloc..sync..Arc$LT$klamm_member..controller..Controller$GT$$GT$$GT$17h*
+  .text._ZN4core3ptr106drop_in_place$LT$core..option..Option$LT$klamm_member..monitor..probe..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr112drop_in_place$LT$alloc..vec..Vec$LT$$LP$klamm_model..ids..ShardId$C$klamm_member..host..RunningShard$RP$$GT$$GT$17h*
-  .text._ZN4core3ptr133drop_in_place$LT$core..ops..control_flow..ControlFlow$LT$$LP$klamm_model..ids..ShardId$C$klamm_member..host..RunningShard$RP$$GT$$GT$17h*
+  .text._ZN4core3ptr124drop_in_place$LT$klamm_member..common..MemberContext..call$LT$klamm_member..calls..Echo$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr126drop_in_place$LT$tokio..sync..mpsc..bounded..Sender$LT$klamm_peer..line..QueuedCall$GT$..send..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr127drop_in_place$LT$klamm_peer..serving..handle$LT$klamm_member..member..handler..CallHandler$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr130drop_in_place$LT$tokio..sync..mpsc..bounded..Sender$LT$klamm_peer..frame..ResponseFrame$GT$..send..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr132drop_in_place$LT$alloc..vec..Vec$LT$$LP$klamm_model..ids..ShardId$C$alloc..vec..Vec$LT$klamm_model..replica..Replica$GT$$RP$$GT$$GT$17h*
   .text._ZN4core3ptr135drop_in_place$LT$futures_util..future..join_all..JoinAll$LT$klamm_member..host..RunningShard..stop..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
-  .text._ZN4core3ptr145drop_in_place$LT$alloc..sync..Arc$LT$tokio..util..idle_notified_set..ListEntry$LT$tokio..runtime..task..join..JoinHandle$LT$usize$GT$$GT$$GT$$GT$17h*
+  .text._ZN4core3ptr135drop_in_place$LT$tokio..sync..mpsc..bounded..Sender$LT$klamm_peer..line..QueuedCall$GT$..reserve_inner..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr137drop_in_place$LT$futures_util..stream..futures_unordered..task..Task$LT$klamm_member..monitor..probe..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr147drop_in_place$LT$imbl..ord..map..Iter$LT$klamm_model..ids..ShardId$C$klamm_cluster..state..Shard$C$archery..shared_pointer..kind..arc..ArcK$GT$$GT$17h*
   .text._ZN4core3ptr149drop_in_place$LT$$u5b$futures_util..future..maybe_done..MaybeDone$LT$klamm_member..host..RunningShard..stop..$u7b$$u7b$closure$u7d$$u7d$$GT$$u5d$$GT$17h*
+  .text._ZN4core3ptr152drop_in_place$LT$$LT$klamm_member..member..handler..CallHandler$u20$as$u20$klamm_peer..handler..PeerHandler$GT$..handle..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr156drop_in_place$LT$imbl..nodes..btree..Iter$LT$i32$C$alloc..sync..Arc$LT$klamm_cluster..brokers..Broker$GT$$C$archery..shared_pointer..kind..arc..ArcK$GT$$GT$17h*
+  .text._ZN4core3ptr156drop_in_place$LT$klamm_peer..serving..handle$LT$klamm_member..member..handler..CallHandler$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr160drop_in_place$LT$klamm_peer..serving..read_calls$LT$klamm_member..member..handler..CallHandler$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr169drop_in_place$LT$$LP$klamm_env..watch..Receiver$LT$$LP$$RP$$GT$..changed..$u7b$$u7b$closure$u7d$$u7d$$C$tokio..time..sleep..Sleep$C$tokio..sync..notify..Notified$RP$$GT$17h*
-  .text._ZN4core3ptr192drop_in_place$LT$tokio..runtime..task..core..Stage$LT$klamm_peer..serving..read_calls$LT$klamm_member..member..CallHandler$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
+  .text._ZN4core3ptr193drop_in_place$LT$tokio..time..timeout..Timeout$LT$klamm_peer..serving..handle$LT$klamm_member..member..handler..CallHandler$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr196drop_in_place$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$$u5b$futures_util..future..maybe_done..MaybeDone$LT$klamm_member..host..RunningShard..stop..$u7b$$u7b$closure$u7d$$u7d$$GT$$u5d$$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr213drop_in_place$LT$core..option..Option$LT$core..option..Option$LT$$LP$$LP$$LP$i32$C$$u5b$u8$u3b$$u20$16$u5d$$RP$$C$klamm_peer..member..PeerAddress$RP$$C$alloc..collections..btree..set_val..SetValZST$RP$$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr215drop_in_place$LT$klamm_env..watch..Receiver$LT$$LP$$RP$$GT$..wait$LT$klamm_env..watch..Receiver$LT$$LP$$RP$$GT$..changed..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr201drop_in_place$LT$tokio..runtime..task..core..Stage$LT$klamm_peer..serving..read_calls$LT$klamm_member..member..handler..CallHandler$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
+  .text._ZN4core3ptr282drop_in_place$LT$tokio..runtime..task..core..Cell$LT$klamm_peer..serving..read_calls$LT$klamm_member..member..handler..CallHandler$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$alloc..sync..Arc$LT$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$$GT$$GT$17h*
+  .text._ZN4core3ptr307drop_in_place$LT$alloc..boxed..Box$LT$tokio..runtime..task..core..Cell$LT$klamm_peer..serving..read_calls$LT$klamm_member..member..handler..CallHandler$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$alloc..sync..Arc$LT$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$$GT$$GT$$GT$17h*
+  .text._ZN4core3ptr466drop_in_place$LT$core..option..Option$LT$core..iter..adapters..filter..Filter$LT$core..iter..adapters..flatten..FlatMap$LT$core..option..IntoIter$LT$$RF$dyn$u20$klamm_member..settings..Disks$GT$$C$alloc..vec..Vec$LT$$LP$klamm_model..ids..ShardId$C$core..time..Duration$RP$$GT$$C$klamm_member..common..MemberContext..commits_wait_since..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$klamm_member..common..MemberContext..commits_wait_since..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr46drop_in_place$LT$alloc..vec..Vec$LT$u8$GT$$GT$17h*
   .text._ZN4core3ptr46drop_in_place$LT$tokio..time..sleep..Sleep$GT$17h*
+  .text._ZN4core3ptr47drop_in_place$LT$alloc..vec..Vec$LT$i32$GT$$GT$17h*
+  .text._ZN4core3ptr47drop_in_place$LT$alloc..vec..Vec$LT$u32$GT$$GT$17h*
+  .text._ZN4core3ptr49drop_in_place$LT$klamm_peer..error..PeerError$GT$17h*
+  .text._ZN4core3ptr50drop_in_place$LT$klamm_peer..room..CallLimiter$GT$17h*
   .text._ZN4core3ptr50drop_in_place$LT$tokio..sync..notify..Notified$GT$17h*
-  .text._ZN4core3ptr52drop_in_place$LT$klamm_shard..handle..ShardState$GT$17h*
+  .text._ZN4core3ptr51drop_in_place$LT$klamm_peer..peers..PendingCall$GT$17h*
+  .text._ZN4core3ptr53drop_in_place$LT$klamm_peer..line..PeerConnection$GT$17h*
+  .text._ZN4core3ptr56drop_in_place$LT$tokio..runtime..task..core..Trailer$GT$17h*
   .text._ZN4core3ptr58drop_in_place$LT$tokio..sync..batch_semaphore..Acquire$GT$17h*
+  .text._ZN4core3ptr59drop_in_place$LT$klamm_member..standing..report..Report$GT$17h*
+  .text._ZN4core3ptr60drop_in_place$LT$alloc..vec..Vec$LT$std..io..IoSlice$GT$$GT$17h*
+  .text._ZN4core3ptr69drop_in_place$LT$$u5b$klamm_member..standing..report..Report$u5d$$GT$17h*
+  .text._ZN4core3ptr709drop_in_place$LT$core..iter..adapters..chain..Chain$LT$core..iter..adapters..filter..Filter$LT$alloc..vec..into_iter..IntoIter$LT$$LP$klamm_model..ids..ShardId$C$core..time..Duration$RP$$GT$$C$klamm_member..common..MemberContext..commits_wait_since..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$core..iter..adapters..filter..Filter$LT$core..iter..adapters..flatten..FlatMap$LT$core..option..IntoIter$LT$$RF$dyn$u20$klamm_member..settings..Disks$GT$$C$alloc..vec..Vec$LT$$LP$klamm_model..ids..ShardId$C$core..time..Duration$RP$$GT$$C$klamm_member..common..MemberContext..commits_wait_since..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$klamm_member..common..MemberContext..commits_wait_since..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr70drop_in_place$LT$core..option..Option$LT$tokio..runtime..Timer$GT$$GT$17h*
-  .text._ZN4core3ptr74drop_in_place$LT$core..option..Option$LT$tokio..time..sleep..Sleep$GT$$GT$17h*
-  .text._ZN4core3ptr84drop_in_place$LT$alloc..sync..Arc$LT$dyn$u20$klamm_store..segments..Segments$GT$$GT$17h*
-  .text._ZN4core4iter6traits8iterator8Iterator6max_by4fold28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN4core4sync6atomic11atomic_load17h*
-  .text._ZN4core5slice4sort6shared9smallsort25insertion_sort_shift_left17h*
-  .text._ZN4core5tuple58_$LT$impl$u20$core..cmp..Ord$u20$for$u20$$LP$U$C$T$RP$$GT$3cmp17h*
-  .text._ZN4core6result19Result$LT$T$C$E$GT$6expect17h*
-  .text._ZN4core6result19Result$LT$T$C$E$GT$9unwrap_or17h*
+  .text._ZN4core3ptr80drop_in_place$LT$klamm_peer..peers..Peers..call..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr80drop_in_place$LT$klamm_peer..peers..Peers..send..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr82drop_in_place$LT$$u5b$alloc..collections..btree..set..BTreeSet$LT$i32$GT$$u5d$$GT$17h*
+  .text._ZN4core3ptr82drop_in_place$LT$alloc..vec..Vec$LT$klamm_member..standing..report..Report$GT$$GT$17h*
+  .text._ZN4core3ptr83drop_in_place$LT$klamm_peer..peers..Peers..enqueue..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr85drop_in_place$LT$klamm_peer..serving..queue_response..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr87drop_in_place$LT$tokio..time..timeout..Timeout$LT$tokio..sync..notify..Notified$GT$$GT$17h*
+  .text._ZN4core3ptr88drop_in_place$LT$klamm_peer..room..CallLimiter..acquire..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr88drop_in_place$LT$klamm_peer..stream..FrameWriter..write..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr89drop_in_place$LT$tokio..sync..oneshot..Receiver$LT$klamm_peer..frame..CallOutcome$GT$$GT$17h*
+  .text._ZN4core3ptr93drop_in_place$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$tokio..time..sleep..Sleep$GT$$GT$$GT$17h*
+  .text._ZN4core3ptr95drop_in_place$LT$tokio..sync..mpsc..bounded..Sender$LT$klamm_peer..frame..ResponseFrame$GT$$GT$17h*
+  .text._ZN4core3ptr98drop_in_place$LT$tokio..sync..semaphore..Semaphore..acquire_owned..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core4iter6traits8iterator8Iterator10max_by_key3key28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN4imbl5nodes5btree23Cursor$LT$K$C$V$C$P$GT$13seek_to_first17h*
   .text._ZN4imbl5nodes5btree23Cursor$LT$K$C$V$C$P$GT$4next17h*
-  .text._ZN59_$LT$$RF$mut$u20$T$u20$as$u20$bytes..buf..buf_impl..Buf$GT$7advance17h*
-  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$12contains_key17h*
+  .text._ZN5alloc11collections5btree10merge_iter23MergeIterInner$LT$I$GT$5nexts17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$12remove_entry17h*
+  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$16extract_if_inner17h*
+  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$27bulk_build_from_sorted_iter17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$3get17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$5entry17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$6insert17h*
-  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$6remove17h*
   .text._ZN5alloc11collections5btree3map25IntoIter$LT$K$C$V$C$A$GT$10dying_next17h*
   .text._ZN5alloc11collections5btree3map31ExtractIfInner$LT$K$C$V$C$R$GT$4next17h*
   .text._ZN5alloc11collections5btree3map5entry22Entry$LT$K$C$V$C$A$GT$14or_insert_with17h*
-  .text._ZN5alloc11collections5btree3set21BTreeSet$LT$T$C$A$GT$8contains17h*
+  .text._ZN5alloc11collections5btree3map5entry22Entry$LT$K$C$V$C$A$GT$9or_insert17h*
+  .text._ZN5alloc11collections5btree3map5entry28VacantEntry$LT$K$C$V$C$A$GT$12insert_entry17h*
+  .text._ZN5alloc11collections5btree3set21BTreeSet$LT$T$C$A$GT$12intersection17h*
   .text._ZN5alloc11collections5btree4node115NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$16push_with_handle17h*
   .text._ZN5alloc11collections5btree6append178_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Owned$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$9bulk_push17h*
   .text._ZN5alloc11collections5btree6search142_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$11search_tree17h*
   .text._ZN5alloc11collections5btree6search91_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$Type$GT$$GT$14find_key_index17h*
   .text._ZN5alloc11collections5btree8navigate263_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$17deallocating_next17h*
-  .text._ZN5alloc11collections9vec_deque21VecDeque$LT$T$C$A$GT$13push_back_mut17h*
-  .text._ZN5alloc11collections9vec_deque21VecDeque$LT$T$C$A$GT$9pop_front17h*
   .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$10retain_mut17h*
   .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$14extend_trusted17h*
   .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$16extend_desugared17h*
   .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$16into_boxed_slice17h*
-  .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$4push17h*
-  .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$6retain28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$7reserve17h*
-  .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$8push_mut17h*
-  .text._ZN5alloc4sync12Arc$LT$T$GT$3new17h*
-  .text._ZN5alloc5boxed4iter117_$LT$impl$u20$core..iter..traits..collect..FromIterator$LT$I$GT$$u20$for$u20$alloc..boxed..Box$LT$$u5b$I$u5d$$GT$$GT$9from_iter17h*
+  .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9downgrade17h*
+  .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9drop_slow17h*
+  .text._ZN5alloc4sync17Weak$LT$T$C$A$GT$7upgrade17h*
+  .text._ZN5bytes3buf8buf_impl3Buf10get_u64_le17h*
+  .text._ZN5prost7message7Message13encode_to_vec17h*
   .text._ZN5prost7message7Message5merge17h*
+  .text._ZN5prost7message7Message6decode17h*
   .text._ZN5prost8encoding10merge_loop17h*
-  .text._ZN5prost8encoding6uint325merge17h*
+  .text._ZN5prost8encoding5int325merge17h*
+  .text._ZN5prost8encoding6uint3213encode_packed17h*
   .text._ZN5prost8encoding6varint13decode_varint17h*
+  .text._ZN5prost8encoding7fixed645merge17h*
+  .text._ZN5prost8encoding7message14merge_repeated17h*
+  .text._ZN5prost8encoding7message5merge17h*
+  .text._ZN5prost8encoding7message6encode17h*
+  .text._ZN5prost8encoding9btree_map18merge_with_default17h*
+  .text._ZN5prost8encoding9btree_map19encode_with_default17h*
+  .text._ZN5prost8encoding9btree_map24encoded_len_with_default17h*
   .text._ZN5tokio4sync4mpsc4chan15Rx$LT$T$C$S$GT$4recv17h*
-  .text._ZN5tokio4sync4mpsc4chan15Rx$LT$T$C$S$GT$9recv_many17h*
   .text._ZN5tokio4sync4mpsc4list11Rx$LT$T$GT$14reclaim_blocks17h*
-  .text._ZN5tokio4sync4mpsc4list11Rx$LT$T$GT$18try_advancing_head17h*
   .text._ZN5tokio4sync4mpsc4list11Rx$LT$T$GT$3pop17h*
+  .text._ZN5tokio4sync4mpsc4list11Rx$LT$T$GT$7try_pop17h*
   .text._ZN5tokio4sync4mpsc4list11Tx$LT$T$GT$4push17h*
-  .text._ZN5tokio4sync4mpsc5block14Block$LT$T$GT$4read17h*
-  .text._ZN5tokio4sync4mpsc7bounded15Sender$LT$T$GT$8try_send17h*
+  .text._ZN5tokio4sync4mpsc7bounded17Receiver$LT$T$GT$8try_recv17h*
+  .text._ZN5tokio4sync7oneshot14Inner$LT$T$GT$9poll_recv17h*
   .text._ZN5tokio4sync7oneshot7channel17h*
-  .text._ZN5tokio4task5spawn11spawn_inner17h*
+  .text._ZN5tokio4sync9semaphore9Semaphore13acquire_owned28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN5tokio4task8join_set16JoinSet$LT$T$GT$14poll_join_next17h*
+  .text._ZN5tokio4task8join_set16JoinSet$LT$T$GT$6insert17h*
   .text._ZN5tokio4time7timeout7timeout17h*
   .text._ZN5tokio4util11linked_list19LinkedList$LT$L$GT$10push_front17h*
+  .text._ZN5tokio4util17idle_notified_set24IdleNotifiedSet$LT$T$GT$11insert_idle17h*
   .text._ZN5tokio4util17idle_notified_set24IdleNotifiedSet$LT$T$GT$12pop_notified17h*
-  .text._ZN5tokio5trace16async_trace_leaf28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN5tokio4util17idle_notified_set29EntryInOneOfTheLists$LT$T$GT$22with_value_and_context17h*
+  .text._ZN5tokio4util17idle_notified_set29EntryInOneOfTheLists$LT$T$GT$6remove17h*
+  .text._ZN5tokio4util4wake12drop_arc_raw17h*
+  .text._ZN5tokio4util4wake13clone_arc_raw17h*
+  .text._ZN5tokio4util4wake19wake_by_ref_arc_raw17h*
+  .text._ZN5tokio7runtime4task3raw15try_read_output17h*
+  .text._ZN5tokio7runtime4task3raw17drop_abort_handle17h*
+  .text._ZN5tokio7runtime4task3raw21drop_join_handle_slow17h*
   .text._ZN5tokio7runtime4task3raw4poll17h*
-  .text._ZN5tokio7runtime4task4core17Cell$LT$T$C$S$GT$3new17h*
   .text._ZN5tokio7runtime4task4core17Core$LT$T$C$S$GT$4poll17h*
   .text._ZN5tokio7runtime4task4core17Core$LT$T$C$S$GT$9set_stage17h*
+  .text._ZN5tokio7runtime4task4list19OwnedTasks$LT$S$GT$4bind17h*
   .text._ZN5tokio7runtime4task7harness11poll_future17h*
   .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$10poll_inner17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$14drop_reference17h*
   .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$15try_read_output17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$21drop_join_handle_slow17h*
   .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$4poll17h*
-  .text._ZN63_$LT$A$u20$as$u20$core..slice..cmp..SlicePartialEq$LT$B$GT$$GT$17equal_same_length17h*
+  .text._ZN5tokio7runtime9scheduler12multi_thread6handle6Handle13bind_new_task17h*
+  .text._ZN5tokio7runtime9scheduler6Handle5spawn17h*
   .text._ZN70_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
-  .text._ZN70_$LT$klamm_shard..handle..ShardState$u20$as$u20$core..clone..Clone$GT$5clone17h*
-  .text._ZN72_$LT$alloc..boxed..Box$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN72_$LT$core..pin..Pin$LT$P$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
-  .text._ZN74_$LT$klamm_member..calls..ShardLoad$u20$as$u20$prost..message..Message$GT$11encoded_len17h*
+  .text._ZN72_$LT$klamm_shard..handle..ShardState$u20$as$u20$core..cmp..PartialEq$GT$2eq17h*
+  .text._ZN74_$LT$klamm_member..calls..ShardLoad$u20$as$u20$prost..message..Message$GT$10encode_raw17h*
   .text._ZN74_$LT$klamm_member..calls..ShardLoad$u20$as$u20$prost..message..Message$GT$11merge_field17h*
+  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN77_$LT$klamm_member..standing..report..Report$u20$as$u20$core..clone..Clone$GT$5clone17h*
+  .text._ZN82_$LT$klamm_member..standing..report..Report$u20$as$u20$prost..message..Message$GT$10encode_raw17h*
+  .text._ZN82_$LT$klamm_member..standing..report..Report$u20$as$u20$prost..message..Message$GT$11encoded_len17h*
+  .text._ZN82_$LT$klamm_member..standing..report..Report$u20$as$u20$prost..message..Message$GT$11merge_field17h*
+  .text._ZN83_$LT$klamm_member..standing..report..Reports$u20$as$u20$prost..message..Message$GT$11merge_field17h*
   .text._ZN84_$LT$klamm_member..calls..HeartbeatExtensions$u20$as$u20$prost..message..Message$GT$10encode_raw17h*
   .text._ZN84_$LT$klamm_member..calls..HeartbeatExtensions$u20$as$u20$prost..message..Message$GT$11merge_field17h*
-  .text._ZN86_$LT$klamm_member..member..CallHandler$u20$as$u20$klamm_peer..handler..PeerHandler$GT$6handle28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN86_$LT$alloc..vec..into_iter..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN87_$LT$core..future..poll_fn..PollFn$LT$F$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
-  .text._ZN8arc_swap4debt4fast5Slots8get_debt17h*
+  .text._ZN88_$LT$tokio..sync..oneshot..Receiver$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN8arc_swap4debt4list4Node8traverse17h*
   .text._ZN8arc_swap4debt4list9LocalNode4with17h*
-  .text._ZN91_$LT$klamm_shard..image..ImageView$LT$M$GT$$u20$as$u20$klamm_shard..view..View$LT$M$GT$$GT$7publish17h*
+  .text._ZN94_$LT$tokio..util..idle_notified_set..ListEntry$LT$T$GT$$u20$as$u20$tokio..util..wake..Wake$GT$11wake_by_ref17h*
+  .text._ZN96_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$C$A$GT$$u20$as$u20$core..clone..Clone$GT$5clone13clone_subtree17h*
+  .text._ZN96_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$C$A$GT$$u20$as$u20$core..clone..Clone$GT$5clone17h*
+  .text._ZN96_$LT$tokio..future..maybe_done..MaybeDone$LT$Fut$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
+  .text._ZN96_$LT$tokio..runtime..task..join..JoinHandle$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN97_$LT$futures_util..future..join_all..JoinAll$LT$F$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
-  .text._ZN98_$LT$imbl..ord..map..Values$LT$K$C$V$C$P$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
-  .text._ZN99_$LT$futures_util..stream..stream..next..Next$LT$St$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
+  .text._ZN98_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$C$A$GT$$u20$as$u20$core..cmp..PartialEq$GT$2eq17h*
+  .text._ZN99_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN99_$LT$alloc..collections..btree..map..IntoIter$LT$K$C$V$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN9klamm_env5watch17Receiver$LT$T$GT$7changed28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text.unlikely._ZN4imbl5nodes5btree21Iter$LT$K$C$V$C$P$GT$12peek_initial17h*
 )
 *klamm_mirror-*(
   .text._ZN12klamm_mirror7service7Service3run28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN12klamm_mirror7service7Service9reconcile17h*
-  .text._ZN3std6thread5local17LocalKey$LT$T$GT$8try_with17h*
-  .text._ZN4core3ops8function6FnOnce9call_once17h*
-  .text._ZN4core3ptr74drop_in_place$LT$alloc..sync..Arc$LT$klamm_cluster..state..Cluster$GT$$GT$17h*
-  .text._ZN4core3ptr79drop_in_place$LT$alloc..sync..Arc$LT$klamm_shard..handle..ShardProgress$GT$$GT$17h*
+  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$3get17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$5entry17h*
-  .text._ZN5alloc11collections5btree6search142_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$11search_tree17h*
-  .text._ZN5alloc11collections5btree6search91_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$Type$GT$$GT$14find_key_index17h*
-  .text._ZN5alloc11collections5btree8navigate227_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$7next_kv17h*
-  .text._ZN5alloc11collections5btree8navigate235_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$C$alloc..collections..btree..node..marker..KV$GT$$GT$14next_leaf_edge17h*
-  .text._ZN5alloc11collections5btree8navigate263_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$17deallocating_next17h*
   .text._ZN5alloc11collections5btree8navigate39LazyLeafRange$LT$BorrowType$C$K$C$V$GT$10init_front17h*
-  .text._ZN5tokio4time7timeout7timeout17h*
-  .text._ZN5tokio6macros7support21poll_budget_available17h*
-  .text._ZN9klamm_env5watch15Shared$LT$T$GT$7read_if17h*
+  .text._ZN5tokio4sync4mpsc4list11Tx$LT$T$GT$10find_block17h*
+  .text._ZN82_$LT$tokio..sync..mpsc..chan..Tx$LT$T$C$S$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 )
 *klamm_model-*(
+  .text._ZN11klamm_model12StorageClass10is_durable17h*
   .text._ZN11klamm_model5homed43_$LT$impl$u20$klamm_model..ids..ShardId$GT$8has_home17h*
   .text._ZN11klamm_model5homed43_$LT$impl$u20$klamm_model..ids..ShardId$GT$8is_homed17h*
   .text._ZN11klamm_model5homed43_$LT$impl$u20$klamm_model..ids..ShardId$GT$8replicas17h*
   .text._ZN11klamm_model5homed43_$LT$impl$u20$klamm_model..ids..ShardId$GT$9is_single17h*
+  .text._ZN5alloc4sync22Arc$LT$$u5b$T$u5d$$GT$15copy_from_slice17h*
+  .text._ZN5alloc4sync22Arc$LT$$u5b$T$u5d$$GT$18allocate_for_slice17h*
 )
 *klamm_node-*(
   .text._ZN106_$LT$core..iter..adapters..chain..Chain$LT$A$C$B$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$8try_fold17h*
   .text._ZN10klamm_node14dynamic_config15ClientOverrides2of17h*
   .text._ZN10klamm_node6stores4plan15without_secrets17h*
+  .text._ZN10klamm_node6stores5disks18maintain_placement28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN10klamm_node6stores5disks86_$LT$impl$u20$klamm_member..settings..Disks$u20$for$u20$klamm_node..stores..Stores$GT$14stalled_groups17h*
+  .text._ZN10klamm_node6stores5disks86_$LT$impl$u20$klamm_member..settings..Disks$u20$for$u20$klamm_node..stores..Stores$GT$19set_serving_brokers17h*
   .text._ZN10klamm_node6stores6Stores12replicas_for17h*
+  .text._ZN10klamm_node6stores6shards102_$LT$impl$u20$klamm_recovery..salvage..remote..RemoteStores$u20$for$u20$klamm_node..stores..Stores$GT$18is_metadata_shared17h*
+  .text._ZN10klamm_node6stores6shards87_$LT$impl$u20$klamm_member..settings..Stores$u20$for$u20$klamm_node..stores..Stores$GT$11replication17h*
+  .text._ZN10klamm_node6stores6shards87_$LT$impl$u20$klamm_member..settings..Stores$u20$for$u20$klamm_node..stores..Stores$GT$5disks17h*
+  .text._ZN10klamm_node6stores6shards87_$LT$impl$u20$klamm_member..settings..Stores$u20$for$u20$klamm_node..stores..Stores$GT$9placement17h*
   .text._ZN10klamm_node7iceberg14IcebergService15follow_metadata28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_node7iceberg14IcebergService6update17h*
+  .text._ZN114_$LT$core..iter..adapters..flatten..FlatMap$LT$I$C$U$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN12futures_util6stream17futures_unordered18ready_to_run_queue26ReadyToRunQueue$LT$Fut$GT$7dequeue17h*
+  .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$6unlink17h*
   .text._ZN136_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..collect..FromIterator$LT$$LP$K$C$V$RP$$GT$$GT$9from_iter17h*
-  .text._ZN3std4sync6poison5mutex14Mutex$LT$T$GT$4lock17h*
+  .text._ZN4core3ptr153drop_in_place$LT$imbl..nodes..btree..Cursor$LT$klamm_model..ids..ShardId$C$klamm_cluster..state..Shard$C$archery..shared_pointer..kind..arc..ArcK$GT$$GT$17h*
+  .text._ZN4core3ptr385drop_in_place$LT$core..iter..adapters..flatten..FlatMap$LT$core..option..Iter$LT$alloc..sync..Arc$LT$klamm_store_raft..Replicas$GT$$GT$$C$alloc..vec..Vec$LT$$LP$klamm_model..ids..ShardId$C$core..time..Duration$RP$$GT$$C$klamm_node..stores..disks..$LT$impl$u20$klamm_member..settings..Disks$u20$for$u20$klamm_node..stores..Stores$GT$..stalled_groups..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
+  .text._ZN4core3ptr46drop_in_place$LT$tokio..time..sleep..Sleep$GT$17h*
+  .text._ZN4core3ptr50drop_in_place$LT$tokio..sync..notify..Notified$GT$17h*
+  .text._ZN4core3ptr52drop_in_place$LT$klamm_shard..handle..ShardState$GT$17h*
+  .text._ZN4core3ptr70drop_in_place$LT$core..option..Option$LT$tokio..runtime..Timer$GT$$GT$17h*
   .text._ZN4core3str7pattern14TwoWaySearcher4next17h*
+  .text._ZN4core5slice4sort6shared9smallsort25insertion_sort_shift_left17h*
+  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$3get17h*
   .text._ZN5alloc11collections5btree8navigate263_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$16deallocating_end17h*
   .text._ZN5alloc11collections5btree8navigate263_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$17deallocating_next17h*
   .text._ZN5alloc11collections5btree8navigate39LazyLeafRange$LT$BorrowType$C$K$C$V$GT$10init_front17h*
+  .text._ZN5alloc4sync17Weak$LT$T$C$A$GT$7upgrade17h*
   .text._ZN5alloc5boxed16Box$LT$T$C$A$GT$13new_uninit_in17h*
   .text._ZN5tokio4sync7oneshot14Inner$LT$T$GT$8complete17h*
-  .text._ZN77_$LT$klamm_node..stores..Stores$u20$as$u20$klamm_member..settings..Stores$GT$11replication17h*
+  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN78_$LT$tokio..sync..oneshot..Inner$LT$T$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN80_$LT$klamm_node..stores..plan..StoreLocation$u20$as$u20$core..cmp..PartialEq$GT$2eq17h*
+  .text._ZN83_$LT$klamm_node..process..NodeProcess$u20$as$u20$klamm_broker..process..Process$GT$12put_interval17h*
   .text._ZN9klamm_env5watch15Shared$LT$T$GT$7read_if17h*
   .text._ZN9klamm_env5watch17Receiver$LT$T$GT$14borrow_and_see17h*
+  .text._ZN9klamm_env5watch17Receiver$LT$T$GT$7changed28_$u7b$$u7b$closure$u7d$$u7d$17h*
 )
 *klamm_peer-*(
   .text._ZN102_$LT$core..iter..adapters..map..Map$LT$I$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
@@ -1154,27 +1357,24 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN10klamm_peer5frame19encode_request_head17h*
   .text._ZN10klamm_peer5frame8checksum17h*
   .text._ZN10klamm_peer5peers11PendingCall10is_ordered17h*
+  .text._ZN10klamm_peer5peers11PendingCall15into_connection17h*
   .text._ZN10klamm_peer5peers5Peers13connection_to17h*
   .text._ZN10klamm_peer5phase15until_next_tick17h*
   .text._ZN10klamm_peer5phase22until_last_tick_within17h*
+  .text._ZN10klamm_peer6member14ClusterBinding14conflicts_with17h*
   .text._ZN10klamm_peer6stream11FrameWriter14queue_gathered17h*
   .text._ZN10klamm_peer6stream11FrameWriter21copy_to_gather_buffer17h*
   .text._ZN10klamm_peer6stream11FrameWriter5write28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer6stream11FrameWriter7advance17h*
   .text._ZN111_$LT$alloc..vec..Vec$LT$T$GT$$u20$as$u20$alloc..vec..spec_from_iter_nested..SpecFromIterNested$LT$T$C$I$GT$$GT$9from_iter17h*
-  .text._ZN3std6thread5local17LocalKey$LT$T$GT$4with17h*
-  .text._ZN4core3ops8function6FnOnce9call_once17h*
   .text._ZN4core3ptr46drop_in_place$LT$tokio..time..sleep..Sleep$GT$17h*
   .text._ZN4core3ptr49drop_in_place$LT$klamm_peer..room..CallPermit$GT$17h*
-  .text._ZN4core3ptr50drop_in_place$LT$$u5b$bytes..bytes..Bytes$u5d$$GT$17h*
   .text._ZN4core3ptr63drop_in_place$LT$alloc..vec..Vec$LT$bytes..bytes..Bytes$GT$$GT$17h*
   .text._ZN4core3ptr65drop_in_place$LT$tokio..sync..semaphore..OwnedSemaphorePermit$GT$17h*
   .text._ZN4core3ptr70drop_in_place$LT$core..option..Option$LT$tokio..runtime..Timer$GT$$GT$17h*
   .text._ZN4core3ptr78drop_in_place$LT$klamm_peer..line..write_call..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr87drop_in_place$LT$tokio..sync..oneshot..Sender$LT$klamm_peer..frame..CallOutcome$GT$$GT$17h*
   .text._ZN4core3ptr88drop_in_place$LT$klamm_peer..stream..FrameWriter..write..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core4iter6traits8iterator8Iterator3sum17h*
-  .text._ZN4core5slice29_$LT$impl$u20$$u5b$T$u5d$$GT$8align_to17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$12remove_entry17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$3get17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$5entry17h*
@@ -1189,6 +1389,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5alloc11collections5btree6remove269_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$C$alloc..collections..btree..node..marker..KV$GT$$GT$18remove_kv_tracking17h*
   .text._ZN5alloc11collections5btree6search142_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$11search_tree17h*
   .text._ZN5alloc11collections5btree6search91_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$Type$GT$$GT$14find_key_index17h*
+  .text._ZN5alloc11collections9vec_deque21VecDeque$LT$T$C$A$GT$12slice_ranges17h*
   .text._ZN5alloc11collections9vec_deque21VecDeque$LT$T$C$A$GT$13push_back_mut17h*
   .text._ZN5alloc11collections9vec_deque21VecDeque$LT$T$C$A$GT$4iter17h*
   .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$14extend_trusted17h*
@@ -1201,42 +1402,67 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5tokio4sync4mpsc4list11Rx$LT$T$GT$14reclaim_blocks17h*
   .text._ZN5tokio4sync4mpsc4list11Rx$LT$T$GT$3pop17h*
   .text._ZN5tokio4sync4mpsc4list11Rx$LT$T$GT$7try_pop17h*
-  .text._ZN5tokio4sync4mpsc4list11Tx$LT$T$GT$10find_block17h*
   .text._ZN5tokio4sync4mpsc7bounded17Receiver$LT$T$GT$8try_recv17h*
   .text._ZN5tokio4sync7oneshot15Sender$LT$T$GT$4send17h*
   .text._ZN5tokio4sync7oneshot15Sender$LT$T$GT$9is_closed17h*
-  .text._ZN5tokio4sync7oneshot7channel17h*
-  .text._ZN5tokio4task5spawn11spawn_inner17h*
-  .text._ZN5tokio7runtime4task4core17Cell$LT$T$C$S$GT$3new17h*
+  .text._ZN5tokio4util11linked_list19LinkedList$LT$L$GT$10push_front17h*
+  .text._ZN5tokio4util12sharded_list19ShardGuard$LT$L$GT$4push17h*
+  .text._ZN5tokio7runtime4task3raw4poll17h*
+  .text._ZN5tokio7runtime4task4core17Core$LT$T$C$S$GT$4poll17h*
+  .text._ZN5tokio7runtime4task4list19OwnedTasks$LT$S$GT$10bind_inner17h*
+  .text._ZN5tokio7runtime4task7harness11poll_future17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$10poll_inner17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$4poll17h*
   .text._ZN61_$LT$$u5b$V$u5d$$u20$as$u20$alloc..slice..Concat$LT$T$GT$$GT$6concat17h*
   .text._ZN62_$LT$$RF$mut$u20$F$u20$as$u20$core..future..future..Future$GT$4poll17h*
-  .text._ZN70_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN81_$LT$bytes..buf..limit..Limit$LT$T$GT$$u20$as$u20$bytes..buf..buf_mut..BufMut$GT$11advance_mut17h*
   .text._ZN81_$LT$bytes..buf..limit..Limit$LT$T$GT$$u20$as$u20$bytes..buf..buf_mut..BufMut$GT$9chunk_mut17h*
   .text._ZN81_$LT$tokio..sync..oneshot..Receiver$LT$T$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
-  .text._ZN82_$LT$tokio..sync..mpsc..chan..Tx$LT$T$C$S$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN87_$LT$core..future..poll_fn..PollFn$LT$F$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN87_$LT$tokio..io..util..flush..Flush$LT$A$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN87_$LT$tokio..time..timeout..Timeout$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
-  .text._ZN8crc_fast5crc326fusion3x8622crc32_iscsi_small_fast17h*
   .text._ZN96_$LT$tokio..io..util..read_buf..ReadBuf$LT$R$C$B$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN97_$LT$klamm_peer..shared_port..ReplayingConnection$u20$as$u20$tokio..io..async_read..AsyncRead$GT$9poll_read17h*
+  .text._ZN99_$LT$klamm_peer..shared_port..ReplayingConnection$u20$as$u20$tokio..io..async_write..AsyncWrite$GT$10poll_flush17h*
+  .text._ZN99_$LT$klamm_peer..shared_port..ReplayingConnection$u20$as$u20$tokio..io..async_write..AsyncWrite$GT$19poll_write_vectored17h*
 )
 *klamm_recovery-*(
-  .text._RNvNtCs*_5alloc5boxed14box_new_uninit
-  .text._ZN102_$LT$core..iter..adapters..map..Map$LT$I$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
+  .text._ZN100_$LT$imbl..nodes..btree..Iter$LT$K$C$V$C$P$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
   .text._ZN137_$LT$alloc..collections..btree..dedup_sorted_iter..DedupSortedIter$LT$K$C$V$C$I$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
-  .text._ZN4core5slice4sort6shared9smallsort11insert_tail17h*
   .text._ZN4core5slice4sort6shared9smallsort25insertion_sort_shift_left17h*
+  .text._ZN4imbl3ord3map30GenericOrdMap$LT$K$C$V$C$P$GT$4iter17h*
+  .text._ZN4imbl5nodes5btree23Cursor$LT$K$C$V$C$P$GT$13seek_to_first17h*
   .text._ZN4imbl5nodes5btree23Cursor$LT$K$C$V$C$P$GT$4init17h*
+  .text._ZN4imbl5nodes5btree23Cursor$LT$K$C$V$C$P$GT$4next17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$3get17h*
+  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$5entry17h*
   .text._ZN5alloc11collections5btree4node171Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$NodeType$GT$$C$alloc..collections..btree..node..marker..KV$GT$6kv_mut17h*
-  .text._ZN5alloc11collections5btree6search142_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$11search_tree17h*
-  .text._ZN5alloc11collections5btree6search91_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$Type$GT$$GT$14find_key_index17h*
-  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN5alloc11collections5btree8navigate263_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$16deallocating_end17h*
+  .text._ZN5alloc11collections5btree8navigate263_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$17deallocating_next17h*
+  .text._ZN5alloc11collections5btree8navigate39LazyLeafRange$LT$BorrowType$C$K$C$V$GT$10init_front17h*
+  .text._ZN86_$LT$alloc..vec..into_iter..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN8crc_fast5crc326fusion3x8622crc32_iscsi_small_fast17h*
+  .text._ZN8crc_fast5crc326fusion3x865iscsi13sse_pclmulqdq22crc32_iscsi_sse_v4s3x317h*
+  .text._ZN96_$LT$imbl..ord..map..Iter$LT$K$C$V$C$P$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$9size_hint17h*
+)
+*klamm_registry-*(
+  .text._ZN108_$LT$alloc..collections..btree..map..Iter$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN112_$LT$alloc..collections..btree..set..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN4core5slice4sort6shared9smallsort25insertion_sort_shift_left17h*
+  .text._ZN5alloc11collections5btree3fix178_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Owned$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$29fix_right_border_of_plentiful17h*
+  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$27bulk_build_from_sorted_iter17h*
+  .text._ZN5alloc11collections5btree3map25IntoIter$LT$K$C$V$C$A$GT$10dying_next17h*
+  .text._ZN5alloc11collections5btree3set21BTreeSet$LT$T$C$A$GT$8contains17h*
+  .text._ZN5alloc11collections5btree4node115NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$16push_with_handle17h*
+  .text._ZN5alloc11collections5btree4node171Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$NodeType$GT$$C$alloc..collections..btree..node..marker..KV$GT$12into_val_mut17h*
+  .text._ZN5alloc11collections5btree6append178_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Owned$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$9bulk_push17h*
+  .text._ZN99_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN99_$LT$alloc..collections..btree..map..IntoIter$LT$K$C$V$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 )
 *klamm_shard-*(
   .text._ZN11klamm_shard6handle13ShardProgress11waits_since17h*
+  .text._ZN11klamm_shard6handle13ShardProgress14appended_bytes17h*
+  .text._ZN12futures_util6stream17futures_unordered4task9waker_ref12wake_arc_raw17h*
   .text._ZN133_$LT$klamm_shard..partitions..view..PartitionsView$u20$as$u20$klamm_shard..view..View$LT$klamm_partition..machine..Partitions$GT$$GT$16plan_combination17h*
   .text._ZN4core3ptr70drop_in_place$LT$core..option..Option$LT$tokio..runtime..Timer$GT$$GT$17h*
 )
@@ -1244,65 +1470,67 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN11klamm_store5entry5Entry6decode17h*
 )
 *klamm_store_blobs-*(
+  .text._ZN100_$LT$klamm_store..internal..adapter..Adapter$LT$S$GT$$u20$as$u20$klamm_store..segments..Segments$GT$12active_bytes17h*
+  .text._ZN100_$LT$klamm_store..internal..adapter..Adapter$LT$S$GT$$u20$as$u20$klamm_store..segments..Segments$GT$14begin_streamed17h*
+  .text._ZN100_$LT$klamm_store..internal..adapter..Adapter$LT$S$GT$$u20$as$u20$klamm_store..segments..Segments$GT$14begin_streamed28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN100_$LT$klamm_store..internal..adapter..Adapter$LT$S$GT$$u20$as$u20$klamm_store..segments..Segments$GT$4room17h*
+  .text._ZN100_$LT$klamm_store..internal..adapter..Adapter$LT$S$GT$$u20$as$u20$klamm_store..segments..Segments$GT$8pressure17h*
   .text._ZN102_$LT$core..iter..adapters..map..Map$LT$I$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
   .text._ZN103_$LT$alloc..vec..into_iter..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
+  .text._ZN113_$LT$futures_util..stream..futures_ordered..FuturesOrdered$LT$Fut$GT$$u20$as$u20$futures_core..stream..Stream$GT$9poll_next17h*
+  .text._ZN117_$LT$futures_util..stream..futures_unordered..FuturesUnordered$LT$Fut$GT$$u20$as$u20$futures_core..stream..Stream$GT$9poll_next17h*
   .text._ZN11klamm_store11unconfirmed18UnconfirmedHeaders7confirm28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_store7carrier16Carrier$LT$D$GT$23put_until_outcome_known28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN11klamm_store7carrier16Carrier$LT$D$GT$6decode17h*
-  .text._ZN12futures_util6stream17futures_unordered18ready_to_run_queue26ReadyToRunQueue$LT$Fut$GT$7dequeue17h*
   .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$3new17h*
   .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$4push17h*
-  .text._ZN12futures_util6stream17futures_unordered27FuturesUnordered$LT$Fut$GT$6unlink17h*
+  .text._ZN12futures_util6stream17futures_unordered4task9waker_ref12drop_arc_raw17h*
+  .text._ZN12futures_util6stream17futures_unordered4task9waker_ref13clone_arc_raw17h*
   .text._ZN17klamm_store_blobs7entries10EntryCache6insert17h*
   .text._ZN17klamm_store_blobs8segments55_$LT$impl$u20$klamm_store_blobs..shard..RemoteShard$GT$22start_epoch_with_table17h*
-  .text._ZN17klamm_store_blobs8segments99_$LT$impl$u20$klamm_store..segments..Segments$u20$for$u20$klamm_store_blobs..shard..RemoteShard$GT$12active_bytes17h*
-  .text._ZN17klamm_store_blobs8segments99_$LT$impl$u20$klamm_store..segments..Segments$u20$for$u20$klamm_store_blobs..shard..RemoteShard$GT$4room17h*
-  .text._ZN17klamm_store_blobs8segments99_$LT$impl$u20$klamm_store..segments..Segments$u20$for$u20$klamm_store_blobs..shard..RemoteShard$GT$5begin28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN17klamm_store_blobs8segments99_$LT$impl$u20$klamm_store..segments..Segments$u20$for$u20$klamm_store_blobs..shard..RemoteShard$GT$8pressure17h*
-  .text._ZN4core3ptr139drop_in_place$LT$$LT$klamm_store_blobs..shard..RemoteShard$u20$as$u20$klamm_store..driver..Driver$GT$..put..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr149drop_in_place$LT$klamm_store..carrier..Carrier$LT$klamm_store_blobs..shard..RemoteShard$GT$..put_until_outcome_known..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr157drop_in_place$LT$$LT$klamm_store_blobs..shard..RemoteShard$u20$as$u20$klamm_store..internal..journal..JournalAppend$GT$..put..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr161drop_in_place$LT$$LT$alloc..sync..Arc$LT$dyn$u20$klamm_store..driver..Driver$GT$$u20$as$u20$klamm_store..driver..Driver$GT$..put..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr161drop_in_place$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$core..future..future..Future$u2b$Output$u20$$u3d$$u20$$LP$$RP$$u2b$core..marker..Send$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr181drop_in_place$LT$$LT$klamm_store..carrier..Carrier$LT$klamm_store_blobs..shard..RemoteShard$GT$$u20$as$u20$klamm_store..journal..Journal$GT$..append..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr186drop_in_place$LT$tokio..time..timeout..Timeout$LT$klamm_store..carrier..Carrier$LT$klamm_store_blobs..shard..RemoteShard$GT$..put_until_outcome_known..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
+  .text._ZN4core3ptr186drop_in_place$LT$$LT$klamm_store..internal..adapter..Adapter$LT$klamm_store_blobs..shard..RemoteShard$GT$$u20$as$u20$klamm_store..driver..Driver$GT$..put..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr196drop_in_place$LT$klamm_store..carrier..Carrier$LT$klamm_store..internal..adapter..Adapter$LT$klamm_store_blobs..shard..RemoteShard$GT$$GT$..put_until_outcome_known..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr228drop_in_place$LT$$LT$klamm_store..carrier..Carrier$LT$klamm_store..internal..adapter..Adapter$LT$klamm_store_blobs..shard..RemoteShard$GT$$GT$$u20$as$u20$klamm_store..journal..Journal$GT$..append..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr233drop_in_place$LT$tokio..time..timeout..Timeout$LT$klamm_store..carrier..Carrier$LT$klamm_store..internal..adapter..Adapter$LT$klamm_store_blobs..shard..RemoteShard$GT$$GT$..put_until_outcome_known..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr46drop_in_place$LT$alloc..vec..Vec$LT$u8$GT$$GT$17h*
   .text._ZN4core3ptr49drop_in_place$LT$klamm_store..driver..Written$GT$17h*
   .text._ZN4core3ptr50drop_in_place$LT$$u5b$bytes..bytes..Bytes$u5d$$GT$17h*
   .text._ZN4core3ptr63drop_in_place$LT$alloc..vec..Vec$LT$bytes..bytes..Bytes$GT$$GT$17h*
   .text._ZN4core3ptr70drop_in_place$LT$core..option..Option$LT$tokio..runtime..Timer$GT$$GT$17h*
   .text._ZN4core3ptr74drop_in_place$LT$core..option..Option$LT$tokio..time..sleep..Sleep$GT$$GT$17h*
-  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$3get17h*
+  .text._ZN4core5slice29_$LT$impl$u20$$u5b$T$u5d$$GT$8align_to17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$5entry17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$6insert17h*
   .text._ZN5alloc11collections5btree3map5entry28VacantEntry$LT$K$C$V$C$A$GT$12insert_entry17h*
   .text._ZN5alloc11collections5btree4node210Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$10insert_fit17h*
   .text._ZN5alloc11collections5btree6search142_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$11search_tree17h*
   .text._ZN5alloc11collections5btree6search91_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$Type$GT$$GT$14find_key_index17h*
-  .text._ZN5alloc11collections5btree8navigate263_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$16deallocating_end17h*
-  .text._ZN5alloc11collections5btree8navigate263_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$$GT$17deallocating_next17h*
-  .text._ZN5alloc11collections5btree8navigate39LazyLeafRange$LT$BorrowType$C$K$C$V$GT$10init_front17h*
-  .text._ZN5alloc4sync12Arc$LT$T$GT$19allocate_for_layout17h*
-  .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9drop_slow17h*
-  .text._ZN5alloc5boxed16Box$LT$T$C$A$GT$13new_uninit_in17h*
-  .text._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
   .text._ZN5tokio4time7timeout7timeout17h*
   .text._ZN67_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$core..clone..Clone$GT$5clone17h*
-  .text._ZN72_$LT$alloc..sync..Weak$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN73_$LT$alloc..sync..Arc$LT$D$GT$$u20$as$u20$klamm_store..driver..Driver$GT$3put17h*
   .text._ZN73_$LT$alloc..sync..Arc$LT$D$GT$$u20$as$u20$klamm_store..driver..Driver$GT$3put28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
-  .text._ZN85_$LT$klamm_store_blobs..shard..RemoteShard$u20$as$u20$klamm_store..driver..Driver$GT$3put17h*
-  .text._ZN85_$LT$klamm_store_blobs..shard..RemoteShard$u20$as$u20$klamm_store..driver..Driver$GT$3put28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN87_$LT$tokio..time..timeout..Timeout$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN88_$LT$klamm_store..carrier..Carrier$LT$D$GT$$u20$as$u20$klamm_store..journal..Journal$GT$4read17h*
   .text._ZN88_$LT$klamm_store..carrier..Carrier$LT$D$GT$$u20$as$u20$klamm_store..journal..Journal$GT$4read28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN88_$LT$klamm_store..carrier..Carrier$LT$D$GT$$u20$as$u20$klamm_store..journal..Journal$GT$6append17h*
   .text._ZN88_$LT$klamm_store..carrier..Carrier$LT$D$GT$$u20$as$u20$klamm_store..journal..Journal$GT$6append28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN8crc_fast5crc326fusion3x8622crc32_iscsi_small_fast17h*
+  .text._ZN96_$LT$klamm_store..internal..adapter..Adapter$LT$S$GT$$u20$as$u20$klamm_store..driver..Driver$GT$3get17h*
+  .text._ZN96_$LT$klamm_store..internal..adapter..Adapter$LT$S$GT$$u20$as$u20$klamm_store..driver..Driver$GT$3put17h*
+  .text._ZN96_$LT$klamm_store..internal..adapter..Adapter$LT$S$GT$$u20$as$u20$klamm_store..driver..Driver$GT$3put28_$u7b$$u7b$closure$u7d$$u7d$17h*
+)
+*klamm_store_bundles-*(
+  .text._ZN4core3ops8function5impls80_$LT$impl$u20$core..ops..function..FnOnce$LT$A$GT$$u20$for$u20$$RF$mut$u20$F$GT$9call_once17h*
+  .text._ZN87_$LT$tokio..time..timeout..Timeout$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
 )
 *klamm_store_file-*(
-  .text._ZN11klamm_store5ahead18ReadAhead$LT$D$GT$13get_unbounded17h*
+  .text._ZN100_$LT$klamm_store..internal..adapter..Adapter$LT$S$GT$$u20$as$u20$klamm_store..segments..Segments$GT$4read17h*
+  .text._ZN16klamm_store_file5space9DiskSpace14free_bytes_min17h*
+  .text._ZN16klamm_store_file8segments109_$LT$impl$u20$klamm_store..internal..segments..SegmentRead$u20$for$u20$klamm_store_file..store..FileStore$GT$4read28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN4core3ptr70drop_in_place$LT$core..option..Option$LT$tokio..runtime..Timer$GT$$GT$17h*
-  .text._ZN88_$LT$klamm_store..carrier..Carrier$LT$D$GT$$u20$as$u20$klamm_store..journal..Journal$GT$4read17h*
 )
 *klamm_store_postgres-*(
   .text._ZN5tokio4time7timeout7timeout17h*
@@ -1325,15 +1553,17 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN104_$LT$futures_util..stream..unfold..Unfold$LT$T$C$F$C$Fut$GT$$u20$as$u20$futures_core..stream..Stream$GT$9poll_next17h*
   .text._ZN105_$LT$tokio..task..coop..unconstrained..Unconstrained$LT$F$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN106_$LT$core..iter..adapters..GenericShunt$LT$I$C$R$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
+  .text._ZN106_$LT$core..iter..adapters..chain..Chain$LT$A$C$B$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
+  .text._ZN106_$LT$core..iter..adapters..chain..Chain$LT$A$C$B$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$8try_fold17h*
   .text._ZN108_$LT$alloc..collections..btree..map..Iter$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
   .text._ZN109_$LT$alloc..collections..vec_deque..iter..Iter$LT$T$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
   .text._ZN10klamm_peer4call4Call14decode_request17h*
   .text._ZN10klamm_peer4call4Call15decode_response17h*
   .text._ZN10klamm_peer5crash22CrashDetector$LT$K$GT$9set_peers17h*
-  .text._ZN10klamm_peer5crash7Watcher3run28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer5peers11PendingCall8response28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer5peers5Peers4call28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer5peers5Peers4send28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN10klamm_peer5peers5Peers7request28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer6server5serve28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer6stream11FrameReader4next28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN10klamm_peer6stream11FrameWriter5write28_$u7b$$u7b$closure$u7d$$u7d$17h*
@@ -1346,7 +1576,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN10quorum_set8progress12vec_progress29VecProgress$LT$Entry$C$QS$GT$9update_at17h*
   .text._ZN111_$LT$alloc..vec..Vec$LT$T$GT$$u20$as$u20$alloc..vec..spec_from_iter_nested..SpecFromIterNested$LT$T$C$I$GT$$GT$9from_iter17h*
   .text._ZN112_$LT$alloc..collections..btree..set..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
-  .text._ZN112_$LT$openraft_rt_tokio..mpsc..TokioMpscReceiver$LT$T$GT$$u20$as$u20$openraft_rt..mpsc..MpscReceiver$LT$T$GT$$GT$8try_recv17h*
   .text._ZN113_$LT$futures_util..stream..futures_ordered..FuturesOrdered$LT$Fut$GT$$u20$as$u20$futures_core..stream..Stream$GT$9poll_next17h*
   .text._ZN116_$LT$alloc..collections..btree..map..IntoIter$LT$K$C$V$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
   .text._ZN116_$LT$futures_util..stream..stream..for_each..ForEach$LT$St$C$Fut$C$F$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
@@ -1357,8 +1586,14 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN122_$LT$openraft..batch..inline_batch..InlineBatch$LT$T$GT$$u20$as$u20$core..iter..traits..collect..FromIterator$LT$T$GT$$GT$9from_iter17h*
   .text._ZN123_$LT$futures_util..stream..try_stream..try_unfold..TryUnfold$LT$T$C$F$C$Fut$GT$$u20$as$u20$futures_core..stream..Stream$GT$9poll_next17h*
   .text._ZN123_$LT$openraft..core..raft_core..RaftCore$LT$C$C$N$C$LS$C$SM$GT$$u20$as$u20$openraft..runtime..RaftRuntime$LT$C$C$SM$GT$$GT$11run_command28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN125_$LT$klamm_store_raft..rpc..GroupHeader$u20$as$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$GT$3get17h*
   .text._ZN126_$LT$openraft..entry..payload..EntryPayload$LT$AppData$C$NID$C$N$GT$$u20$as$u20$openraft..entry..raft_payload..RaftPayload$GT$14get_membership17h*
-  .text._ZN12futures_task10noop_waker10noop_clone17h*
+  .text._ZN127_$LT$klamm_store_raft..command..ValueName$u20$as$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$GT$3get17h*
+  .text._ZN127_$LT$klamm_store_raft..command..ValueName$u20$as$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$GT$3put17h*
+  .text._ZN128_$LT$klamm_store_raft..cluster..PeerStatus$u20$as$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$GT$3get17h*
+  .text._ZN128_$LT$klamm_store_raft..placement..NodeInfo$u20$as$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$GT$3get17h*
+  .text._ZN128_$LT$klamm_store_raft..placement..NodeInfo$u20$as$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$GT$3put17h*
+  .text._ZN128_$LT$openraft_rt..mpsc..peekable_receiver..PeekableReceiver$LT$R$C$T$GT$$u20$as$u20$openraft_rt..mpsc..MpscReceiver$LT$T$GT$$GT$8try_recv17h*
   .text._ZN12futures_util6future6future9FutureExt12now_or_never17h*
   .text._ZN12futures_util6future6future9FutureExt5boxed17h*
   .text._ZN12futures_util6stream17futures_unordered18ready_to_run_queue26ReadyToRunQueue$LT$Fut$GT$7dequeue17h*
@@ -1369,6 +1604,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN12futures_util6stream17futures_unordered4task9waker_ref13clone_arc_raw17h*
   .text._ZN12futures_util6stream17futures_unordered4task9waker_ref19wake_by_ref_arc_raw17h*
   .text._ZN12futures_util6stream6stream9StreamExt5boxed17h*
+  .text._ZN130_$LT$klamm_store_raft..cluster..Introduction$u20$as$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$GT$3get17h*
   .text._ZN133_$LT$smallvec..SmallVec$LT$A$GT$$u20$as$u20$core..iter..traits..collect..Extend$LT$$LT$A$u20$as$u20$smallvec..Array$GT$..Item$GT$$GT$6extend17h*
   .text._ZN136_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..collect..FromIterator$LT$$LP$K$C$V$RP$$GT$$GT$9from_iter17h*
   .text._ZN137_$LT$alloc..collections..btree..dedup_sorted_iter..DedupSortedIter$LT$K$C$V$C$I$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
@@ -1376,73 +1612,100 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN139_$LT$core..result..Result$LT$T$C$std..io..error..Error$GT$$u20$as$u20$openraft..errors..storage_io_result..StorageIOResult$LT$C$C$T$GT$$GT$13sto_read_logs17h*
   .text._ZN139_$LT$core..result..Result$LT$T$C$std..io..error..Error$GT$$u20$as$u20$openraft..errors..storage_io_result..StorageIOResult$LT$C$C$T$GT$$GT$14sto_write_logs17h*
   .text._ZN139_$LT$core..result..Result$LT$T$C$std..io..error..Error$GT$$u20$as$u20$openraft..errors..storage_io_result..StorageIOResult$LT$C$C$T$GT$$GT$9sto_apply17h*
+  .text._ZN13klamm_machine5codec6Format8get_list17h*
+  .text._ZN13klamm_machine5codec6Format8put_list17h*
+  .text._ZN13klamm_machine5codec8standard120_$LT$impl$u20$klamm_machine..codec..Codec$LT$F$GT$$u20$for$u20$alloc..collections..btree..map..BTreeMap$LT$K$C$V$GT$$GT$3put17h*
+  .text._ZN13klamm_machine5codec8standard80_$LT$impl$u20$klamm_machine..codec..Codec$LT$F$GT$$u20$for$u20$$LP$A$C$B$RP$$GT$3get17h*
+  .text._ZN13klamm_machine5codec8standard84_$LT$impl$u20$klamm_machine..codec..Codec$LT$F$GT$$u20$for$u20$$LP$A$C$B$C$C$RP$$GT$3get17h*
+  .text._ZN13klamm_machine5codec8standard84_$LT$impl$u20$klamm_machine..codec..Codec$LT$F$GT$$u20$for$u20$$LP$A$C$B$C$C$RP$$GT$3put17h*
+  .text._ZN13klamm_machine5codec8standard91_$LT$impl$u20$klamm_machine..codec..Codec$LT$F$GT$$u20$for$u20$alloc..vec..Vec$LT$T$GT$$GT$3get17h*
+  .text._ZN13klamm_machine5codec8standard96_$LT$impl$u20$klamm_machine..codec..Codec$LT$F$GT$$u20$for$u20$core..option..Option$LT$T$GT$$GT$3get17h*
+  .text._ZN13klamm_machine5codec8standard96_$LT$impl$u20$klamm_machine..codec..Codec$LT$F$GT$$u20$for$u20$core..option..Option$LT$T$GT$$GT$3put17h*
   .text._ZN141_$LT$klamm_store_raft..network..RaftClient$u20$as$u20$openraft..network..v2..network..RaftNetworkV2$LT$klamm_store_raft..types..Types$GT$$GT$13stream_append17h*
   .text._ZN154_$LT$openraft..raft..responder..impls..progress_responder..ProgressResponder$LT$C$C$T$GT$$u20$as$u20$openraft..raft..responder..Responder$LT$C$C$T$GT$$GT$11on_complete17h*
   .text._ZN154_$LT$openraft..raft..responder..impls..progress_responder..ProgressResponder$LT$C$C$T$GT$$u20$as$u20$openraft..raft..responder..Responder$LT$C$C$T$GT$$GT$9on_commit17h*
   .text._ZN157_$LT$klamm_store_raft..watching..Receiver$LT$T$GT$$u20$as$u20$openraft_rt..watch..WatchReceiver$LT$klamm_store_raft..watching..DeterministicWatch$C$T$GT$$GT$7changed28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN158_$LT$klamm_store_raft..invariants..CheckedStorage$u20$as$u20$openraft..storage..v2..raft_log_storage..RaftLogStorage$LT$klamm_store_raft..types..Types$GT$$GT$13get_log_state28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft10heartbeats46_$LT$impl$u20$klamm_store_raft..node..Node$GT$15send_heartbeats28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft10heartbeats48_$LT$impl$u20$klamm_store_raft..group..Group$GT$13is_in_contact17h*
+  .text._ZN16klamm_store_raft10invariants14CheckedStorage7applied17h*
+  .text._ZN16klamm_store_raft10invariants7advance17h*
+  .text._ZN16klamm_store_raft10leadership44_$LT$impl$u20$klamm_store_raft..Replicas$GT$19set_serving_brokers17h*
+  .text._ZN16klamm_store_raft10leadership46_$LT$impl$u20$klamm_store_raft..node..Node$GT$10update_bar17h*
   .text._ZN16klamm_store_raft10reconciler46_$LT$impl$u20$klamm_store_raft..node..Node$GT$15metadata_voters17h*
   .text._ZN16klamm_store_raft10reconciler46_$LT$impl$u20$klamm_store_raft..node..Node$GT$15reconcile_group28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft10reconciler46_$LT$impl$u20$klamm_store_raft..node..Node$GT$9reconcile28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft10reconciler8nodes_of17h*
+  .text._ZN16klamm_store_raft11connections11Connections12call_encoded28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft11connections11Connections7address17h*
   .text._ZN16klamm_store_raft12full_replica100_$LT$impl$u20$klamm_store_raft..network..PausedReplicas$u20$for$u20$klamm_store_raft..node..Node$GT$8contains17h*
   .text._ZN16klamm_store_raft12full_replica46_$LT$impl$u20$klamm_store_raft..node..Node$GT$17is_replica_paused17h*
   .text._ZN16klamm_store_raft12full_replica46_$LT$impl$u20$klamm_store_raft..node..Node$GT$17is_replica_paused28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN16klamm_store_raft15staged_snapshot14StagedSnapshot10with_usage17h*
+  .text._ZN16klamm_store_raft15staged_snapshot14StagedSnapshot19discard_if_obsolete17h*
+  .text._ZN16klamm_store_raft2gc16count_used_files17h*
   .text._ZN16klamm_store_raft2gc46_$LT$impl$u20$klamm_store_raft..node..Node$GT$15collect_garbage28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft2gc46_$LT$impl$u20$klamm_store_raft..node..Node$GT$6run_gc28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN16klamm_store_raft2gc7GcRoots2of17h*
   .text._ZN16klamm_store_raft3log6append12AppendPermit17append_signalling17h*
   .text._ZN16klamm_store_raft3log6append50_$LT$impl$u20$klamm_store_raft..log..SharedLog$GT$7reserve28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft3log6writer17report_completion17h*
   .text._ZN16klamm_store_raft3log6writer18write_with_retries28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN16klamm_store_raft3log6writer3run28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft3log9SharedLog12wait_durable28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft3log9SharedLog7durable17h*
   .text._ZN16klamm_store_raft3rpc11GroupHeader11encode_with17h*
-  .text._ZN16klamm_store_raft3rpc11GroupHeader6decode17h*
-  .text._ZN16klamm_store_raft3rpc133_$LT$impl$u20$klamm_peer..call..WireEncoding$LT$klamm_store_raft..rpc..Kind$GT$$u20$for$u20$klamm_store_raft..cluster..PeerStatus$GT$9read_from17h*
-  .text._ZN16klamm_store_raft3rpc203_$LT$impl$u20$klamm_peer..call..WireEncoding$LT$klamm_store_raft..rpc..Kind$GT$$u20$for$u20$openraft..raft..message..append_entries_request..AppendEntriesRequest$LT$klamm_store_raft..types..Types$GT$$GT$8write_to17h*
-  .text._ZN16klamm_store_raft3rpc203_$LT$impl$u20$klamm_peer..call..WireEncoding$LT$klamm_store_raft..rpc..Kind$GT$$u20$for$u20$openraft..raft..message..append_entries_request..AppendEntriesRequest$LT$klamm_store_raft..types..Types$GT$$GT$9read_from17h*
-  .text._ZN16klamm_store_raft3rpc205_$LT$impl$u20$klamm_peer..call..WireEncoding$LT$klamm_store_raft..rpc..Kind$GT$$u20$for$u20$openraft..raft..message..append_entries_response..AppendEntriesResponse$LT$klamm_store_raft..types..Types$GT$$GT$8write_to17h*
-  .text._ZN16klamm_store_raft3rpc205_$LT$impl$u20$klamm_peer..call..WireEncoding$LT$klamm_store_raft..rpc..Kind$GT$$u20$for$u20$openraft..raft..message..append_entries_response..AppendEntriesResponse$LT$klamm_store_raft..types..Types$GT$$GT$9read_from17h*
   .text._ZN16klamm_store_raft3rpc4Kind11from_number17h*
   .text._ZN16klamm_store_raft3rpc7peer_at17h*
   .text._ZN16klamm_store_raft4node4Node13known_cluster17h*
   .text._ZN16klamm_store_raft4node4Node13running_group17h*
   .text._ZN16klamm_store_raft4node4Node14running_groups17h*
   .text._ZN16klamm_store_raft4node4Node19should_have_replica17h*
-  .text._ZN16klamm_store_raft4wire10read_entry17h*
-  .text._ZN16klamm_store_raft4wire10write_vote17h*
-  .text._ZN16klamm_store_raft4wire11read_log_id17h*
-  .text._ZN16klamm_store_raft4wire11write_entry17h*
-  .text._ZN16klamm_store_raft4wire12write_log_id17h*
-  .text._ZN16klamm_store_raft4wire9read_vote17h*
+  .text._ZN16klamm_store_raft4node4Node20get_or_start_replica28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN16klamm_store_raft4node4Node7cluster28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN16klamm_store_raft4node4Node9placement17h*
+  .text._ZN16klamm_store_raft4wire208_$LT$impl$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$u20$for$u20$openraft..raft..message..append_entries_request..AppendEntriesRequest$LT$klamm_store_raft..types..Types$GT$$GT$3get17h*
+  .text._ZN16klamm_store_raft4wire208_$LT$impl$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$u20$for$u20$openraft..raft..message..append_entries_request..AppendEntriesRequest$LT$klamm_store_raft..types..Types$GT$$GT$3put17h*
+  .text._ZN16klamm_store_raft4wire210_$LT$impl$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$u20$for$u20$openraft..raft..message..append_entries_response..AppendEntriesResponse$LT$klamm_store_raft..types..Types$GT$$GT$3get17h*
+  .text._ZN16klamm_store_raft4wire210_$LT$impl$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$u20$for$u20$openraft..raft..message..append_entries_response..AppendEntriesResponse$LT$klamm_store_raft..types..Types$GT$$GT$3put17h*
+  .text._ZN16klamm_store_raft4wire337_$LT$impl$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$u20$for$u20$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$GT$3get17h*
+  .text._ZN16klamm_store_raft4wire337_$LT$impl$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$u20$for$u20$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$GT$3put17h*
+  .text._ZN16klamm_store_raft5group5Group10is_removed17h*
+  .text._ZN16klamm_store_raft5group5Group10read_index28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft5group5Group11connections17h*
   .text._ZN16klamm_store_raft5group5Group11fatal_error17h*
+  .text._ZN16klamm_store_raft5group5Group12commit_index28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN16klamm_store_raft5group5Group12last_applied17h*
+  .text._ZN16klamm_store_raft5group5Group17first_needed_slot17h*
+  .text._ZN16klamm_store_raft5group5Group4list17h*
   .text._ZN16klamm_store_raft5group5Group7members17h*
+  .text._ZN16klamm_store_raft5group5Group9is_barred17h*
   .text._ZN16klamm_store_raft5state5State17first_needed_slot17h*
   .text._ZN16klamm_store_raft5state5State5apply17h*
   .text._ZN16klamm_store_raft5types14value_bytes_of17h*
   .text._ZN16klamm_store_raft6append21outcome_to_put_result17h*
   .text._ZN16klamm_store_raft6router46_$LT$impl$u20$klamm_store_raft..node..Node$GT$5route28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft6server10RpcHandler8dispatch28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN16klamm_store_raft6server5group8dispatch28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft6single46_$LT$impl$u20$klamm_store_raft..node..Node$GT$21single_replica_groups28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN16klamm_store_raft6stalls44_$LT$impl$u20$klamm_store_raft..Replicas$GT$11waits_since17h*
+  .text._ZN16klamm_store_raft6stalls44_$LT$impl$u20$klamm_store_raft..Replicas$GT$14stalled_groups17h*
+  .text._ZN16klamm_store_raft6values6Values5clear17h*
   .text._ZN16klamm_store_raft6values6Values6insert17h*
-  .text._ZN16klamm_store_raft7cluster12Introduction6decode17h*
+  .text._ZN16klamm_store_raft7command126_$LT$impl$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$u20$for$u20$klamm_store..driver..Name$GT$3get17h*
+  .text._ZN16klamm_store_raft7command126_$LT$impl$u20$klamm_machine..codec..Codec$LT$klamm_store_raft..codec..RaftFormat$GT$$u20$for$u20$klamm_store..driver..Name$GT$3put17h*
   .text._ZN16klamm_store_raft7command7Command13encode_header17h*
   .text._ZN16klamm_store_raft7command7Command6decode17h*
-  .text._ZN16klamm_store_raft7command9ValueName6decode17h*
-  .text._ZN16klamm_store_raft7command9ValueName6encode17h*
-  .text._ZN16klamm_store_raft7joining46_$LT$impl$u20$klamm_store_raft..node..Node$GT$15learn_addresses17h*
   .text._ZN16klamm_store_raft7joining46_$LT$impl$u20$klamm_store_raft..node..Node$GT$26is_disk_in_any_shard_group17h*
   .text._ZN16klamm_store_raft7machine17GroupStateMachine11apply_entry17h*
   .text._ZN16klamm_store_raft7network10RaftClient16check_not_paused17h*
   .text._ZN16klamm_store_raft7origins13BufferOrigins3add17h*
+  .text._ZN16klamm_store_raft7planner44_$LT$impl$u20$klamm_store_raft..Replicas$GT$15lacks_placement17h*
   .text._ZN16klamm_store_raft8failover46_$LT$impl$u20$klamm_store_raft..node..Node$GT$23replace_crashed_leaders28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN16klamm_store_raft8follower48_$LT$impl$u20$klamm_store_raft..group..Group$GT$16check_leader_log17h*
   .text._ZN16klamm_store_raft8follower48_$LT$impl$u20$klamm_store_raft..group..Group$GT$21record_leader_contact17h*
   .text._ZN16klamm_store_raft8follower48_$LT$impl$u20$klamm_store_raft..group..Group$GT$6append28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft8follower48_$LT$impl$u20$klamm_store_raft..group..Group$GT$6submit28_$u7b$$u7b$closure$u7d$$u7d$17h*
-  .text._ZN16klamm_store_raft8founding46_$LT$impl$u20$klamm_store_raft..node..Node$GT$14founded_shards17h*
   .text._ZN16klamm_store_raft8pipeline17Pipeline$LT$S$GT$15bytes_in_flight17h*
   .text._ZN16klamm_store_raft8pipeline17Pipeline$LT$S$GT$19has_window_capacity17h*
   .text._ZN16klamm_store_raft8pipeline17Pipeline$LT$S$GT$23complete_oldest_request17h*
@@ -1453,7 +1716,12 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN16klamm_store_raft8proposal49_$LT$impl$u20$klamm_store_raft..router..Route$GT$7propose28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft8replicas15RaftReplication5group17h*
   .text._ZN16klamm_store_raft8replicas48_$LT$impl$u20$klamm_store_raft..group..Group$GT$6voters17h*
+  .text._ZN16klamm_store_raft9discovery46_$LT$impl$u20$klamm_store_raft..node..Node$GT$12introduce_at28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN16klamm_store_raft9discovery46_$LT$impl$u20$klamm_store_raft..node..Node$GT$15learn_addresses17h*
   .text._ZN16klamm_store_raft9group_log10GroupIndex14value_location17h*
+  .text._ZN16klamm_store_raft9group_log10GroupIndex17first_needed_slot17h*
+  .text._ZN16klamm_store_raft9group_log10GroupIndex21last_index_below_slot17h*
+  .text._ZN16klamm_store_raft9group_log10GroupIndex22first_slot_of_snapshot17h*
   .text._ZN16klamm_store_raft9group_log10GroupIndex5evict17h*
   .text._ZN16klamm_store_raft9group_log6append13split_by_size17h*
   .text._ZN16klamm_store_raft9group_log6append55_$LT$impl$u20$klamm_store_raft..group_log..GroupLog$GT$6encode17h*
@@ -1462,10 +1730,15 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN16klamm_store_raft9group_log8GroupLog12read_entries28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN16klamm_store_raft9placement16top_ranked_disks17h*
   .text._ZN16klamm_store_raft9placement22next_membership_change17h*
+  .text._ZN16klamm_store_raft9placement5table14PlacementTable6covers17h*
+  .text._ZN16klamm_store_raft9placement5table14PlacementTable7name_of17h*
+  .text._ZN16klamm_store_raft9placement5table14PlacementTable8disks_of17h*
   .text._ZN4core3ops8function5impls79_$LT$impl$u20$core..ops..function..FnMut$LT$A$GT$$u20$for$u20$$RF$mut$u20$F$GT$8call_mut17h*
-  .text._ZN4core3ops8function6FnOnce9call_once17h*
+  .text._ZN4core3ptr1014drop_in_place$LT$klamm_store_raft..group_log..append..$LT$impl$u20$klamm_store_raft..group_log..GroupLog$GT$..append_entries$LT$core..iter..adapters..inspect..Inspect$LT$smallvec..IntoIter$LT$$u5b$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$u3b$$u20$1$u5d$$GT$$C$$LT$klamm_store_raft..invariants..CheckedStorage$u20$as$u20$openraft..storage..v2..raft_log_storage..RaftLogStorage$LT$klamm_store_raft..types..Types$GT$$GT$..append$LT$openraft..batch..inline_batch..InlineBatch$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr103drop_in_place$LT$openraft..metrics..raft_metrics..RaftMetrics$LT$klamm_store_raft..types..Types$GT$$GT$17h*
   .text._ZN4core3ptr103drop_in_place$LT$tokio..sync..semaphore..Semaphore..acquire_many_owned..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr104drop_in_place$LT$$LP$klamm_store_raft..command..ValueName$C$klamm_store_raft..command..ValueName$RP$$GT$17h*
+  .text._ZN4core3ptr1065drop_in_place$LT$$LT$klamm_store_raft..group_log..GroupLog$u20$as$u20$openraft..storage..v2..raft_log_storage..RaftLogStorage$LT$klamm_store_raft..types..Types$GT$$GT$..append$LT$core..iter..adapters..inspect..Inspect$LT$smallvec..IntoIter$LT$$u5b$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$u3b$$u20$1$u5d$$GT$$C$$LT$klamm_store_raft..invariants..CheckedStorage$u20$as$u20$openraft..storage..v2..raft_log_storage..RaftLogStorage$LT$klamm_store_raft..types..Types$GT$$GT$..append$LT$openraft..batch..inline_batch..InlineBatch$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr107drop_in_place$LT$openraft..metrics..raft_metrics..RaftDataMetrics$LT$klamm_store_raft..types..Types$GT$$GT$17h*
   .text._ZN4core3ptr109drop_in_place$LT$openraft..metrics..raft_metrics..RaftServerMetrics$LT$klamm_store_raft..types..Types$GT$$GT$17h*
   .text._ZN4core3ptr1101drop_in_place$LT$futures_util..stream..unfold..Unfold$LT$klamm_store_raft..pipeline..Pipeline$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$futures_util..stream..once..Once$LT$openraft..core..heartbeat..worker..HeartbeatWorker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClient$GT$..do_run..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$$GT$$C$klamm_store_raft..pipeline..Pipeline$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$futures_util..stream..once..Once$LT$openraft..core..heartbeat..worker..HeartbeatWorker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClient$GT$..do_run..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$$GT$..next_result$C$klamm_store_raft..pipeline..Pipeline$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$futures_util..stream..once..Once$LT$openraft..core..heartbeat..worker..HeartbeatWorker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClient$GT$..do_run..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$$GT$..next_result..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
@@ -1476,10 +1749,11 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr118drop_in_place$LT$alloc..boxed..Box$LT$dyn$u20$core..error..Error$u2b$core..marker..Sync$u2b$core..marker..Send$GT$$GT$17h*
   .text._ZN4core3ptr121drop_in_place$LT$klamm_peer..serving..handle$LT$klamm_store_raft..server..RpcHandler$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr123drop_in_place$LT$openraft..errors..linearizable_read_error..LinearizableReadError$LT$klamm_store_raft..types..Types$GT$$GT$17h*
-  .text._ZN4core3ptr126drop_in_place$LT$openraft..raft..Raft$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$GT$$GT$17h*
+  .text._ZN4core3ptr126drop_in_place$LT$openraft..raft..Raft$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$$GT$17h*
   .text._ZN4core3ptr126drop_in_place$LT$tokio..sync..mpsc..bounded..Sender$LT$klamm_peer..line..QueuedCall$GT$..send..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr128drop_in_place$LT$klamm_store_raft..router..$LT$impl$u20$klamm_store_raft..node..Node$GT$..route..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr130drop_in_place$LT$tokio..sync..mpsc..bounded..Sender$LT$klamm_peer..frame..ResponseFrame$GT$..send..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr132drop_in_place$LT$tokio..runtime..task..core..Stage$LT$klamm_store_raft..server..group..dispatch..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr133drop_in_place$LT$klamm_store_raft..follower..$LT$impl$u20$klamm_store_raft..group..Group$GT$..append..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr133drop_in_place$LT$klamm_store_raft..follower..$LT$impl$u20$klamm_store_raft..group..Group$GT$..submit..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr134drop_in_place$LT$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..propose..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
@@ -1492,6 +1766,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr139drop_in_place$LT$$u5b$$LP$u64$C$openraft..raft..responder..core_responder..CoreResponder$LT$klamm_store_raft..types..Types$GT$$RP$$u5d$$GT$17h*
   .text._ZN4core3ptr140drop_in_place$LT$openraft..raft..api..app..AppApi$LT$klamm_store_raft..types..Types$GT$..do_client_write_ff..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr142drop_in_place$LT$klamm_store_raft..reconciler..$LT$impl$u20$klamm_store_raft..node..Node$GT$..reconcile_group..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr1437drop_in_place$LT$$LP$tokio..time..timeout..Timeout$LT$klamm_store_raft..group..Group..run_on_leader$LT$klamm_store_raft..command..Outcome$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..commit_if_leader..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..connections..Connections..call_group$LT$klamm_store_raft..rpc..Propose$GT$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..propose..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..propose..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$C$klamm_store_raft..group..Group..run_on_leader$LT$klamm_store_raft..command..Outcome$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..commit_if_leader..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..connections..Connections..call_group$LT$klamm_store_raft..rpc..Propose$GT$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..propose..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..propose..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$RP$$GT$17h*
   .text._ZN4core3ptr143drop_in_place$LT$klamm_store_raft..group_log..GroupLog..read_entries$LT$core..ops..range..Range$LT$u64$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr143drop_in_place$LT$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..commit_if_leader..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr147drop_in_place$LT$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$17h*
@@ -1508,37 +1783,38 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr163drop_in_place$LT$openraft..raft..api..app..AppApi$LT$klamm_store_raft..types..Types$GT$..client_write..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr166drop_in_place$LT$$LT$klamm_store_raft..network..RaftClient$u20$as$u20$klamm_store_raft..pipeline..Transport$GT$..wait_for_entry_after..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr167drop_in_place$LT$openraft..replication..replication_context..ReplicationContext$LT$klamm_store_raft..types..Types$GT$..notify_progress..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr169drop_in_place$LT$openraft..raft..Raft$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$GT$..client_write..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr169drop_in_place$LT$openraft..raft..Raft$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$..client_write..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr171drop_in_place$LT$openraft..core..merged_raft_msg_receiver..BatchRaftMsgReceiver$LT$klamm_store_raft..types..Types$GT$..merge_client_writes..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr171drop_in_place$LT$openraft..raft..Raft$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$GT$..append_entries..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr175drop_in_place$LT$openraft..core..sm..handle..Handle$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$GT$..send..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr171drop_in_place$LT$openraft..raft..Raft$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$..append_entries..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr175drop_in_place$LT$openraft..core..sm..handle..Handle$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$..send..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr175drop_in_place$LT$tokio..time..timeout..Timeout$LT$klamm_store_raft..reconciler..$LT$impl$u20$klamm_store_raft..group..Group$GT$..reconcile..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr1816drop_in_place$LT$$LT$klamm_store_raft..runtime..Runtime$u20$as$u20$openraft_rt..async_runtime..AsyncRuntime$GT$..select2$LT$$LT$klamm_store_raft..runtime..Runtime$u20$as$u20$openraft_rt..async_runtime..AsyncRuntime$GT$..select2$LT$$LT$klamm_store_raft..watching..Receiver$LT$$LP$$RP$$GT$$u20$as$u20$openraft_rt..watch..WatchReceiver$LT$klamm_store_raft..watching..DeterministicWatch$C$$LP$$RP$$GT$$GT$..changed..$u7b$$u7b$closure$u7d$$u7d$$C$$LT$klamm_store_raft..watching..Receiver$LT$openraft..replication..replicate..Replicate$LT$klamm_store_raft..types..Types$GT$$GT$$u20$as$u20$openraft_rt..watch..WatchReceiver$LT$klamm_store_raft..watching..DeterministicWatch$C$openraft..replication..replicate..Replicate$LT$klamm_store_raft..types..Types$GT$$GT$$GT$..changed..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$C$$LT$klamm_store_raft..runtime..Runtime$u20$as$u20$openraft_rt..async_runtime..AsyncRuntime$GT$..select2$LT$$LT$klamm_store_raft..watching..Receiver$LT$openraft..raft_state..io_state..io_id..IOId$LT$klamm_store_raft..types..Types$GT$$GT$$u20$as$u20$openraft_rt..watch..WatchReceiver$LT$klamm_store_raft..watching..DeterministicWatch$C$openraft..raft_state..io_state..io_id..IOId$LT$klamm_store_raft..types..Types$GT$$GT$$GT$..changed..$u7b$$u7b$closure$u7d$$u7d$$C$$LT$klamm_store_raft..watching..Receiver$LT$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$GT$$u20$as$u20$openraft_rt..watch..WatchReceiver$LT$klamm_store_raft..watching..DeterministicWatch$C$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$GT$$GT$..changed..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr187drop_in_place$LT$tokio..time..timeout..Timeout$LT$klamm_peer..serving..handle$LT$klamm_store_raft..server..RpcHandler$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr188drop_in_place$LT$klamm_store_raft..group_log..GroupLog..read_entries$LT$$LP$core..ops..range..Bound$LT$u64$GT$$C$core..ops..range..Bound$LT$u64$GT$$RP$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr190drop_in_place$LT$openraft..replication..stream_state..StreamState$LT$klamm_store_raft..types..Types$C$klamm_store_raft..group_log..GroupLog$GT$..next_request..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr190drop_in_place$LT$smallvec..IntoIter$LT$$u5b$core..option..Option$LT$openraft..raft..responder..core_responder..CoreResponder$LT$klamm_store_raft..types..Types$GT$$GT$$u3b$$u20$1$u5d$$GT$$GT$17h*
-  .text._ZN4core3ptr193drop_in_place$LT$openraft..raft..api..protocol..ProtocolApi$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$GT$..append_entries..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr194drop_in_place$LT$openraft..replication..stream_state..StreamState$LT$klamm_store_raft..types..Types$C$klamm_store_raft..group_log..GroupLog$GT$..read_log_entries..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr193drop_in_place$LT$openraft..raft..api..protocol..ProtocolApi$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$..append_entries..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr194drop_in_place$LT$smallvec..IntoIter$LT$$u5b$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$u3b$$u20$1$u5d$$GT$$GT$17h*
-  .text._ZN4core3ptr198drop_in_place$LT$openraft..raft..Raft$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$GT$..client_write..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr195drop_in_place$LT$tokio..runtime..task..core..Stage$LT$klamm_peer..serving..read_calls$LT$klamm_store_raft..server..RpcHandler$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
+  .text._ZN4core3ptr197drop_in_place$LT$openraft..replication..stream_state..StreamState$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$..next_request..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr198drop_in_place$LT$openraft..raft..Raft$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$..client_write..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr200drop_in_place$LT$openraft..core..heartbeat..worker..HeartbeatWorker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClient$GT$..handle_stream_result..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr200drop_in_place$LT$openraft..raft..Raft$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$GT$..append_entries..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr200drop_in_place$LT$openraft..raft..Raft$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$..append_entries..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr201drop_in_place$LT$openraft..replication..stream_state..StreamState$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$..read_log_entries..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr203drop_in_place$LT$$u5b$futures_util..future..maybe_done..MaybeDone$LT$klamm_store_raft..reconciler..$LT$impl$u20$klamm_store_raft..node..Node$GT$..reconcile_group..$u7b$$u7b$closure$u7d$$u7d$$GT$$u5d$$GT$17h*
   .text._ZN4core3ptr212drop_in_place$LT$$u5b$openraft..membership..stored_membership..StoredMembership$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$u5d$$GT$17h*
   .text._ZN4core3ptr212drop_in_place$LT$openraft..core..heartbeat..worker..HeartbeatWorker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClient$GT$..send_notification$LT$$RF$str$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr213drop_in_place$LT$futures_util..stream..futures_unordered..task..Task$LT$klamm_peer..serving..read_calls$LT$klamm_store_raft..server..RpcHandler$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr215drop_in_place$LT$openraft..core..heartbeat..worker..HeartbeatWorker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClient$GT$..do_run..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr216drop_in_place$LT$core..result..Result$LT$openraft..raft_state..io_state..io_id..IOId$LT$klamm_store_raft..types..Types$GT$$C$openraft..errors..storage_error..StorageError$LT$klamm_store_raft..types..Types$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr216drop_in_place$LT$openraft..core..sm..worker..Worker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$C$klamm_store_raft..group_log..GroupLog$GT$..apply..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr222drop_in_place$LT$openraft..raft..api..protocol..ProtocolApi$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$GT$..append_entries..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr216drop_in_place$LT$openraft..core..sm..worker..Worker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..group_log..GroupLog$GT$..apply..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr222drop_in_place$LT$openraft..raft..api..protocol..ProtocolApi$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$..append_entries..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr225drop_in_place$LT$alloc..vec..Vec$LT$openraft..membership..stored_membership..StoredMembership$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$GT$17h*
   .text._ZN4core3ptr226drop_in_place$LT$alloc..collections..btree..dedup_sorted_iter..DedupSortedIter$LT$u64$C$klamm_store_raft..placement..NodeInfo$C$alloc..vec..into_iter..IntoIter$LT$$LP$u64$C$klamm_store_raft..placement..NodeInfo$RP$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr234drop_in_place$LT$futures_util..future..try_future..into_future..IntoFuture$LT$tokio..sync..mpsc..bounded..Sender$LT$openraft..core..raft_msg..RaftMsg$LT$klamm_store_raft..types..Types$GT$$GT$..send..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
-  .text._ZN4core3ptr234drop_in_place$LT$openraft..replication..ReplicationCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..group_log..GroupLog$GT$..next_append_request..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr237drop_in_place$LT$openraft_rt_tokio..mpsc..TokioMpscSender$LT$openraft..core..raft_msg..install_full_snapshot_request..InstallFullSnapshotRequest$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$GT$$GT$$GT$17h*
+  .text._ZN4core3ptr237drop_in_place$LT$openraft_rt_tokio..mpsc..TokioMpscSender$LT$openraft..core..raft_msg..install_full_snapshot_request..InstallFullSnapshotRequest$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$$GT$$GT$17h*
+  .text._ZN4core3ptr241drop_in_place$LT$openraft..replication..ReplicationCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..invariants..CheckedStorage$GT$..next_append_request..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr243drop_in_place$LT$futures_util..future..try_future..into_future..IntoFuture$LT$tokio..sync..mpsc..bounded..Sender$LT$openraft..core..notification..Notification$LT$klamm_store_raft..types..Types$GT$$GT$..send..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
-  .text._ZN4core3ptr245drop_in_place$LT$openraft..core..sm..worker..Worker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$C$klamm_store_raft..group_log..GroupLog$GT$..apply..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr245drop_in_place$LT$openraft..core..sm..worker..Worker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..group_log..GroupLog$GT$..apply..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr250drop_in_place$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$$u5b$futures_util..future..maybe_done..MaybeDone$LT$klamm_store_raft..reconciler..$LT$impl$u20$klamm_store_raft..node..Node$GT$..reconcile_group..$u7b$$u7b$closure$u7d$$u7d$$GT$$u5d$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr252drop_in_place$LT$tokio..time..timeout..Timeout$LT$openraft..core..heartbeat..worker..HeartbeatWorker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClient$GT$..do_run..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr255drop_in_place$LT$tokio..sync..oneshot..Inner$LT$core..result..Result$LT$openraft..raft..message..client_write..ClientWriteResponse$LT$klamm_store_raft..types..Types$GT$$C$openraft..errors..ClientWriteError$LT$klamm_store_raft..types..Types$GT$$GT$$GT$$GT$17h*
@@ -1547,19 +1823,19 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr267drop_in_place$LT$$u5b$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$u5d$$GT$17h*
   .text._ZN4core3ptr268drop_in_place$LT$core..option..Option$LT$alloc..boxed..Box$LT$openraft..proposer..leader..Leader$LT$klamm_store_raft..types..Types$C$alloc..sync..Arc$LT$openraft..membership..membership..Membership$LT$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$GT$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr274drop_in_place$LT$$LT$alloc..collections..vec_deque..drain..Drain$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$..drop..DropGuard$LT$$LP$u64$C$openraft..raft..responder..core_responder..CoreResponder$LT$klamm_store_raft..types..Types$GT$$RP$$C$alloc..alloc..Global$GT$$GT$17h*
-  .text._ZN4core3ptr275drop_in_place$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..group_log..GroupLog$C$klamm_store_raft..machine..GroupStateMachine$GT$..process_raft_msg..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr277drop_in_place$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..group_log..GroupLog$C$klamm_store_raft..machine..GroupStateMachine$GT$..run_append_entries..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr278drop_in_place$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..group_log..GroupLog$C$klamm_store_raft..machine..GroupStateMachine$GT$..run_engine_commands..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr274drop_in_place$LT$openraft..core..sm..worker..Worker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..group_log..GroupLog$GT$..apply..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr280drop_in_place$LT$alloc..vec..Vec$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr281drop_in_place$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..group_log..GroupLog$C$klamm_store_raft..machine..GroupStateMachine$GT$..apply_to_state_machine..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr282drop_in_place$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..invariants..CheckedStorage$GT$..process_raft_msg..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr284drop_in_place$LT$core..option..Option$LT$futures_util..stream..futures_ordered..OrderWrapper$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$core..future..future..Future$u2b$Output$u20$$u3d$$u20$klamm_store_raft..log..writer..JobCompletion$u2b$core..marker..Send$GT$$GT$$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr284drop_in_place$LT$futures_util..future..try_future..into_future..IntoFuture$LT$tokio..sync..mpsc..bounded..Sender$LT$openraft..core..sm..command..Command$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$GT$$GT$..send..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
-  .text._ZN4core3ptr287drop_in_place$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..group_log..GroupLog$C$klamm_store_raft..machine..GroupStateMachine$GT$..run_save_committed_and_apply..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr284drop_in_place$LT$futures_util..future..try_future..into_future..IntoFuture$LT$tokio..sync..mpsc..bounded..Sender$LT$openraft..core..sm..command..Command$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$$GT$..send..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
+  .text._ZN4core3ptr284drop_in_place$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..invariants..CheckedStorage$GT$..run_append_entries..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr285drop_in_place$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..invariants..CheckedStorage$GT$..run_engine_commands..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr288drop_in_place$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..invariants..CheckedStorage$GT$..apply_to_state_machine..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr290drop_in_place$LT$$u5b$alloc..vec..Vec$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$GT$$u5d$$GT$17h*
+  .text._ZN4core3ptr294drop_in_place$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..invariants..CheckedStorage$GT$..run_save_committed_and_apply..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr302drop_in_place$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$futures_util..stream..once..Once$LT$openraft..core..heartbeat..worker..HeartbeatWorker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClient$GT$..do_run..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr304drop_in_place$LT$smallvec..IntoIter$LT$$u5b$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$u3b$$u20$1$u5d$$GT$$GT$17h*
-  .text._ZN4core3ptr307drop_in_place$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..group_log..GroupLog$C$klamm_store_raft..machine..GroupStateMachine$GT$..run_engine_commands..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr308drop_in_place$LT$futures_util..fns..MapOkFn$LT$openraft..core..sm..worker..Worker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$C$klamm_store_raft..group_log..GroupLog$GT$..apply..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
+  .text._ZN4core3ptr314drop_in_place$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..invariants..CheckedStorage$GT$..run_engine_commands..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr315drop_in_place$LT$futures_util..stream..futures_unordered..task..Task$LT$futures_util..stream..futures_ordered..OrderWrapper$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$core..future..future..Future$u2b$Output$u20$$u3d$$u20$klamm_store_raft..log..writer..JobCompletion$u2b$core..marker..Send$GT$$GT$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr318drop_in_place$LT$tokio..sync..oneshot..Sender$LT$core..result..Result$LT$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$C$openraft..raft..message..stream_append_error..StreamAppendError$LT$klamm_store_raft..types..Types$GT$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr320drop_in_place$LT$tokio..sync..oneshot..Receiver$LT$core..result..Result$LT$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$C$openraft..raft..message..stream_append_error..StreamAppendError$LT$klamm_store_raft..types..Types$GT$$GT$$GT$$GT$17h*
@@ -1570,24 +1846,27 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr362drop_in_place$LT$klamm_store_raft..pipeline..Pipeline$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$futures_core..stream..Stream$u2b$Item$u20$$u3d$$u20$openraft..raft..message..append_entries_request..AppendEntriesRequest$LT$klamm_store_raft..types..Types$GT$$u2b$core..marker..Send$GT$$GT$$GT$..next_request_for_empty_window..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr367drop_in_place$LT$core..iter..adapters..peekable..Peekable$LT$alloc..vec..into_iter..IntoIter$LT$alloc..vec..Vec$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$GT$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr388drop_in_place$LT$klamm_store_raft..pipeline..Pipeline$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$futures_util..stream..once..Once$LT$openraft..core..heartbeat..worker..HeartbeatWorker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClient$GT$..do_run..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$$GT$..next_result..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr405drop_in_place$LT$$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..group_log..GroupLog$C$klamm_store_raft..machine..GroupStateMachine$GT$$u20$as$u20$openraft..runtime..RaftRuntime$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$GT$$GT$..run_command..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr405drop_in_place$LT$openraft..raft..raft_inner..RaftInner$LT$klamm_store_raft..types..Types$GT$..call_core$LT$core..result..Result$LT$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$C$openraft..raft..message..stream_append_error..StreamAppendError$LT$klamm_store_raft..types..Types$GT$$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr40drop_in_place$LT$tracing..span..Span$GT$17h*
+  .text._ZN4core3ptr412drop_in_place$LT$$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..invariants..CheckedStorage$GT$$u20$as$u20$openraft..runtime..RaftRuntime$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$$GT$..run_command..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr412drop_in_place$LT$core..iter..adapters..zip..Zip$LT$alloc..vec..into_iter..IntoIter$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$GT$$C$alloc..vec..into_iter..IntoIter$LT$core..ops..range..Range$LT$usize$GT$$GT$$GT$$GT$17h*
-  .text._ZN4core3ptr414drop_in_place$LT$futures_util..unfold_state..UnfoldState$LT$openraft..replication..stream_context..StreamContext$LT$klamm_store_raft..types..Types$C$klamm_store_raft..group_log..GroupLog$GT$$C$openraft..replication..ReplicationCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..group_log..GroupLog$GT$..next_append_request..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
+  .text._ZN4core3ptr428drop_in_place$LT$futures_util..unfold_state..UnfoldState$LT$openraft..replication..stream_context..StreamContext$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$$C$openraft..replication..ReplicationCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..invariants..CheckedStorage$GT$..next_append_request..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr434drop_in_place$LT$openraft..raft..raft_inner..RaftInner$LT$klamm_store_raft..types..Types$GT$..call_core$LT$core..result..Result$LT$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$C$openraft..raft..message..stream_append_error..StreamAppendError$LT$klamm_store_raft..types..Types$GT$$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr451drop_in_place$LT$klamm_store_raft..group_log..append..$LT$impl$u20$klamm_store_raft..group_log..GroupLog$GT$..append_entries$LT$openraft..batch..inline_batch..InlineBatch$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr463drop_in_place$LT$tokio..runtime..task..core..Stage$LT$tracing..instrument..Instrumented$LT$openraft..core..raft_core..RaftCore$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClientFactory$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..invariants..CheckedStorage$GT$..spawn_parallel_vote_requests..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr464drop_in_place$LT$openraft..replication..backoff_consumer..BackoffConsumer$LT$klamm_store_raft..types..Types$GT$..backoff_if_enabled$LT$$LT$klamm_store_raft..watching..Receiver$LT$$LP$$RP$$GT$$u20$as$u20$openraft_rt..watch..WatchReceiver$LT$klamm_store_raft..watching..DeterministicWatch$C$$LP$$RP$$GT$$GT$..changed..$u7b$$u7b$closure$u7d$$u7d$$C$core..result..Result$LT$$LP$$RP$$C$openraft_rt..watch..watch_error..RecvError$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr46drop_in_place$LT$alloc..vec..Vec$LT$u8$GT$$GT$17h*
   .text._ZN4core3ptr46drop_in_place$LT$tokio..time..sleep..Sleep$GT$17h*
   .text._ZN4core3ptr47drop_in_place$LT$alloc..vec..Vec$LT$u64$GT$$GT$17h*
-  .text._ZN4core3ptr502drop_in_place$LT$$LT$klamm_store_raft..group_log..GroupLog$u20$as$u20$openraft..storage..v2..raft_log_storage..RaftLogStorage$LT$klamm_store_raft..types..Types$GT$$GT$..append$LT$openraft..batch..inline_batch..InlineBatch$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr509drop_in_place$LT$$LT$klamm_store_raft..invariants..CheckedStorage$u20$as$u20$openraft..storage..v2..raft_log_storage..RaftLogStorage$LT$klamm_store_raft..types..Types$GT$$GT$..append$LT$openraft..batch..inline_batch..InlineBatch$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr50drop_in_place$LT$klamm_peer..room..CallLimiter$GT$17h*
   .text._ZN4core3ptr50drop_in_place$LT$tokio..sync..notify..Notified$GT$17h*
   .text._ZN4core3ptr51drop_in_place$LT$klamm_peer..peers..PendingCall$GT$17h*
   .text._ZN4core3ptr52drop_in_place$LT$klamm_store_raft..router..Route$GT$17h*
   .text._ZN4core3ptr53drop_in_place$LT$klamm_peer..line..PeerConnection$GT$17h*
+  .text._ZN4core3ptr53drop_in_place$LT$klamm_store_raft..values..Values$GT$17h*
   .text._ZN4core3ptr55drop_in_place$LT$klamm_store_raft..command..Command$GT$17h*
+  .text._ZN4core3ptr56drop_in_place$LT$klamm_store_raft..values..DiskUsage$GT$17h*
+  .text._ZN4core3ptr56drop_in_place$LT$tokio..runtime..task..core..Trailer$GT$17h*
   .text._ZN4core3ptr58drop_in_place$LT$klamm_store_raft..error..ReplicaError$GT$17h*
   .text._ZN4core3ptr58drop_in_place$LT$klamm_store_raft..network..AppendCall$GT$17h*
   .text._ZN4core3ptr58drop_in_place$LT$klamm_store_raft..placement..NodeInfo$GT$17h*
@@ -1599,10 +1878,11 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr636drop_in_place$LT$core..future..ready..Ready$LT$core..result..Result$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$futures_core..stream..Stream$u2b$Item$u20$$u3d$$u20$core..result..Result$LT$core..result..Result$LT$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$C$openraft..raft..message..stream_append_error..StreamAppendError$LT$klamm_store_raft..types..Types$GT$$GT$$C$openraft..errors..RPCError$LT$klamm_store_raft..types..Types$GT$$GT$$u2b$core..marker..Send$GT$$GT$$C$openraft..errors..RPCError$LT$klamm_store_raft..types..Types$GT$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr63drop_in_place$LT$alloc..vec..Vec$LT$bytes..bytes..Bytes$GT$$GT$17h*
   .text._ZN4core3ptr642drop_in_place$LT$$LT$klamm_store_raft..runtime..Runtime$u20$as$u20$openraft_rt..async_runtime..AsyncRuntime$GT$..select2$LT$$RF$mut$u20$tokio..sync..oneshot..Receiver$LT$$LP$$RP$$GT$$C$$LT$klamm_store_raft..watching..Receiver$LT$core..option..Option$LT$openraft..core..heartbeat..event..HeartbeatEvent$LT$klamm_store_raft..types..Types$GT$$GT$$GT$$u20$as$u20$openraft_rt..watch..WatchReceiver$LT$klamm_store_raft..watching..DeterministicWatch$C$core..option..Option$LT$openraft..core..heartbeat..event..HeartbeatEvent$LT$klamm_store_raft..types..Types$GT$$GT$$GT$$GT$..changed..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
-  .text._ZN4core3ptr646drop_in_place$LT$openraft..raft..raft_inner..RaftInner$LT$klamm_store_raft..types..Types$GT$..call_core_oneshot$LT$core..result..Result$LT$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$C$openraft..raft..message..stream_append_error..StreamAppendError$LT$klamm_store_raft..types..Types$GT$$GT$$C$openraft..raft..api..protocol..ProtocolApi$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$GT$..append_entries..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr646drop_in_place$LT$openraft..raft..raft_inner..RaftInner$LT$klamm_store_raft..types..Types$GT$..call_core_oneshot$LT$core..result..Result$LT$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$C$openraft..raft..message..stream_append_error..StreamAppendError$LT$klamm_store_raft..types..Types$GT$$GT$$C$openraft..raft..api..protocol..ProtocolApi$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$..append_entries..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr64drop_in_place$LT$klamm_store_raft..replicas..RaftReplication$GT$17h*
+  .text._ZN4core3ptr65drop_in_place$LT$alloc..vec..Vec$LT$alloc..string..String$GT$$GT$17h*
   .text._ZN4core3ptr675drop_in_place$LT$futures_util..unfold_state..UnfoldState$LT$klamm_store_raft..pipeline..Pipeline$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$futures_core..stream..Stream$u2b$Item$u20$$u3d$$u20$openraft..raft..message..append_entries_request..AppendEntriesRequest$LT$klamm_store_raft..types..Types$GT$$u2b$core..marker..Send$GT$$GT$$GT$$C$klamm_store_raft..pipeline..Pipeline$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$futures_core..stream..Stream$u2b$Item$u20$$u3d$$u20$openraft..raft..message..append_entries_request..AppendEntriesRequest$LT$klamm_store_raft..types..Types$GT$$u2b$core..marker..Send$GT$$GT$$GT$..next_result..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
-  .text._ZN4core3ptr675drop_in_place$LT$openraft..raft..raft_inner..RaftInner$LT$klamm_store_raft..types..Types$GT$..call_core_oneshot$LT$core..result..Result$LT$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$C$openraft..raft..message..stream_append_error..StreamAppendError$LT$klamm_store_raft..types..Types$GT$$GT$$C$openraft..raft..api..protocol..ProtocolApi$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$GT$..append_entries..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr675drop_in_place$LT$openraft..raft..raft_inner..RaftInner$LT$klamm_store_raft..types..Types$GT$..call_core_oneshot$LT$core..result..Result$LT$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$C$openraft..raft..message..stream_append_error..StreamAppendError$LT$klamm_store_raft..types..Types$GT$$GT$$C$openraft..raft..api..protocol..ProtocolApi$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$GT$..append_entries..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr676drop_in_place$LT$klamm_store_raft..group..Group..run_on_leader$LT$klamm_store_raft..command..Outcome$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..commit_if_leader..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..connections..Connections..call_group$LT$klamm_store_raft..rpc..Propose$GT$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..propose..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..propose..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr705drop_in_place$LT$klamm_store_raft..group..Group..run_on_leader$LT$klamm_store_raft..command..Outcome$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..commit_if_leader..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..connections..Connections..call_group$LT$klamm_store_raft..rpc..Propose$GT$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..propose..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..propose..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr70drop_in_place$LT$core..option..Option$LT$tokio..runtime..Timer$GT$$GT$17h*
@@ -1611,51 +1891,61 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN4core3ptr72drop_in_place$LT$$u5b$klamm_store_raft..group_log..IndexedEntry$u5d$$GT$17h*
   .text._ZN4core3ptr72drop_in_place$LT$alloc..vec..Vec$LT$klamm_store..driver..Written$GT$$GT$17h*
   .text._ZN4core3ptr73drop_in_place$LT$$u5b$klamm_store_raft..pipeline..InFlightAppend$u5d$$GT$17h*
-  .text._ZN4core3ptr742drop_in_place$LT$futures_util..stream..try_stream..MapOk$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$futures_core..stream..Stream$u2b$Item$u20$$u3d$$u20$core..result..Result$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$C$std..io..error..Error$GT$$u2b$core..marker..Send$GT$$GT$$C$openraft..core..sm..worker..Worker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$C$klamm_store_raft..group_log..GroupLog$GT$..apply..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
+  .text._ZN4core3ptr742drop_in_place$LT$futures_util..stream..try_stream..MapOk$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$futures_core..stream..Stream$u2b$Item$u20$$u3d$$u20$core..result..Result$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$C$std..io..error..Error$GT$$u2b$core..marker..Send$GT$$GT$$C$openraft..core..sm..worker..Worker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..group_log..GroupLog$GT$..apply..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr742drop_in_place$LT$tokio..time..timeout..Timeout$LT$klamm_store_raft..group..Group..run_on_leader$LT$klamm_store_raft..command..Outcome$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..commit_if_leader..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..connections..Connections..call_group$LT$klamm_store_raft..rpc..Propose$GT$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..propose..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$klamm_store_raft..proposal..$LT$impl$u20$klamm_store_raft..group..Group$GT$..propose..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
   .text._ZN4core3ptr746drop_in_place$LT$futures_util..stream..try_stream..try_flatten..TryFlatten$LT$futures_util..stream..try_stream..try_unfold..TryUnfold$LT$core..ops..range..Bound$LT$u64$GT$$C$$LT$klamm_store_raft..group_log..GroupLog$u20$as$u20$openraft..storage..v2..raft_log_reader..RaftLogReader$LT$klamm_store_raft..types..Types$GT$$GT$..entries_stream$LT$core..ops..range..Range$LT$u64$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$$LT$klamm_store_raft..group_log..GroupLog$u20$as$u20$openraft..storage..v2..raft_log_reader..RaftLogReader$LT$klamm_store_raft..types..Types$GT$$GT$..entries_stream$LT$core..ops..range..Range$LT$u64$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr747drop_in_place$LT$openraft..raft..raft_inner..RaftInner$LT$klamm_store_raft..types..Types$GT$..recv_msg$LT$core..result..Result$LT$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$C$openraft..raft..message..stream_append_error..StreamAppendError$LT$klamm_store_raft..types..Types$GT$$GT$$C$tokio..sync..oneshot..error..RecvError$C$tokio..sync..oneshot..Receiver$LT$core..result..Result$LT$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$C$openraft..raft..message..stream_append_error..StreamAppendError$LT$klamm_store_raft..types..Types$GT$$GT$$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr763drop_in_place$LT$futures_util..unfold_state..UnfoldState$LT$klamm_store_raft..pipeline..Pipeline$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$futures_util..stream..once..Once$LT$openraft..core..heartbeat..worker..HeartbeatWorker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClient$GT$..do_run..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$$GT$$C$klamm_store_raft..pipeline..Pipeline$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$futures_util..stream..once..Once$LT$openraft..core..heartbeat..worker..HeartbeatWorker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..network..RaftClient$GT$..do_run..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$$GT$..next_result..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
-  .text._ZN4core3ptr789drop_in_place$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$futures_util..stream..try_stream..MapOk$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$futures_core..stream..Stream$u2b$Item$u20$$u3d$$u20$core..result..Result$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$C$std..io..error..Error$GT$$u2b$core..marker..Send$GT$$GT$$C$openraft..core..sm..worker..Worker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..machine..GroupStateMachine$C$klamm_store_raft..group_log..GroupLog$GT$..apply..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$$GT$17h*
+  .text._ZN4core3ptr789drop_in_place$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$futures_util..stream..try_stream..MapOk$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$futures_core..stream..Stream$u2b$Item$u20$$u3d$$u20$core..result..Result$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$C$std..io..error..Error$GT$$u2b$core..marker..Send$GT$$GT$$C$openraft..core..sm..worker..Worker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..group_log..GroupLog$GT$..apply..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$$GT$17h*
   .text._ZN4core3ptr80drop_in_place$LT$klamm_peer..peers..Peers..send..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr81drop_in_place$LT$$u5b$$LP$klamm_store_raft..command..ValueName$C$u64$RP$$u5d$$GT$17h*
   .text._ZN4core3ptr82drop_in_place$LT$$u5b$$LP$u64$C$klamm_store_raft..placement..NodeInfo$RP$$u5d$$GT$17h*
   .text._ZN4core3ptr83drop_in_place$LT$klamm_peer..peers..Peers..enqueue..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr85drop_in_place$LT$$u5b$alloc..sync..Arc$LT$klamm_store_raft..group..Group$GT$$u5d$$GT$17h*
   .text._ZN4core3ptr85drop_in_place$LT$klamm_peer..serving..queue_response..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr86drop_in_place$LT$klamm_store_raft..log..writer..write..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr87drop_in_place$LT$klamm_store_raft..node..Node..cluster..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr88drop_in_place$LT$klamm_peer..room..CallLimiter..acquire..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr88drop_in_place$LT$klamm_peer..stream..FrameWriter..write..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr89drop_in_place$LT$klamm_store_raft..append..put_if_absent..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr89drop_in_place$LT$tokio..sync..oneshot..Receiver$LT$klamm_peer..frame..CallOutcome$GT$$GT$17h*
   .text._ZN4core3ptr93drop_in_place$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$tokio..time..sleep..Sleep$GT$$GT$$GT$17h*
+  .text._ZN4core3ptr93drop_in_place$LT$klamm_store_raft..group..Group..purge_below..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr940drop_in_place$LT$$LT$klamm_store_raft..runtime..Runtime$u20$as$u20$openraft_rt..async_runtime..AsyncRuntime$GT$..select2$LT$$LT$klamm_store_raft..watching..Receiver$LT$$LP$$RP$$GT$$u20$as$u20$openraft_rt..watch..WatchReceiver$LT$klamm_store_raft..watching..DeterministicWatch$C$$LP$$RP$$GT$$GT$..changed..$u7b$$u7b$closure$u7d$$u7d$$C$futures_util..stream..stream..next..Next$LT$core..pin..Pin$LT$$RF$mut$u20$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$futures_core..stream..Stream$u2b$Item$u20$$u3d$$u20$core..result..Result$LT$core..result..Result$LT$core..option..Option$LT$openraft..log_id..LogId$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$GT$$GT$$C$openraft..raft..message..stream_append_error..StreamAppendError$LT$klamm_store_raft..types..Types$GT$$GT$$C$openraft..errors..RPCError$LT$klamm_store_raft..types..Types$GT$$GT$$u2b$core..marker..Send$GT$$GT$$GT$$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr95drop_in_place$LT$alloc..vec..Vec$LT$alloc..collections..btree..set..BTreeSet$LT$u64$GT$$GT$$GT$17h*
   .text._ZN4core3ptr95drop_in_place$LT$klamm_store_raft..log..writer..wait_for_space..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr95drop_in_place$LT$tokio..sync..mpsc..bounded..Sender$LT$klamm_peer..frame..ResponseFrame$GT$$GT$17h*
   .text._ZN4core3ptr96drop_in_place$LT$klamm_store_raft..log..SharedLog..wait_durable..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr98drop_in_place$LT$alloc..vec..Vec$LT$alloc..sync..Arc$LT$klamm_store_raft..group..Group$GT$$GT$$GT$17h*
   .text._ZN4core3ptr98drop_in_place$LT$tokio..sync..semaphore..Semaphore..acquire_owned..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
+  .text._ZN4core3ptr994drop_in_place$LT$$LT$klamm_store_raft..invariants..CheckedStorage$u20$as$u20$openraft..storage..v2..raft_state_machine..RaftStateMachine$LT$klamm_store_raft..types..Types$GT$$GT$..apply$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$futures_util..stream..try_stream..MapOk$LT$core..pin..Pin$LT$alloc..boxed..Box$LT$dyn$u20$futures_core..stream..Stream$u2b$Item$u20$$u3d$$u20$core..result..Result$LT$openraft..entry..entry..Entry$LT$openraft..vote..leader_id..leader_id_std..CommittedLeaderId$LT$u64$GT$$C$openraft..entry..payload..EntryPayload$LT$klamm_store_raft..command..Command$C$u64$C$klamm_store_raft..placement..NodeInfo$GT$$GT$$C$std..io..error..Error$GT$$u2b$core..marker..Send$GT$$GT$$C$openraft..core..sm..worker..Worker$LT$klamm_store_raft..types..Types$C$klamm_store_raft..invariants..CheckedStorage$C$klamm_store_raft..group_log..GroupLog$GT$..apply..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3ptr99drop_in_place$LT$klamm_store_raft..log..writer..write_with_retries..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
   .text._ZN4core3str6traits66_$LT$impl$u20$core..ops..index..Index$LT$I$GT$$u20$for$u20$str$GT$5index17h*
+  .text._ZN4core4iter6traits8iterator8Iterator5eq_by17h*
   .text._ZN4core4iter8adapters11try_process17h*
   .text._ZN4core5array40_$LT$impl$u20$$u5b$T$u3b$$u20$N$u5d$$GT$7try_map17h*
   .text._ZN4core5slice29_$LT$impl$u20$$u5b$T$u5d$$GT$15partition_point17h*
   .text._ZN4core5slice4sort6shared9smallsort11insert_tail17h*
   .text._ZN4core5slice4sort6shared9smallsort25insertion_sort_shift_left17h*
-  .text._ZN4core5slice5index5range17h*
   .text._ZN56_$LT$T$u20$as$u20$futures_util..fns..FnMut1$LT$A$GT$$GT$8call_mut17h*
   .text._ZN5alloc11collections5btree3fix178_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Owned$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$GT$29fix_right_border_of_plentiful17h*
+  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$12remove_entry17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$14last_key_value17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$16extract_if_inner17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$27bulk_build_from_sorted_iter17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$3get17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$5entry17h*
+  .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$5range17h*
   .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$6insert17h*
   .text._ZN5alloc11collections5btree3map25IntoIter$LT$K$C$V$C$A$GT$10dying_next17h*
   .text._ZN5alloc11collections5btree3map31ExtractIfInner$LT$K$C$V$C$R$GT$4next17h*
   .text._ZN5alloc11collections5btree3map5entry22Entry$LT$K$C$V$C$A$GT$10or_default17h*
   .text._ZN5alloc11collections5btree3map5entry22Entry$LT$K$C$V$C$A$GT$14or_insert_with17h*
+  .text._ZN5alloc11collections5btree3map5entry22Entry$LT$K$C$V$C$A$GT$9or_insert17h*
   .text._ZN5alloc11collections5btree3map5entry28VacantEntry$LT$K$C$V$C$A$GT$12insert_entry17h*
+  .text._ZN5alloc11collections5btree3map5entry30OccupiedEntry$LT$K$C$V$C$A$GT$9remove_kv17h*
   .text._ZN5alloc11collections5btree4node115NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$16push_with_handle17h*
+  .text._ZN5alloc11collections5btree4node117NodeRef$LT$alloc..collections..btree..node..marker..Owned$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$8new_leaf17h*
   .text._ZN5alloc11collections5btree4node171Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$NodeType$GT$$C$alloc..collections..btree..node..marker..KV$GT$15split_leaf_data17h*
   .text._ZN5alloc11collections5btree4node208Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..KV$GT$5split17h*
   .text._ZN5alloc11collections5btree4node210Handle$LT$alloc..collections..btree..node..NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$C$alloc..collections..btree..node..marker..Leaf$GT$$C$alloc..collections..btree..node..marker..Edge$GT$10insert_fit17h*
@@ -1685,7 +1975,6 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9downgrade17h*
   .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9drop_slow17h*
   .text._ZN5alloc4sync17Weak$LT$T$C$A$GT$7upgrade17h*
-  .text._ZN5alloc5slice29_$LT$impl$u20$$u5b$T$u5d$$GT$11sort_by_key28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN5tokio4sync4mpsc4chan15Rx$LT$T$C$S$GT$4recv17h*
   .text._ZN5tokio4sync4mpsc4chan15Tx$LT$T$C$S$GT$7upgrade17h*
   .text._ZN5tokio4sync4mpsc4list11Rx$LT$T$GT$14reclaim_blocks17h*
@@ -1702,13 +1991,21 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5tokio4task8join_set16JoinSet$LT$T$GT$14poll_join_next17h*
   .text._ZN5tokio4time7timeout10timeout_at17h*
   .text._ZN5tokio4time7timeout7timeout17h*
+  .text._ZN5tokio4util11linked_list19LinkedList$LT$L$GT$10push_front17h*
   .text._ZN5tokio4util17idle_notified_set24IdleNotifiedSet$LT$T$GT$12pop_notified17h*
+  .text._ZN5tokio7runtime4task3raw4poll17h*
+  .text._ZN5tokio7runtime4task4core17Core$LT$T$C$S$GT$4poll17h*
   .text._ZN5tokio7runtime4task4core17Core$LT$T$C$S$GT$9set_stage17h*
-  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$15try_read_output17h*
+  .text._ZN5tokio7runtime4task7harness11poll_future17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$10poll_inner17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$14drop_reference17h*
+  .text._ZN5tokio7runtime4task7harness20Harness$LT$T$C$S$GT$4poll17h*
+  .text._ZN63_$LT$A$u20$as$u20$core..slice..cmp..SlicePartialEq$LT$B$GT$$GT$17equal_same_length17h*
   .text._ZN67_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$core..clone..Clone$GT$5clone17h*
   .text._ZN69_$LT$smallvec..IntoIter$LT$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN69_$LT$smallvec..SmallVec$LT$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN70_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN72_$LT$core..pin..Pin$LT$P$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN73_$LT$klamm_store_raft..command..Command$u20$as$u20$core..clone..Clone$GT$5clone17h*
   .text._ZN73_$LT$openraft..raft..Raft$LT$C$C$SM$GT$$u20$as$u20$core..clone..Clone$GT$5clone17h*
   .text._ZN76_$LT$klamm_store_raft..Replicas$u20$as$u20$klamm_store..backend..Backend$GT$11replication17h*
@@ -1722,13 +2019,12 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN84_$LT$klamm_store_raft..driver..RaftDriver$u20$as$u20$klamm_store..driver..Driver$GT$8pressure17h*
   .text._ZN86_$LT$alloc..vec..into_iter..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN87_$LT$core..future..poll_fn..PollFn$LT$F$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
+  .text._ZN87_$LT$tokio..time..timeout..Timeout$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN88_$LT$klamm_store_raft..follower..SpawnOnDrop$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN88_$LT$tokio..sync..oneshot..Receiver$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN89_$LT$klamm_store_raft..server..RpcHandler$u20$as$u20$klamm_peer..handler..PeerHandler$GT$5audit17h*
   .text._ZN89_$LT$klamm_store_raft..server..RpcHandler$u20$as$u20$klamm_peer..handler..PeerHandler$GT$6submit17h*
   .text._ZN8crc_fast22crc32_iscsi_calculator17h*
-  .text._ZN8crc_fast5crc326fusion3x8622crc32_iscsi_small_fast17h*
-  .text._ZN8crc_fast5crc326fusion3x865iscsi13sse_pclmulqdq22crc32_iscsi_sse_v4s3x317h*
   .text._ZN8openraft10membership10membership25Membership$LT$NID$C$N$GT$9voter_ids17h*
   .text._ZN8openraft10raft_state16log_state_reader14LogStateReader10has_log_id17h*
   .text._ZN8openraft10raft_state16membership_state37MembershipState$LT$CLID$C$NID$C$N$GT$34is_voter_in_effective_or_committed17h*
@@ -1754,8 +2050,11 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN8openraft11replication19replication_context27ReplicationContext$LT$C$GT$25notify_heartbeat_progress28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft11replication21inflight_append_queue28InflightAppendQueue$LT$C$GT$11drain_acked17h*
   .text._ZN8openraft11replication21inflight_append_queue28InflightAppendQueue$LT$C$GT$4push17h*
+  .text._ZN8openraft11replication33ReplicationCore$LT$C$C$N$C$LS$GT$12drain_events28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft11replication33ReplicationCore$LT$C$C$N$C$LS$GT$15notify_progress28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN8openraft11replication33ReplicationCore$LT$C$C$N$C$LS$GT$18new_request_stream17h*
   .text._ZN8openraft11replication33ReplicationCore$LT$C$C$N$C$LS$GT$25notify_heartbeat_progress28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN8openraft11replication33ReplicationCore$LT$C$C$N$C$LS$GT$5spawn17h*
   .text._ZN8openraft4core13runtime_stats13runtime_stats21RuntimeStats$LT$C$GT$14record_command17h*
   .text._ZN8openraft4core13runtime_stats13runtime_stats21RuntimeStats$LT$C$GT$15record_raft_msg17h*
   .text._ZN8openraft4core17io_flush_tracking6sender25IoProgressSender$LT$C$GT$17send_log_progress17h*
@@ -1797,7 +2096,10 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN8openraft4core9raft_core32RaftCore$LT$C$C$NF$C$LS$C$SM$GT$23handle_external_command17h*
   .text._ZN8openraft4core9raft_core32RaftCore$LT$C$C$NF$C$LS$C$SM$GT$23send_satisfied_responds17h*
   .text._ZN8openraft4core9raft_core32RaftCore$LT$C$C$NF$C$LS$C$SM$GT$23trigger_routine_actions17h*
+  .text._ZN8openraft4core9raft_core32RaftCore$LT$C$C$NF$C$LS$C$SM$GT$24spawn_replication_stream28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft4core9raft_core32RaftCore$LT$C$C$NF$C$LS$C$SM$GT$27handle_state_machine_result17h*
+  .text._ZN8openraft4core9raft_core32RaftCore$LT$C$C$NF$C$LS$C$SM$GT$28spawn_parallel_vote_requests28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN8openraft4core9raft_core32RaftCore$LT$C$C$NF$C$LS$C$SM$GT$28spawn_parallel_vote_requests28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft4core9raft_core32RaftCore$LT$C$C$NF$C$LS$C$SM$GT$29handle_append_entries_request17h*
   .text._ZN8openraft4core9raft_core32RaftCore$LT$C$C$NF$C$LS$C$SM$GT$30ensure_writable_leader_handler17h*
   .text._ZN8openraft4core9raft_core32RaftCore$LT$C$C$NF$C$LS$C$SM$GT$7do_main28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
@@ -1805,6 +2107,7 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN8openraft4raft10raft_inner18RaftInner$LT$C$GT$21send_external_command28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft4raft10raft_inner18RaftInner$LT$C$GT$8recv_msg28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft4raft10raft_inner18RaftInner$LT$C$GT$8send_msg28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN8openraft4raft10raft_inner18RaftInner$LT$C$GT$9call_core28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft4raft10raft_inner18RaftInner$LT$C$GT$9call_core28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft4raft18Raft$LT$C$C$SM$GT$12client_write28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft4raft18Raft$LT$C$C$SM$GT$14append_entries28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
@@ -1812,11 +2115,13 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN8openraft4raft21runtime_config_handle28RuntimeConfigHandle$LT$C$GT$4tick17h*
   .text._ZN8openraft4raft23io_completion_forwarder28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft4raft3api3app15AppApi$LT$C$GT$12client_write28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
+  .text._ZN8openraft4raft3api3app15AppApi$LT$C$GT$19get_read_linearizer28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft4raft3api8protocol25ProtocolApi$LT$C$C$SM$GT$14append_entries28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN8openraft4raft7message22append_entries_request29AppendEntriesRequest$LT$C$GT$11last_log_id17h*
   .text._ZN8openraft5utime19Leased$LT$T$C$I$GT$10is_expired17h*
   .text._ZN8openraft6config6config14SnapshotPolicy15should_snapshot17h*
   .text._ZN8openraft6engine11engine_impl20Engine$LT$C$C$SM$GT$14append_entries17h*
+  .text._ZN8openraft6engine11engine_impl20Engine$LT$C$C$SM$GT$17new_pre_candidate17h*
   .text._ZN8openraft6engine11engine_impl20Engine$LT$C$C$SM$GT$18try_leader_handler17h*
   .text._ZN8openraft6engine11engine_impl20Engine$LT$C$C$SM$GT$20is_there_greater_log17h*
   .text._ZN8openraft6engine11engine_impl20Engine$LT$C$C$SM$GT$21handle_append_entries17h*
@@ -1865,13 +2170,15 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN8openraft8proposer6leader20Leader$LT$C$C$QS$GT$14is_self_quorum17h*
   .text._ZN8openraft8proposer6leader20Leader$LT$C$C$QS$GT$14need_heartbeat17h*
   .text._ZN8openraft8proposer6leader20Leader$LT$C$C$QS$GT$27is_replication_stream_valid17h*
-  .text._ZN8smallvec10infallible17h*
+  .text._ZN8openraft8proposer6leader20Leader$LT$C$C$QS$GT$3new17h*
+  .text._ZN8openraft8proposer9candidate23Candidate$LT$C$C$QS$GT$3new17h*
   .text._ZN8smallvec17SmallVec$LT$A$GT$11try_reserve17h*
   .text._ZN90_$LT$alloc..boxed..Box$LT$F$C$A$GT$$u20$as$u20$core..ops..function..FnOnce$LT$Args$GT$$GT$9call_once17h*
   .text._ZN90_$LT$klamm_store_raft..network..AppendCall$u20$as$u20$klamm_store_raft..pipeline..Call$GT$10is_ordered17h*
   .text._ZN90_$LT$klamm_store_raft..network..AppendCall$u20$as$u20$klamm_store_raft..pipeline..Call$GT$8response17h*
   .text._ZN90_$LT$klamm_store_raft..network..AppendCall$u20$as$u20$klamm_store_raft..pipeline..Call$GT$8response28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN91_$LT$tracing..instrument..Instrumented$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
+  .text._ZN92_$LT$futures_util..fns..InspectFn$LT$F$GT$$u20$as$u20$futures_util..fns..FnMut1$LT$A$GT$$GT$8call_mut17h*
   .text._ZN92_$LT$futures_util..stream..once..Once$LT$Fut$GT$$u20$as$u20$futures_core..stream..Stream$GT$9poll_next17h*
   .text._ZN92_$LT$openraft..metrics..raft_metrics..RaftMetrics$LT$C$GT$$u20$as$u20$core..clone..Clone$GT$5clone17h*
   .text._ZN93_$LT$tokio..sync..mpsc..bounded..PermitIterator$LT$T$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
@@ -1886,37 +2193,44 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN96_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$C$A$GT$$u20$as$u20$core..clone..Clone$GT$5clone13clone_subtree17h*
   .text._ZN96_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$C$A$GT$$u20$as$u20$core..clone..Clone$GT$5clone17h*
   .text._ZN96_$LT$openraft..entry..payload..EntryPayload$LT$D$C$NID$C$N$GT$$u20$as$u20$core..clone..Clone$GT$5clone17h*
+  .text._ZN96_$LT$tokio..runtime..task..join..JoinHandle$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN97_$LT$futures_util..future..join_all..JoinAll$LT$F$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
   .text._ZN98_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$C$A$GT$$u20$as$u20$core..cmp..PartialEq$GT$2eq17h*
   .text._ZN98_$LT$alloc..collections..vec_deque..drain..Drain$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN98_$LT$futures_util..stream..stream..fuse..Fuse$LT$S$GT$$u20$as$u20$futures_core..stream..Stream$GT$9poll_next17h*
   .text._ZN99_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN99_$LT$alloc..collections..btree..map..IntoIter$LT$K$C$V$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
-  .text._ZN99_$LT$futures_util..stream..stream..next..Next$LT$St$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
-  .text._ZN9klamm_env5chain9supervise28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
   .text._ZN9klamm_env5watch15Sender$LT$T$GT$16send_if_modified17h*
+  .text._ZN9klamm_env5watch15Sender$LT$T$GT$3new17h*
   .text._ZN9klamm_env5watch15Sender$LT$T$GT$6borrow17h*
+  .text._ZN9klamm_env5watch15Sender$LT$T$GT$9subscribe17h*
   .text._ZN9klamm_env5watch15Shared$LT$T$GT$7read_if17h*
   .text._ZN9klamm_env5watch17Receiver$LT$T$GT$14borrow_and_see17h*
   .text._ZN9klamm_env5watch17Receiver$LT$T$GT$6borrow17h*
+  .text._ZN9rand_core12seedable_rng11SeedableRng8from_rng17h*
 )
 *klamm_store_redis-*(
-  .text._ZN5tokio7runtime4task3raw8schedule17h*
+  .text._ZN4core3ptr173drop_in_place$LT$tokio..util..sharded_list..ShardGuard$LT$tokio..runtime..task..Task$LT$alloc..sync..Arc$LT$tokio..runtime..scheduler..current_thread..Handle$GT$$GT$$GT$$GT$17h*
   .text._ZN86_$LT$klamm_store_redis..driver..RedisDriver$u20$as$u20$klamm_store..driver..Driver$GT$10append_max17h*
+  .text._ZN86_$LT$klamm_store_redis..driver..RedisDriver$u20$as$u20$klamm_store..driver..Driver$GT$10gets_ahead17h*
 )
 *klamm_store_remote-*(
   .text._ZN18klamm_store_remote10append_max17h*
 )
+*klamm_text_files-*(
+  .text._ZN5alloc4sync12Arc$LT$T$GT$19allocate_for_layout17h*
+  .text._ZN5alloc4sync16Arc$LT$T$C$A$GT$9drop_slow17h*
+  .text._ZN72_$LT$alloc..sync..Weak$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+)
 *mio-*(
-  .text._ZN3mio3net3tcp8listener11TcpListener6accept17h*
-  .text._ZN71_$LT$mio..net..udp..UdpSocket$u20$as$u20$mio..event..source..Source$GT$10deregister17h*
-  .text._ZN71_$LT$mio..net..udp..UdpSocket$u20$as$u20$mio..event..source..Source$GT$8register17h*
+  .text._ZN3mio3sys4unix8selector19stateless_io_source13IoSourceState5do_io17h*
+  .text._ZN3mio3sys4unix8selector8Selector10deregister17h*
+  .text._ZN3mio3sys4unix8selector8Selector8register17h*
 )
 *openraft-*(
   .text._ZN14base2histogram9histogram9histogram18Histogram$LT$T$GT$6record17h*
-  .text._ZN4core3ptr42drop_in_place$LT$alloc..string..String$GT$17h*
-  .text._ZN4core5slice5index5range17h*
-  .text._ZN70_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN14base2histogram9histogram9histogram18Histogram$LT$T$GT$8record_n17h*
   .text._ZN8openraft11replication13backoff_state12BackoffState10on_success17h*
   .text._ZN8openraft4core22shared_replicate_batch20SharedReplicateBatch6record17h*
   .text._ZN8openraft4core8raft_msg13raft_msg_name11RaftMsgName5index17h*
@@ -1925,42 +2239,66 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN8openraft6config6config6Config29broadcast_submitted_on_append17h*
   .text._ZN8openraft6engine12command_name11CommandName5index17h*
 )
+*parking_lot-*(
+  .text._ZN8smallvec10infallible17h*
+)
 *prost_types-*(
   .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 )
-*quick_xml-*(
-  .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$17extend_from_slice17h*
+*rand-*(
+  .text._ZN8chacha208backends4avx211add_xor_rot17h*
+  .text._ZN8chacha208backends4avx29rng_inner17h*
+)
+*rcgen-*(
+  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+)
+*redis-*(
+  .text._ZN5alloc5boxed16Box$LT$T$C$A$GT$13new_uninit_in17h*
+  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+)
+*referencing-*(
+  .text._ZN4core5slice5index5range17h*
 )
 *std-*(
   .text._RNvMNtCs*_3std4timeNtB2_7Instant11checked_add
-)
-*stringprep-*(
-  .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
-)
-*thread_local-*(
-  .text._ZN4core3ptr143drop_in_place$LT$std..sync..poison..PoisonError$LT$std..sync..poison..mutex..MutexGuard$LT$thread_local..thread_id..ThreadIdManager$GT$$GT$$GT$17h*
+  .text._RNvXs1i_NtCs*_4core3fmtReNtB6_7Display3fmtCs*_3std
 )
 *tikv_jemalloc_sys-*(
+  .text._rjem_calloc
   .text._rjem_je_arena_handle_deferred_work
+  .text._rjem_je_base_new
   .text._rjem_je_bin_dalloc_locked_handle_newly_empty
+  .text._rjem_je_bin_dalloc_locked_handle_newly_nonempty
+  .text._rjem_je_bin_lower_slab
+  .text._rjem_je_bin_refill_slabcur_with_fresh_slab
+  .text._rjem_je_decay_reinit
   .text._rjem_je_ecache_dalloc
+  .text._rjem_je_ecache_evict
+  .text._rjem_je_edata_avail_new
+  .text._rjem_je_edata_avail_remove
+  .text._rjem_je_ehooks_default_decommit_impl
+  .text._rjem_je_ehooks_default_purge_forced_impl
   .text._rjem_je_emap_deregister_interior
+  .text._rjem_je_emap_register_interior
+  .text._rjem_je_eset_init
+  .text._rjem_je_extent_dalloc_wrapper
+  .text._rjem_je_malloc_mutex_init
   .text._rjem_je_nstime_add
-  .text._rjem_je_nstime_init
   .text._rjem_je_nstime_init_update
   .text._rjem_je_pa_dalloc
+  .text._rjem_je_pages_decommit
   .text._rjem_je_pages_purge_forced
   .text._rjem_je_tcache_bin_flush_large
   .text.arena_decay_impl
   .text.arena_maybe_do_deferred_work.isra.0
+  .text.arena_slab_alloc
   .text.background_thread_sleep.constprop.0
   .text.eset_enumerate_search
-  .text.os_pages_map.constprop.0
   .text.pac_dalloc_impl
+  .text.pac_decay_to_limit.part.0.isra.0
   .text.pac_time_until_deferred_work
 )
 *tokio-*(
-  .text._ZN4core3ptr107drop_in_place$LT$tokio..runtime..task..Task$LT$tokio..runtime..blocking..schedule..BlockingSchedule$GT$$GT$17h*
   .text._ZN5tokio4sync6notify8Notified6enable17h*
   .text._ZN5tokio4sync9semaphore9Semaphore9is_closed17h*
   .text._ZN5tokio4time5sleep11sleep_until17h*
@@ -1968,52 +2306,48 @@ OVERWRITE_SECTIONS { .text : {
   .text._ZN5tokio4time7instant7Instant11checked_add17h*
   .text._ZN5tokio4time7instant7Instant7elapsed17h*
   .text._ZN5tokio4time7timeout10poll_delay17h*
+  .text._ZN5tokio7runtime10task_hooks9TaskHooks5spawn17h*
   .text._ZN5tokio7runtime2io16registration_set15RegistrationSet8allocate17h*
-  .text._ZN5tokio7runtime4task4core7Trailer9wake_join17h*
-  .text._ZN5tokio7runtime4task5state5State18transition_to_idle17h*
-  .text._ZN5tokio7runtime4task5state5State26unset_waker_after_complete17h*
-  .text._ZN5tokio7runtime4task5waker11clone_waker17h*
-  .text._ZN5tokio7runtime4task5waker11wake_by_ref17h*
-  .text._ZN5tokio7runtime4task5waker11wake_by_val17h*
-  .text._ZN5tokio7runtime4task7harness14set_join_waker17h*
-  .text._ZN5tokio7runtime4task7harness15can_read_output17h*
+  .text._ZN5tokio7runtime4task3raw7RawTask7ref_inc17h*
+  .text._ZN5tokio7runtime4task7harness52_$LT$impl$u20$tokio..runtime..task..raw..RawTask$GT$18try_set_join_waker17h*
+  .text._ZN5tokio7runtime6driver6Driver12park_timeout17h*
   .text._ZN5tokio7runtime6handle6Handle11try_current17h*
-  .text._ZN5tokio7runtime9scheduler12multi_thread6handle140_$LT$impl$u20$tokio..runtime..task..Schedule$u20$for$u20$alloc..sync..Arc$LT$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$$GT$8schedule17h*
+  .text._ZN5tokio7runtime7context5defer17h*
+  .text._ZN5tokio7runtime9scheduler12multi_thread6handle140_$LT$impl$u20$tokio..runtime..task..Schedule$u20$for$u20$alloc..sync..Arc$LT$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$$GT$7release17h*
+  .text._ZN5tokio7runtime9scheduler12multi_thread6worker73_$LT$impl$u20$tokio..runtime..scheduler..multi_thread..handle..Handle$GT$34schedule_option_task_without_yield17h*
+  .text._ZN5tokio7runtime9scheduler5defer5Defer5defer17h*
   .text._ZN71_$LT$tokio..time..instant..Instant$u20$as$u20$core..ops..arith..Sub$GT$3sub17h*
   .text._ZN80_$LT$tokio..sync..notify..NotifyWaitersList$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+  .text._ZN82_$LT$tokio..runtime..task..abort..AbortHandle$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN86_$LT$tokio..sync..semaphore..OwnedSemaphorePermit$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
   .text._ZN92_$LT$tokio..sync..mpsc..bounded..Semaphore$u20$as$u20$tokio..sync..mpsc..chan..Semaphore$GT$10add_permit17h*
 )
 *tonic-*(
-  .text._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
   .text._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$13reserve_exact17h*
-  .text._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$16shrink_unchecked17h*
   .text._ZN5alloc7raw_vec20RawVecInner$LT$A$GT$17try_reserve_exact17h*
-  .text._ZN5bytes3buf8buf_impl3Buf13has_remaining17h*
-)
-*tonic_reflection-*(
-  .text._ZN132_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$alloc..vec..spec_extend..SpecExtend$LT$$RF$T$C$core..slice..iter..Iter$LT$T$GT$$GT$$GT$11spec_extend17h*
 )
 *tracing-*(
+  .text._ZN12tracing_core10dispatcher11get_default17h*
   .text._ZN7tracing15__macro_support12__is_enabled17h*
 )
 *tracing_core-*(
+  .text._ZN12tracing_core10dispatcher11get_default17h*
   .text._ZN12tracing_core5event5Event8dispatch17h*
+  .text._ZN12tracing_core8metadata8Metadata8is_event17h*
 )
 *tracing_subscriber-*(
-  .text._RNvXsZ_NtCs*_5alloc6stringNtB5_6StringNtNtCs*_4core3fmt5Write9write_str
   .text._ZN104_$LT$tracing_subscriber..registry..sharded..Registry$u20$as$u20$tracing_core..subscriber..Subscriber$GT$13event_enabled17h*
+  .text._ZN118_$LT$tracing_subscriber..fmt..time..datetime..DateTime$u20$as$u20$core..convert..From$LT$std..time..SystemTime$GT$$GT$4from17h*
   .text._ZN119_$LT$tracing_subscriber..filter..directive..StaticDirective$u20$as$u20$tracing_subscriber..filter..directive..Match$GT$11cares_about17h*
+  .text._ZN18tracing_subscriber3fmt6format6Writer9write_fmt17h*
   .text._ZN18tracing_subscriber5layer7context16Context$LT$S$GT$3new17h*
   .text._ZN18tracing_subscriber6filter13layer_filters11FilterState3set17h*
   .text._ZN18tracing_subscriber6filter13layer_filters8FilterId3and17h*
   .text._ZN18tracing_subscriber6filter9directive74DirectiveSet$LT$tracing_subscriber..filter..directive..StaticDirective$GT$7enabled17h*
-  .text._ZN3std4sync6poison5mutex14Mutex$LT$T$GT$4lock17h*
-  .text._ZN4core3ops8function5impls79_$LT$impl$u20$core..ops..function..FnMut$LT$A$GT$$u20$for$u20$$RF$mut$u20$F$GT$8call_mut17h*
-  .text._ZN5alloc11collections5btree8navigate235_$LT$impl$u20$alloc..collections..btree..node..Handle$LT$alloc..collections..btree..node..NodeRef$LT$BorrowType$C$K$C$V$C$alloc..collections..btree..node..marker..LeafOrInternal$GT$$C$alloc..collections..btree..node..marker..KV$GT$$GT$14next_leaf_edge17h*
-  .text._ZN5alloc11collections5btree8navigate39LazyLeafRange$LT$BorrowType$C$K$C$V$GT$10init_front17h*
-  .text._ZN5alloc11collections5btree8navigate75LazyLeafRange$LT$alloc..collections..btree..node..marker..Dying$C$K$C$V$GT$10take_front17h*
   .text._ZN5alloc7raw_vec19RawVec$LT$T$C$A$GT$8grow_one17h*
+  .text._ZN67_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$core..clone..Clone$GT$5clone17h*
+)
+*yasna-*(
   .text._ZN77_$LT$alloc..raw_vec..RawVec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 )
 *(.text .text.*)
