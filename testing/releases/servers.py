@@ -26,7 +26,8 @@ class Server(Protocol):
 class Postgres:
     """The schema is SQL from pg_dump. Each table is a file in the binary format of COPY."""
 
-    def __init__(self, stack: ExitStack) -> None:
+    def __init__(self, stack: ExitStack, *configs: str) -> None:
+        """Each configuration is NAME=VALUE."""
         folder, port = temporary(stack), claim_port(stack)
         self.url = f"postgres://klamm@127.0.0.1:{port}/postgres"
         installed = Path("/usr/lib/postgresql").glob("*/bin/postgres")
@@ -37,7 +38,7 @@ class Postgres:
             shutil.chown(folder, "postgres")
             user = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"]
         run(*user, self.programs / "initdb", "--username=klamm", "--auth=trust", "-EUTF8", "--locale=C", "--no-sync", folder / "data")
-        settings = ["-Ddata", f"-p{port}", "-clisten_addresses=127.0.0.1", "-cunix_socket_directories="]
+        settings = ["-Ddata", f"-p{port}", "-clisten_addresses=127.0.0.1", "-cunix_socket_directories=", *(f"-c{each}" for each in configs)]
         process = spawn(stack, [*user, self.programs / "postgres", *settings], folder / "postgres.log")
         # Unlike SIGKILL, this also ends its children and frees its shared memory.
         stack.callback(process.wait)
