@@ -180,7 +180,7 @@ impl Api {
 
     /// Returns the subjects that use the schema `id`. For a GUID, these may be in any context.
     #[klamm_env::boxed]
-    async fn subjects_using_schema(&self, context: &str, id: SchemaId) -> Result<Vec<String>, Error> {
+    pub async fn subjects_using_schema(&self, context: &str, id: SchemaId) -> Result<Vec<String>, Error> {
         let ids: Vec<IdInContext> = match id {
             SchemaId::Id(id) => vec![IdInContext { context: context.to_owned(), id }],
             SchemaId::Guid(guid) => {

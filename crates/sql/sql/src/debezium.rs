@@ -4,11 +4,10 @@
 //! statement is planned with the columns of the newest events and of the previous scan, and is retried if its own scan finds others (see
 //! `guess`).
 //!
-//! Code map: `reader` decodes a record, `event` parses it, using the types in `connect` and `avro`, and `shape` infers the columns from
+//! Code map: `reader` decodes a record, `event` parses it, using the types in `connect`, and `shape` infers the columns from
 //! it. `scan` sorts the events, and `current` folds the events of each key into its current row. `feed` does that incrementally, for
 //! materialized views. `unseen` finds declared columns that no event has.
 
-mod avro;
 mod connect;
 mod current;
 mod event;

@@ -3,8 +3,6 @@
 //! Contract: a plain JSON value can be interpreted without its schema. Times are ISO 8601, decimals are digits, and bytes are in their text
 //! form.
 
-use std::{collections::BTreeMap, fmt::Write as _};
-
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use datafusion::arrow::{
     datatypes::{DataType, Field, TimeUnit},
@@ -12,19 +10,15 @@ use datafusion::arrow::{
         date32_to_datetime, timestamp_ms_to_datetime, timestamp_ns_to_datetime, timestamp_us_to_datetime,
     },
 };
+use klamm_debezium::{
+    RawObject, Type, Unit,
+    values::{Infinity, format_decimal, format_time},
+};
 use klamm_sql_core::{
     bytes::to_text,
     number::{Number, decimal_type},
 };
 use serde_json::{Value, value::RawValue};
-
-/// The maximum size of an encoded decimal. Longer ones would be slow to format.
-const DECIMAL_BYTES_MAX: usize = 1024;
-/// The maximum scale of a decimal, as in PostgreSQL.
-const SCALE_MAX: u32 = 16_383;
-/// The values with which PostgreSQL's driver represents infinite timestamps.
-const INFINITE_TIMESTAMPS: [(i64, &str); 2] =
-    [(9_223_372_036_825_200_000, "infinity"), (-9_223_372_036_832_400_000, "-infinity")];
 
 /// The encoding of a column's values in change events.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,40 +48,31 @@ pub(super) enum ConnectType {
 /// The maximum number of digits before and after the point in a column's decimals.
 pub(super) type Digits = (u32, u32);
 
-/// The fields of a JSON object, with their values still unparsed.
-pub(super) type RawObject<'a> = BTreeMap<String, &'a RawValue>;
-
 impl ConnectType {
-    /// Returns the type for a field schema in `JsonConverter`'s format. Values of unknown types remain JSON text.
-    pub(super) fn from_schema(schema: &Value) -> Self {
-        use TimeUnit::{Microsecond, Millisecond, Nanosecond};
-        let name = schema["name"].as_str().unwrap_or_default();
-        let namespaces = ["io.debezium.time.", "io.debezium.data.", "org.apache.kafka.connect.data."];
-        let name = namespaces.iter().find_map(|namespace| name.strip_prefix(namespace)).unwrap_or_default();
-        let scale = schema["parameters"]["scale"].as_str().and_then(|scale| scale.parse().ok());
-        match (schema["type"].as_str().unwrap_or_default(), name) {
-            ("bytes", "Decimal") => scale.map_or(Self::AmbiguousNumber, Self::Decimal),
-            ("struct", "VariableScaleDecimal") => Self::VariableDecimal,
-            (_, "Date") => Self::Date,
-            (_, "Time") => Self::Time(Millisecond),
-            (_, "MicroTime") => Self::Time(Microsecond),
-            (_, "NanoTime") => Self::Time(Nanosecond),
-            (_, "Timestamp") => Self::Timestamp(Millisecond),
-            (_, "MicroTimestamp") => Self::Timestamp(Microsecond),
-            (_, "NanoTimestamp") => Self::Timestamp(Nanosecond),
-            (_, "ZonedTimestamp") => Self::Plain(DataType::Timestamp(Microsecond, Some("UTC".into()))),
-            ("boolean", _) => Self::Plain(DataType::Boolean),
-            ("int8" | "int16", _) => Self::Plain(DataType::Int16),
-            ("int32", _) => Self::Plain(DataType::Int32),
-            ("int64", _) => Self::Plain(DataType::Int64),
-            ("float" | "float32", _) => Self::Plain(DataType::Float32),
-            ("double" | "float64", _) => Self::Plain(DataType::Float64),
-            ("bytes", _) => Self::Bytes,
-            ("array", _) => Self::List(Box::new(Self::from_schema(&schema["items"]))),
-            ("struct", _) if fields(schema).next().is_some() => Self::Struct(
-                fields(schema).map(|(name, field)| (name.to_owned(), Self::from_schema(field))).collect(),
+    /// Returns the type for a field of an event's schema. Values of unknown types remain JSON text.
+    pub(super) fn from_schema(kind: &Type) -> Self {
+        match kind {
+            Type::Decimal { scale, .. } => scale.map_or(Self::AmbiguousNumber, Self::Decimal),
+            Type::VariableDecimal => Self::VariableDecimal,
+            Type::Date => Self::Date,
+            Type::Time(unit) => Self::Time(arrow_unit(*unit)),
+            Type::Timestamp(unit) => Self::Timestamp(arrow_unit(*unit)),
+            Type::ConnectTimestamp => Self::Timestamp(TimeUnit::Millisecond),
+            Type::ZonedTimestamp => {
+                Self::Plain(DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())))
+            }
+            Type::Boolean => Self::Plain(DataType::Boolean),
+            Type::Int16 => Self::Plain(DataType::Int16),
+            Type::Int32 => Self::Plain(DataType::Int32),
+            Type::Int64 | Type::Duration(_) => Self::Plain(DataType::Int64),
+            Type::Float32 => Self::Plain(DataType::Float32),
+            Type::Float64 => Self::Plain(DataType::Float64),
+            Type::Bytes => Self::Bytes,
+            Type::List(item) => Self::List(Box::new(Self::from_schema(item))),
+            Type::Struct(fields) => Self::Struct(
+                fields.iter().map(|field| (field.name.clone(), Self::from_schema(&field.kind))).collect(),
             ),
-            _ => Self::Plain(DataType::Utf8),
+            Type::String | Type::Map(_) | Type::Other => Self::Plain(DataType::Utf8),
         }
     }
 
@@ -158,6 +143,9 @@ impl ConnectType {
                 }
                 plain
             }
+            (Self::Date, Some(days)) if let Some(infinity) = Infinity::of_date(days) => {
+                format!("\"{}\"", infinity.name())
+            }
             (Self::Date, Some(days)) => {
                 format!(
                     "\"{}\"",
@@ -168,11 +156,9 @@ impl ConnectType {
                         .date()
                 )
             }
-            (Self::Time(unit), Some(ticks)) => format_time(ticks, *unit),
-            (Self::Timestamp(_), Some(ticks))
-                if let Some((_, name)) = INFINITE_TIMESTAMPS.iter().find(|(at, _)| *at == ticks) =>
-            {
-                format!("\"{name}\"")
+            (Self::Time(unit), Some(ticks)) => format!("\"{}\"", format_time(ticks, connect_unit(*unit))),
+            (Self::Timestamp(_), Some(ticks)) if let Some(infinity) = Infinity::of_timestamp(ticks) => {
+                format!("\"{}\"", infinity.name())
             }
             (Self::Timestamp(unit), Some(ticks)) => {
                 let time = match unit {
@@ -224,15 +210,6 @@ pub(super) enum ValueError {
     UnknownTimeUnit,
 }
 
-/// Returns the names and schemas of the fields in a struct's schema.
-pub(super) fn fields(schema: &Value) -> impl Iterator<Item = (&str, &Value)> {
-    schema["fields"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|field| Some((field["field"].as_str()?, field)))
-}
-
 /// Looks up a field by name. It falls back to a case-insensitive match, because SQL folds declared names to lower case.
 pub(super) fn find_field<'a>(object: &RawObject<'a>, name: &str) -> Option<&'a RawValue> {
     let ignoring_case =
@@ -252,51 +229,18 @@ pub(super) fn decode_base64(json: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(json.starts_with('"').then(|| serde_json::from_str::<String>(json).ok())??).ok()
 }
 
-/// Formats a big-endian two's complement integer, divided by 10 to the power of `scale`, as a decimal number.
-fn format_decimal(unscaled: &[u8], scale: i32) -> Option<String> {
-    if unscaled.len() > DECIMAL_BYTES_MAX || scale.unsigned_abs() > SCALE_MAX {
-        return None;
+fn arrow_unit(unit: Unit) -> TimeUnit {
+    match unit {
+        Unit::Millis => TimeUnit::Millisecond,
+        Unit::Micros => TimeUnit::Microsecond,
+        Unit::Nanos => TimeUnit::Nanosecond,
     }
-    let is_negative = *unscaled.first()? >= 0x80;
-    // The decimal digits, least significant first.
-    let mut digits: Vec<u8> = Vec::new();
-    let mut multiply_and_add = |factor: u32, mut carry: u32| {
-        for digit in &mut digits {
-            carry += u32::from(*digit) * factor;
-            (*digit, carry) = ((carry % 10) as u8, carry / 10);
-        }
-        while carry > 0 {
-            digits.push((carry % 10) as u8);
-            carry /= 10;
-        }
-    };
-    unscaled
-        .iter()
-        .for_each(|byte| multiply_and_add(256, u32::from(if is_negative { !byte } else { *byte })));
-    multiply_and_add(1, is_negative.into());
-    (scale..0).for_each(|_| multiply_and_add(10, 0));
-    let scale = scale.max(0) as usize;
-    digits.resize(digits.len().max(scale + 1), 0);
-    let mut text = String::from(if is_negative { "-" } else { "" });
-    for (position, digit) in digits.iter().enumerate().rev() {
-        let _ = write!(text, "{}{digit}", if position + 1 == scale { "." } else { "" });
-    }
-    Some(text)
 }
 
-/// Formats a time of day as a JSON string. MySQL's times may be negative, or longer than a day.
-fn format_time(ticks: i64, unit: TimeUnit) -> String {
-    let places = match unit {
-        TimeUnit::Nanosecond => 9,
-        TimeUnit::Microsecond => 6,
-        _ => 3,
-    };
-    let (sign, second) = (if ticks < 0 { "-" } else { "" }, 10_u64.pow(places as u32));
-    let (seconds, fraction) = (ticks.unsigned_abs() / second, ticks.unsigned_abs() % second);
-    format!(
-        "\"{sign}{:02}:{:02}:{:02}.{fraction:0places$}\"",
-        seconds / 3600,
-        seconds / 60 % 60,
-        seconds % 60
-    )
+fn connect_unit(unit: TimeUnit) -> Unit {
+    match unit {
+        TimeUnit::Nanosecond => Unit::Nanos,
+        TimeUnit::Microsecond => Unit::Micros,
+        _ => Unit::Millis,
+    }
 }

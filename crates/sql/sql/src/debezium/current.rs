@@ -5,9 +5,10 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, mem::replace};
 
+use klamm_debezium::SourcePosition;
 use serde::{Deserialize, Serialize};
 
-use super::event::{Cell, ChangeEvent, Row, RowChange, SourcePosition};
+use super::event::{Cell, ChangeEvent, Row, RowChange};
 
 /// The location of an event in its topic, and its position in the source database.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -18,10 +19,14 @@ pub(super) struct EventOrigin {
 }
 
 impl EventOrigin {
-    fn compare(&self, other: &Self) -> Ordering {
+    fn compare(
+        &self,
+        other: &Self,
+        by_position: fn(&SourcePosition, &SourcePosition) -> Ordering,
+    ) -> Ordering {
         match self.partition == other.partition {
             true => self.offset.cmp(&other.offset),
-            false => self.position.compare(&other.position),
+            false => by_position(&self.position, &other.position),
         }
     }
 }
@@ -117,13 +122,17 @@ pub(super) fn take_current_row(
     let Some(mut last) = versions.pop() else { return (None, None) };
     let mut is_tied = false;
     for other in versions.drain(..) {
-        let order = other.origin.compare(&last.origin);
+        let order = other.origin.compare(&last.origin, SourcePosition::compare);
         is_tied |= order.is_eq();
         let earlier = if order.is_gt() { replace(&mut last, other) } else { other };
         last = last.inherit_unchanged_values(Some(earlier));
     }
-    let orders = || truncations.values().map(|truncation| truncation.compare(&last.origin));
-    if orders().any(Ordering::is_gt) {
+    let orders = || {
+        truncations
+            .values()
+            .map(|truncation| last.origin.compare(truncation, SourcePosition::compare_to_truncation))
+    };
+    if orders().any(Ordering::is_lt) {
         return (None, None);
     }
     is_tied |= last.row.is_some() && orders().any(Ordering::is_eq);

@@ -1,31 +1,24 @@
 //! Parses a record as a change event: Debezium's envelope in Avro, or in JSON with or without the `schema` and `payload` wrapper.
 //!
-//! [`Cell`] and [`SourcePosition`] are part of a persisted format (see `feed`).
+//! [`Cell`] is part of a persisted format (see `feed`).
 
-use std::{cmp::Ordering, collections::BTreeMap};
+use std::collections::BTreeMap;
 
 use datafusion::arrow::datatypes::{DataType, Fields};
+use klamm_debezium::{Operation, RawObject, SourcePosition, Type, placeholder};
 use klamm_schema::{Mismatch, Schema, SchemaId};
 use klamm_sql_core::excerpt;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, value::RawValue};
+use serde_json::value::RawValue;
 
 use super::{
-    avro,
-    connect::{self, ConnectType, RawObject, ValueError, find_field, variable_decimal},
+    connect::{ConnectType, ValueError, find_field, variable_decimal},
     shape::{ObservedSchema, SchemaColumn},
     unseen::UnseenFields,
 };
 
 /// The number of parsed schemas that are cached. Reads alternate between partitions, and each may be at a different schema version.
 const CACHED_SCHEMAS_MAX: usize = 16;
-
-/// The placeholder that PostgreSQL's connector sends for a large value that an update did not change: as text, in base64 and as a UUID.
-const UNCHANGED_VALUE_PLACEHOLDERS: [&str; 3] = [
-    "__debezium_unavailable_value",
-    "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==",
-    "b68a35a7-17ad-35b3-af2a-ae46edb4545a",
-];
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct ChangeEvent {
@@ -56,36 +49,6 @@ pub(super) enum Cell {
     Unchanged,
     /// A value that cannot be interpreted. Holds a message with the value and the reason.
     Unreadable(String),
-}
-
-/// The position of a change in the source database, which orders events across partitions.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
-pub(super) struct SourcePosition {
-    /// The log sequence number in PostgreSQL's write-ahead log.
-    lsn: Option<i64>,
-    /// The time at which the connector processed the change, or else the record's timestamp.
-    handled_ns: i64,
-    /// The database's timestamp, followed by the position and row in MySQL's binlog.
-    source: [i64; 3],
-}
-
-impl SourcePosition {
-    pub(super) fn compare(&self, other: &Self) -> Ordering {
-        let by_lsn = self.lsn.zip(other.lsn).map_or(Ordering::Equal, |(own, other)| own.cmp(&other));
-        by_lsn.then((self.handled_ns, self.source).cmp(&(other.handled_ns, other.source)))
-    }
-
-    fn from_envelope(envelope: &RawObject<'_>, record_ns: i64) -> Self {
-        let number = |object: &RawObject<'_>, name: &str| object.get(name)?.get().parse::<i64>().ok();
-        let source = envelope.get("source").and_then(|source| object(source.get())).unwrap_or_default();
-        let units = [("ts_ns", 1), ("ts_us", 1000), ("ts_ms", 1_000_000)];
-        let handled_ns = units.iter().find_map(|(name, unit)| number(envelope, name)?.checked_mul(*unit));
-        Self {
-            lsn: number(&source, "lsn"),
-            handled_ns: handled_ns.unwrap_or(record_ns),
-            source: ["ts_ms", "pos", "row"].map(|name| number(&source, name).unwrap_or(0)),
-        }
-    }
 }
 
 /// The reason why a record is not a change event.
@@ -135,11 +98,7 @@ impl EventParser {
         let text = value.map_or(Ok("null"), str::from_utf8).map_err(|_| EventError::NotJson)?;
         let (schema, envelope) = split_schema_and_payload(text).ok_or(EventError::NotObject)?;
         let schema = schema.filter(|_| envelope.is_some()).map(|text| {
-            self.schema_index(text, || {
-                let envelope: Value = serde_json::from_str(text).unwrap_or_default();
-                let after = connect::fields(&envelope).find(|(name, _)| *name == "after");
-                after.map_or(Value::Null, |(_, after)| after.clone())
-            })
+            self.schema_index(text, || Type::from_connect(&serde_json::from_str(text).unwrap_or_default()))
         });
         self.parse_envelope(envelope, schema, record_ns)
     }
@@ -152,7 +111,7 @@ impl EventParser {
         record_ns: i64,
     ) -> Result<ChangeEvent, EventError> {
         let envelope = serde_json::from_str(json).map_err(|_| EventError::NotObject)?;
-        let schema = self.schema_index(&format!("id {id}"), || avro::row_schema(schema.text()));
+        let schema = self.schema_index(&format!("id {id}"), || Type::from_avro(schema.text()));
         self.parse_envelope(envelope, Some(schema), record_ns)
     }
 
@@ -165,33 +124,35 @@ impl EventParser {
         let Some(envelope) = envelope else {
             return Ok(ChangeEvent {
                 change: RowChange::Tombstone,
-                position: SourcePosition::from_envelope(&RawObject::new(), record_ns),
+                position: SourcePosition::from_json(&RawObject::new(), record_ns),
             });
         };
         let mut row = || {
             let after = envelope.get("after").and_then(|after| object(after.get()));
             after.map(|after| self.parse_row(&after, schema)).ok_or(EventError::AfterNotObject)
         };
-        let change = match envelope.get("op").map(|op| op.get().trim_matches('"')) {
-            Some("c" | "r") => RowChange::Insert(row()?),
-            Some("u") => RowChange::Update(row()?),
-            Some("d") => RowChange::Delete,
-            Some("t") => RowChange::Truncate,
-            Some(_) => return Err(EventError::UnknownOp),
-            None => return Err(EventError::MissingOp),
+        let change = match Operation::parse(
+            envelope.get("op").ok_or(EventError::MissingOp)?.get().trim_matches('"').as_bytes(),
+        ) {
+            Some(Operation::Insert) => RowChange::Insert(row()?),
+            Some(Operation::Update) => RowChange::Update(row()?),
+            Some(Operation::Delete) => RowChange::Delete,
+            Some(Operation::Truncate) => RowChange::Truncate,
+            None => return Err(EventError::UnknownOp),
         };
-        Ok(ChangeEvent { change, position: SourcePosition::from_envelope(&envelope, record_ns) })
+        Ok(ChangeEvent { change, position: SourcePosition::from_json(&envelope, record_ns) })
     }
 
-    /// Returns the index in `schemas` of the schema that `text` identifies. `row_schema` supplies it unless it is cached.
-    fn schema_index(&mut self, text: &str, row_schema: impl FnOnce() -> Value) -> usize {
+    /// Returns the index in `schemas` of the schema that `text` identifies. `envelope` supplies it unless it is cached.
+    fn schema_index(&mut self, text: &str, envelope: impl FnOnce() -> Type) -> usize {
         if let Some(known) = self.schemas.iter().position(|(known, _)| known == text) {
             return known;
         }
-        let schema = row_schema();
-        let columns = connect::fields(&schema).enumerate().map(|(ordinal, (name, field))| {
-            let has_default = !field["default"].is_null() || field["optional"] == false;
-            (name.to_owned(), SchemaColumn { ordinal, kind: ConnectType::from_schema(field), has_default })
+        let envelope = envelope();
+        let fields = envelope.field("after").into_iter().flat_map(|after| after.kind.fields());
+        let columns = fields.enumerate().map(|(ordinal, field)| {
+            let (kind, has_default) = (ConnectType::from_schema(&field.kind), field.has_default);
+            (field.name.clone(), SchemaColumn { ordinal, kind, has_default })
         });
         let columns: BTreeMap<_, _> = columns.collect();
         columns.iter().for_each(|(name, column)| self.shape.describe(name, column));
@@ -239,31 +200,13 @@ impl EventParser {
 
 fn cell(value: &RawValue, plain: impl FnOnce(&str) -> Result<String, ValueError>) -> Cell {
     let json = value.get();
-    if is_unchanged_placeholder(json) {
+    if placeholder::is_json(json) {
         return Cell::Unchanged;
     }
     plain(json).map_or_else(
         |reason| Cell::Unreadable(format!("{}, which {reason}", excerpt(json.as_bytes()))),
         Cell::Value,
     )
-}
-
-/// Returns true if a value is the placeholder for an unchanged value. In an array, the placeholder is the only element or is spelled as
-/// bytes; in a map, it is the only entry.
-fn is_unchanged_placeholder(json: &str) -> bool {
-    let [text, ..] = UNCHANGED_VALUE_PLACEHOLDERS;
-    let inner = json
-        .trim_matches(|character: char| "[]{}\"\\".contains(character) || character.is_ascii_whitespace());
-    let is_entry = || inner.split(':').map(|part| part.trim_matches(['"', '\\', ' '])).eq([text, text]);
-    let is_bytes = || {
-        inner
-            .split(',')
-            .map(|byte| byte.trim().parse().ok())
-            .eq(text.bytes().map(|byte| Some(f64::from(byte))))
-    };
-    UNCHANGED_VALUE_PLACEHOLDERS.contains(&inner)
-        || inner.starts_with(text) && is_entry()
-        || json.starts_with('[') && is_bytes()
 }
 
 fn object(json: &str) -> Option<RawObject<'_>> {
@@ -274,8 +217,7 @@ fn object(json: &str) -> Option<RawObject<'_>> {
 /// object nor null.
 fn split_schema_and_payload(json: &str) -> Option<(Option<&str>, Option<RawObject<'_>>)> {
     let outer: Option<RawObject<'_>> = serde_json::from_str(json).ok()?;
-    let part = |name| Some(outer.as_ref().filter(|outer| outer.len() == 2)?.get(name).copied()?.get());
-    match part("schema").zip(part("payload")) {
+    match outer.as_ref().and_then(klamm_debezium::split_schema_and_payload) {
         Some((schema, payload)) => Some((Some(schema), serde_json::from_str(payload).ok()?)),
         None => Some((None, outer)),
     }

@@ -3,9 +3,10 @@
 //! Contract: a nested field is reported only if some event contained its parent object.
 
 use datafusion::arrow::datatypes::{DataType, Fields};
+use klamm_debezium::RawObject;
 use klamm_sql_core::excerpt;
 
-use super::connect::{RawObject, find_field};
+use super::connect::find_field;
 
 /// The maximum number of an event's actual field names that a warning lists.
 const EXAMPLE_NAMES_MAX: usize = 20;

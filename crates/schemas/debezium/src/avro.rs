@@ -1,4 +1,4 @@
-//! Translates a schema of Kafka Connect's `AvroConverter` back to a Connect schema, in `JsonConverter`'s format. No I/O.
+//! Translates a schema of Kafka Connect's `AvroConverter` back to a Connect schema, in `JsonConverter`'s format.
 //!
 //! Contract: a type's meaning comes from its `connect.name`, or else from its logical type. A type that Connect lacks has no `type`.
 
@@ -7,17 +7,14 @@ use std::collections::HashMap;
 use serde_json::{Value, json};
 
 /// The maximum nesting depth that is translated, which also ends a recursive type.
-const DEPTH_MAX: usize = 12;
-/// The maximum number of types that are translated. A named type counts each time that it is used.
-const TYPES_MAX: usize = 16_384;
+const DEPTH_MAX: usize = 13;
+/// The maximum number of types that are translated. A named type counts each time that it is used, so a row counts twice.
+const TYPES_MAX: usize = 32_768;
 
-/// Returns the Connect schema of the field `after` in the schema of an envelope.
-pub(super) fn row_schema(envelope: &str) -> Value {
-    let envelope: Value = serde_json::from_str(envelope).unwrap_or_default();
+pub(crate) fn to_connect(schema: &Value) -> Value {
     let mut translator = Translator { named: HashMap::new(), types: 0 };
-    translator.collect_named_types(&envelope, "");
-    let after = fields(&envelope).find(|field| field["name"] == "after");
-    after.map_or(Value::Null, |after| translator.translate(&after["type"], namespace_of(&envelope, ""), 0))
+    translator.collect_named_types(schema, "");
+    translator.translate(schema, "", 0)
 }
 
 struct Translator<'a> {
@@ -69,6 +66,7 @@ impl<'a> Translator<'a> {
         let scale = scale.as_deref().or(schema["connect.parameters"]["scale"].as_str()).unwrap_or("0");
         let name = schema["connect.name"].as_str().or_else(|| connect_name(schema["logicalType"].as_str()?));
         let items = schema.get("items").map(|items| self.translate(items, namespace, depth + 1));
+        let values = schema.get("values").map(|values| self.translate(values, namespace, depth + 1));
         let fields = fields(schema).map(|field| {
             let mut translated = self.translate(&field["type"], namespace, depth + 1);
             let is_optional =
@@ -79,7 +77,10 @@ impl<'a> Translator<'a> {
             translated
         });
         let fields = Vec::from_iter(fields);
-        json!({"type": kind, "name": name, "parameters": {"scale": scale}, "items": items, "fields": fields})
+        json!({
+            "type": kind, "name": name, "parameters": {"scale": scale},
+            "items": items, "keys": {"type": "string"}, "values": values, "fields": fields,
+        })
     }
 }
 
