@@ -177,13 +177,23 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     // Iceberg's file formats, and the conversion of records to rows.
-    ("klamm-iceberg-format", &["klamm-schema"]),
+    ("klamm-iceberg-format", &["klamm-debezium", "klamm-schema"]),
     // The messages of the private API for Iceberg tables, and its client.
     ("klamm-iceberg-api", &["klamm-client"]),
     // The messages of the private API for mirrors, and its client.
     ("klamm-mirror-api", &["klamm-client"]),
     // SQL over topics and tables: a client of any broker.
-    ("klamm-sql", &["klamm-registry-client", "klamm-schema", "klamm-sql-core", "klamm-client", "klamm-env"]),
+    (
+        "klamm-sql",
+        &[
+            "klamm-debezium",
+            "klamm-registry-client",
+            "klamm-schema",
+            "klamm-sql-core",
+            "klamm-client",
+            "klamm-env",
+        ],
+    ),
     // The part of it that runs in browsers, too.
     ("klamm-sql-core", &["klamm-text-files"]),
     // Bytes to frames and back. Knows no Kafka: the facade joins it to the broker.
@@ -300,6 +310,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-tls", &["klamm-env"]),
     // Avro, Protobuf and JSON Schema.
     ("klamm-schema", &["klamm-regex"]),
+    // Debezium's change events, and the types of Kafka Connect.
+    ("klamm-debezium", &[]),
     // Encodings and dialects of CSV and JSON files.
     ("klamm-text-files", &[]),
     // Tokens of identity providers.

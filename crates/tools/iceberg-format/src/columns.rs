@@ -1,6 +1,6 @@
 //! Rows in memory, as Parquet's columns of levels and values.
 
-use std::{iter, mem, sync::Arc};
+use std::{mem, ops::Range, sync::Arc};
 
 use crate::{
     layout::{Layout, Leaf, Levels},
@@ -28,7 +28,7 @@ pub(crate) struct Column {
     pub(crate) words: Vec<i64>,
     pub(crate) data: Vec<u8>,
     /// The number of rows that have started in this column.
-    rows: usize,
+    pub(crate) rows: usize,
 }
 
 /// A value of a column.
@@ -66,17 +66,27 @@ impl Column {
 
     /// Iterates over the levels, each with its value unless that is null.
     pub(crate) fn cells(&self) -> impl Iterator<Item = (Levels, Option<Cell<'_>>)> {
-        let (mut words, mut start, has_bytes) = (self.words.iter(), 0, self.leaf.primitive.has_bytes());
-        self.definitions.iter().zip(self.repetitions.iter().chain(iter::repeat(&0))).map(
-            move |(&definition, &repetition)| {
-                let word = if definition == self.leaf.max.definition { words.next() } else { None };
-                let cell = word.map(|&word| match has_bytes {
-                    true => Cell::Bytes(&self.data[mem::replace(&mut start, word as usize)..word as usize]),
-                    false => Cell::Word(word),
-                });
-                (Levels { definition, repetition }, cell)
-            },
-        )
+        self.cells_in(0..self.definitions.len(), 0)
+    }
+
+    /// Like [`Self::cells`] for some levels, whose values start at the position `word`.
+    pub(crate) fn cells_in(
+        &self,
+        levels: Range<usize>,
+        word: usize,
+    ) -> impl Iterator<Item = (Levels, Option<Cell<'_>>)> {
+        let (mut words, has_bytes) = (self.words[word..].iter(), self.leaf.primitive.has_bytes());
+        let mut start = self.words[..word].last().map_or(0, |end| *end as usize);
+        levels.map(move |level| {
+            let (definition, repetition) =
+                (self.definitions[level], self.repetitions.get(level).copied().unwrap_or(0));
+            let word = if definition == self.leaf.max.definition { words.next() } else { None };
+            let cell = word.map(|&word| match has_bytes {
+                true => Cell::Bytes(&self.data[mem::replace(&mut start, word as usize)..word as usize]),
+                false => Cell::Word(word),
+            });
+            (Levels { definition, repetition }, cell)
+        })
     }
 
     /// Iterates over the values of a column of byte arrays, without the nulls.
@@ -117,6 +127,11 @@ impl Columns {
     pub fn new(layout: &Arc<Layout>) -> Self {
         let columns = layout.leaves.iter().copied().map(Column::new).collect();
         Self { layout: Arc::clone(layout), columns, rows: 0, bytes: 0 }
+    }
+
+    /// Returns the layout of the rows.
+    pub fn layout(&self) -> &Arc<Layout> {
+        &self.layout
     }
 
     /// Returns the number of complete rows.

@@ -1,22 +1,28 @@
 //! Converts Kafka records to rows. The converter does no I/O: it interrupts itself when it needs the registry.
 
-use std::sync::Arc;
+use std::{cmp::Ordering, mem, sync::Arc};
 
 use foldhash::HashMap;
-use klamm_schema::{Datum, FramedPayload, Mismatch, Schema, SchemaId, SchemaType, Side};
+use klamm_debezium::SourcePosition;
+use klamm_schema::{Datum, Mismatch, SchemaId, Side};
 
 use crate::{
     columns::{Cell, Columns},
-    decoder::{Decoder, DecoderKey, row_without_schema},
+    decoder::{Change, Decoder, SchemaName},
+    keys::{self, KeyHasher, KeySettings, RowKey},
     layout::Layout,
     mapping::{Incompatible, Mapping, OnIncompatible, Writer},
     rejection::Rejection,
+    schemaless,
+    schemas::{Lookup, Schemas, Undecoded},
     shred::Plan,
     system_columns::KafkaRecord,
+    truncation::{self, Truncation},
+    unchanged::Unchanged,
+    warning::Warning,
 };
 
-/// The number of schemas, and of Protobuf messages, that a converter keeps.
-const CACHED_SCHEMAS_MAX: usize = 256;
+const CACHED_PLANS_MAX: usize = 256;
 
 /// The values of `klamm.iceberg.mode` for an exported topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,13 +48,34 @@ impl Mode {
     }
 }
 
+/// What a converter must know of its topic.
+#[derive(Clone)]
+pub struct Settings {
+    /// `klamm.iceberg.mode`
+    pub mode: Mode,
+    /// `klamm.iceberg.incompatible.schema`
+    pub policy: OnIncompatible,
+    /// How keys are compared.
+    pub keys: KeySettings,
+    /// True if change events need their positions, because offsets don't order them all.
+    pub has_several_partitions: bool,
+    /// The last truncation in each partition that had one.
+    pub truncations: Vec<Truncation>,
+}
+
 /// The effect of a record on the table.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// A row was appended.
     Row,
-    /// The row of the record's key must be deleted.
-    Delete,
+    /// A row was appended, which replaces that of its key. It needs that row's values in the [`Unchanged`] columns.
+    Upsert(RowKey, Unchanged),
+    /// The row of the key must be deleted.
+    Delete(RowKey),
+    /// All earlier rows must be deleted.
+    Truncate(Truncation),
+    /// The record precedes a truncation, so it changes nothing.
+    Truncated,
     /// The record belongs in the error table, for this reason.
     Rejected(Rejection),
 }
@@ -56,41 +83,64 @@ pub enum Outcome {
 /// The reason why a record was not converted. The caller resolves it, and passes the record again.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Interruption {
-    /// The converter needs [`Converter::set_has_subject`].
-    NeedsSubject(Side),
-    /// The converter needs [`Converter::add_schema`].
-    NeedsSchema(Side, SchemaId),
+    /// [`Converter::schemas`] needs an answer of the registry.
+    Lookup(Lookup),
     /// The table's schema has changed. From now on, the columns must have the new [`Converter::layout`].
     LayoutChanged,
     /// The record's schema does not fit the table.
-    Incompatible(SchemaId, Incompatible),
+    Incompatible(SchemaName, Incompatible),
 }
 
-enum Failure {
+/// An early end of a record's conversion.
+enum Stop {
     Interrupted(Interruption),
-    Rejected(Rejection),
+    Done(Outcome),
+}
+
+impl From<Lookup> for Stop {
+    fn from(lookup: Lookup) -> Self {
+        Self::Interrupted(Interruption::Lookup(lookup))
+    }
+}
+
+impl From<Rejection> for Stop {
+    fn from(rejection: Rejection) -> Self {
+        Self::Done(Outcome::Rejected(rejection))
+    }
+}
+
+/// The record that is being converted, and its row so far.
+struct Conversion<'a> {
+    record: &'a KafkaRecord<'a>,
+    columns: &'a mut Columns,
+    is_deletion: bool,
+    /// The position of a change event in its database.
+    position: Option<SourcePosition>,
+    unchanged: Unchanged,
+    warnings: Vec<Warning>,
 }
 
 /// Converts the records of one topic.
 pub struct Converter {
-    mode: Mode,
-    policy: OnIncompatible,
+    /// The converter's knowledge of the registry.
+    pub schemas: Schemas,
+    settings: Settings,
     mapping: Mapping,
     layout: Arc<Layout>,
-    /// Whether keys, and values, have schemas.
-    has_subject: [Option<bool>; 2],
-    schemas: HashMap<SchemaId, Result<Arc<Schema>, Mismatch>>,
-    decoders: HashMap<DecoderKey, Arc<Decoder>>,
-    /// The plans for the current layout.
-    plans: HashMap<DecoderKey, Result<Plan, Incompatible>>,
+    hasher: KeyHasher,
+    /// The plans for the current layout, by the serial number of their decoder.
+    plans: HashMap<usize, Result<Plan, Incompatible>>,
+    warnings: Vec<Warning>,
 }
 
 impl Converter {
     /// Creates a converter for a table with this mapping.
-    pub fn new(mapping: Mapping, mode: Mode, policy: OnIncompatible) -> Self {
-        let has_subject = [Side::Key, Side::Value].map(|side| mapping.has_decoded(side).then_some(true));
-        let (schemas, decoders, plans) = Default::default();
-        Self { mode, policy, layout: mapping.layout(), mapping, has_subject, schemas, decoders, plans }
+    pub fn new(mapping: Mapping, settings: Settings) -> Self {
+        let has_subject = [Side::Key, Side::Value]
+            .map(|side| mapping.has_decoded(side) && mapping.origins.embedded_types[side as usize].is_none());
+        let (schemas, layout) = (Schemas::new(settings.mode == Mode::Upsert, has_subject), mapping.layout());
+        let hasher = KeyHasher::new(&mapping, &layout, settings.keys);
+        Self { schemas, settings, mapping, layout, hasher, plans: HashMap::default(), warnings: Vec::new() }
     }
 
     /// Returns the table's mapping after the records so far.
@@ -103,192 +153,270 @@ impl Converter {
         &self.layout
     }
 
-    /// Sets whether the topic's keys or values have schemas. Without a subject, bytes that look like a schema's id are just bytes.
-    pub fn set_has_subject(&mut self, side: Side, has_subject: bool) {
-        self.has_subject[side as usize] = Some(has_subject);
+    /// Returns the hasher for rows of that layout.
+    pub fn hasher(&self) -> &KeyHasher {
+        &self.hasher
     }
 
-    /// Asks again for the subjects that were missing. A producer may have registered them before the next records.
-    pub fn recheck_subjects(&mut self) {
-        self.has_subject = self.has_subject.map(|known| known.filter(|exists| *exists));
+    /// Returns the warnings since the last call.
+    pub fn take_warnings(&mut self) -> Vec<Warning> {
+        mem::take(&mut self.warnings)
     }
 
-    /// Adds a schema, or the error of all records with this id.
-    pub fn add_schema(&mut self, id: SchemaId, schema: Result<Arc<Schema>, Mismatch>) {
-        if self.schemas.len() >= CACHED_SCHEMAS_MAX {
-            self.schemas.clear();
-        }
-        self.schemas.insert(id, schema);
-    }
-
-    /// Converts a record. `columns` change only if the outcome is a row.
+    /// Converts a record. `columns` change only if the outcome has a row.
     pub fn convert(
         &mut self,
         record: &KafkaRecord<'_>,
         columns: &mut Columns,
     ) -> Result<Outcome, Interruption> {
-        let result = self.write_row(record, columns);
-        match result {
-            Ok(Outcome::Row) => columns.finish_row(),
-            _ => columns.discard_row(),
+        let (unchanged, warnings) = Default::default();
+        let mut row = Conversion { record, columns, is_deletion: false, position: None, unchanged, warnings };
+        let result = self.write_row(&mut row);
+        if matches!(result, Ok(Outcome::Row | Outcome::Upsert(..))) {
+            row.columns.finish_row();
+            self.warnings.append(&mut row.warnings);
+        } else {
+            row.columns.discard_row();
         }
-        result.or_else(|failure| match failure {
-            Failure::Interrupted(interruption) => Err(interruption),
-            Failure::Rejected(reason) => Ok(Outcome::Rejected(reason)),
+        result.or_else(|stop| match stop {
+            Stop::Interrupted(interruption) => Err(interruption),
+            Stop::Done(outcome) => Ok(outcome),
         })
     }
 
-    fn write_row(&mut self, record: &KafkaRecord<'_>, columns: &mut Columns) -> Result<Outcome, Failure> {
-        match (self.mode, record.key, record.value) {
-            (Mode::Upsert, None, _) => return Err(Failure::Rejected(Rejection::MissingKey)),
-            (Mode::Upsert, _, None) => return Ok(Outcome::Delete),
-            _ if record.timestamp_ms != -1 && record.valid_timestamp_ms().is_none() => {
-                return Err(Failure::Rejected(Rejection::Timestamp(record.timestamp_ms)));
-            }
-            _ => record.start_row(columns),
+    fn is_upsert(&self) -> bool {
+        self.settings.mode == Mode::Upsert
+    }
+
+    fn write_row(&mut self, row: &mut Conversion<'_>) -> Result<Outcome, Stop> {
+        let record = row.record;
+        record.start_row(row.columns);
+        match record.value {
+            None => drop(self.accept(Change::<()>::Delete, row)?),
+            Some(value) => match self.write_decoded(Side::Value, value, row)? {
+                Ok(()) => {}
+                Err(Undecoded::Plain(mismatch)) => self.write_raw(value, mismatch, row)?,
+                Err(Undecoded::NoSchema(mismatch) | Undecoded::Invalid(mismatch)) => {
+                    Err(Rejection::Undecodable(Side::Value, mismatch))?
+                }
+            },
         }
-        if let Some(value) = record.value {
-            let outcome = match self.write_decoded(Side::Value, value, record, columns)? {
-                Ok(outcome) => outcome,
-                Err(mismatch) => self.write_raw(value, mismatch, columns)?,
-            };
-            if outcome != Outcome::Row {
-                return Ok(outcome);
+        let Some(key) = record.key else { return Ok(Outcome::Row) };
+        match self.write_decoded(Side::Key, key, row)? {
+            // An earlier row may have the same key in its decoded form.
+            Err(Undecoded::NoSchema(mismatch)) if self.is_upsert() && self.hasher.compares_fields() => {
+                Err(Rejection::Undecodable(Side::Key, mismatch))?;
             }
-        }
-        if let Some(key) = record.key.filter(|_| self.has_subject[Side::Key as usize] != Some(false)) {
+            Err(_) if row.position.is_some() => self.warnings.extend(self.mapping.note_json_key(key)),
             // The row has the bytes of a key that can't be decoded.
-            let _ = self.write_decoded(Side::Key, key, record, columns)?;
+            _ => {}
         }
-        Ok(Outcome::Row)
+        if !self.is_upsert() {
+            return Ok(Outcome::Row);
+        }
+        let key = self.hasher.of_open_row(row.columns, key);
+        Ok(if row.is_deletion {
+            Outcome::Delete(key)
+        } else {
+            Outcome::Upsert(key, mem::take(&mut row.unchanged))
+        })
     }
 
-    fn has_subject(&self, side: Side) -> Result<bool, Failure> {
-        self.has_subject[side as usize].ok_or(Failure::Interrupted(Interruption::NeedsSubject(side)))
-    }
-
-    fn change_layout(&mut self) -> Failure {
-        self.layout = self.mapping.layout();
-        self.plans.clear();
-        Failure::Interrupted(Interruption::LayoutChanged)
-    }
-
-    fn write_raw(
-        &mut self,
-        mut value: &[u8],
-        mismatch: Mismatch,
-        columns: &mut Columns,
-    ) -> Result<Outcome, Failure> {
-        let Some(id) = self.mapping.origins.raw_value else {
-            if self.has_subject(Side::Value)? {
-                return Err(Failure::Rejected(Rejection::Undecodable(mismatch)));
+    /// Checks a value's change before it may alter the table's schema. Returns its row, if it has one.
+    fn accept<R>(&mut self, change: Change<R>, row: &mut Conversion<'_>) -> Result<Option<R>, Stop> {
+        let Conversion {
+            record: &KafkaRecord { partition, offset, timestamp_ms, key, .. }, position, ..
+        } = *row;
+        let truncations = self.settings.truncations.iter();
+        let order = truncations.map(|truncation| truncation.order_of(partition, offset, position)).min();
+        match (change, position) {
+            _ if order == Some(Ordering::Less) => Err(Stop::Done(Outcome::Truncated)),
+            (Change::Truncate, Some(position)) => {
+                Err(Stop::Done(Outcome::Truncate(Truncation { partition, offset, timestamp_ms, position })))
             }
+            _ if self.is_upsert() && key.is_none() => Err(Rejection::MissingKey.into()),
+            (Change::Delete, _) if self.is_upsert() => {
+                row.is_deletion = true;
+                Ok(None)
+            }
+            _ if timestamp_ms != -1 && row.record.valid_timestamp_ms().is_none() => {
+                Err(Rejection::Timestamp(timestamp_ms).into())
+            }
+            (Change::Row(fields), _) => {
+                row.warnings.extend((order == Some(Ordering::Equal)).then_some(Warning::TruncationTie));
+                if let Some(position) = position.filter(|_| self.settings.has_several_partitions) {
+                    let Some(id) = self.mapping.origins.position else {
+                        self.mapping.add_position_column();
+                        return Err(self.change_layout());
+                    };
+                    truncation::write_position(position, self.layout.fields[&id].leaves.start, row.columns);
+                }
+                Ok(Some(fields))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn change_layout(&mut self) -> Stop {
+        self.layout = self.mapping.layout();
+        self.hasher = KeyHasher::new(&self.mapping, &self.layout, self.settings.keys);
+        self.plans.clear();
+        Stop::Interrupted(Interruption::LayoutChanged)
+    }
+
+    /// Writes a value without a schema to the column `value`. It must not replace a row that has more.
+    fn write_raw(&mut self, value: &[u8], mismatch: Mismatch, row: &mut Conversion<'_>) -> Result<(), Stop> {
+        let (column, has_columns) = (self.mapping.origins.raw_value, self.mapping.has_decoded(Side::Value));
+        if column.is_none() && (has_columns || self.schemas.has_subject(Side::Value)?)
+            || has_columns && self.is_upsert()
+        {
+            return Err(Rejection::Undecodable(Side::Value, mismatch).into());
+        }
+        let event =
+            if self.is_upsert() { schemaless::event(value, row.record.timestamp_ns())? } else { None };
+        if event.is_none() && self.mapping.origins.has_raw_events {
+            return Err(Rejection::NoEvent.into());
+        }
+        let (change, position) = event.unzip();
+        row.position = position;
+        let Some(value) = self.accept(change.unwrap_or(Change::Row(value)), row)? else { return Ok(()) };
+        let Some(id) = column else {
             self.mapping.add_raw_columns();
             return Err(self.change_layout());
         };
-        if self.mode == Mode::Upsert {
-            let Some(row) = row_without_schema(value).map_err(Failure::Rejected)? else {
-                return Ok(Outcome::Delete);
-            };
-            value = row;
-        }
-        columns.push(self.layout.fields[&id].leaves.start, 0, Cell::Bytes(value));
-        Ok(Outcome::Row)
+        self.mapping.origins.has_raw_events |= position.is_some();
+        let leaf = self.layout.fields[&id].leaves.start;
+        row.unchanged.json_leaf = (self.is_upsert() && schemaless::has_placeholders(value)).then_some(leaf);
+        row.columns.push(leaf, 0, Cell::Bytes(value));
+        Ok(())
     }
 
-    /// Writes the columns of a key or value. The inner error means that it can't be decoded, and nothing was written.
+    /// Writes the columns of a key or value. After the inner error, nothing was written.
     fn write_decoded(
         &mut self,
         side: Side,
         payload: &[u8],
-        record: &KafkaRecord<'_>,
-        columns: &mut Columns,
-    ) -> Result<Result<Outcome, Mismatch>, Failure> {
-        let header = record.headers.iter().rfind(|(name, _)| name == side.header());
-        let framed = match FramedPayload::parse(payload, header.and_then(|(_, id)| id.as_deref())) {
-            Ok(framed) if self.has_subject(side)? => framed,
-            Ok(_) => return Ok(Err(Mismatch::new("the topic has no subject"))),
-            Err(mismatch) => return Ok(Err(mismatch)),
+        row: &mut Conversion<'_>,
+    ) -> Result<Result<(), Undecoded>, Stop> {
+        let header = row.record.headers.iter().rfind(|(name, _)| name == side.header());
+        let origins = &self.mapping.origins;
+        let takes_embedded =
+            origins.embedded_types[side as usize].as_ref().map(|_| true).or(origins.raw_value.map(|_| false));
+        let found = match self.schemas.find(
+            side,
+            (payload, header.and_then(|(_, id)| id.as_deref())),
+            takes_embedded,
+        )? {
+            Ok(found) => found,
+            Err(undecoded) => return Ok(Err(undecoded)),
         };
-        let body = framed.body();
-        let decoder = match self.decoder(side, framed.id, &body).map_err(Failure::Interrupted)? {
-            Ok(decoder) => decoder,
-            Err(mismatch) => return Ok(Err(mismatch)),
-        };
-        // Only a record that matches its schema may change the table, or pause the export.
-        match decoder.decode(&body) {
-            Ok(datums) => self.write_fields(&decoder, &datums, columns).map(Ok),
-            Err(mismatch) => Ok(Err(mismatch)),
+        let mut first_mismatch = None;
+        for decoder in found.decoders.iter() {
+            // Only a record that matches its schema may change the table, and only its latest candidate may pause the export.
+            match decoder.decode(&found.body) {
+                Ok((datums, unknown)) => {
+                    row.warnings.extend(unknown.map(Warning::UnknownField));
+                    return self.write_fields(decoder, &datums, first_mismatch.is_none(), row).map(Ok);
+                }
+                Err(mismatch) => _ = first_mismatch.get_or_insert(mismatch),
+            }
         }
-    }
-
-    fn decoder(
-        &mut self,
-        side: Side,
-        id: SchemaId,
-        body: &[u8],
-    ) -> Result<Result<Arc<Decoder>, Mismatch>, Interruption> {
-        let schema = match self.schemas.get(&id).ok_or(Interruption::NeedsSchema(side, id))? {
-            Ok(schema) => schema,
-            Err(reason) => return Ok(Err(reason.clone())),
-        };
-        let key =
-            (side, id, if schema.kind() == SchemaType::Protobuf { schema.record_name(body) } else { None });
-        if let Some(decoder) = self.decoders.get(&key) {
-            return Ok(Ok(Arc::clone(decoder)));
-        }
-        if self.decoders.len() >= CACHED_SCHEMAS_MAX {
-            self.decoders.clear();
-            self.plans.clear();
-        }
-        let decoder = Decoder::new(key.clone(), Arc::clone(schema), self.mode == Mode::Upsert)
-            .map_err(|invalid| Mismatch::new(invalid.0));
-        Ok(decoder.map(|decoder| Arc::clone(self.decoders.entry(key).or_insert(Arc::new(decoder)))))
+        found
+            .more
+            .map_or(Ok(Err(Undecoded::Invalid(first_mismatch.expect("there is a decoder")))), |lookup| {
+                Err(lookup.into())
+            })
     }
 
     fn write_fields(
         &mut self,
         decoder: &Decoder,
         datums: &[Datum<'_>],
-        columns: &mut Columns,
-    ) -> Result<Outcome, Failure> {
-        let Some(fields) = decoder.row(datums).map_err(Failure::Rejected)? else {
-            return Ok(if self.mode == Mode::Upsert { Outcome::Delete } else { Outcome::Row });
+        may_pause: bool,
+        row: &mut Conversion<'_>,
+    ) -> Result<(), Stop> {
+        let side = decoder.side;
+        let fields = match side {
+            Side::Key => datums,
+            Side::Value => {
+                let known = self.mapping.origins.embedded_types[side as usize].as_deref();
+                let name = decoder.type_name.as_deref().unwrap_or_default();
+                if let Some(known) =
+                    known.filter(|known| decoder.name == SchemaName::Embedded && *known != name)
+                {
+                    return Err(
+                        Rejection::OtherType { found: name.to_owned(), expected: known.to_owned() }.into()
+                    );
+                }
+                row.position = decoder.position(datums, row.record.timestamp_ns());
+                let Some(fields) = self.accept(decoder.change(datums)?, row)? else { return Ok(()) };
+                fields
+            }
         };
-        let (side, id, _) = decoder.key;
-        let plan = match self.plans.get(&decoder.key) {
+        let placeholders = if self.is_upsert() { decoder.placeholders(fields) } else { Vec::new() };
+        let plan = match self.plans.get(&decoder.serial) {
             Some(plan) => plan,
-            None => self.bind(decoder).map(|()| &self.plans[&decoder.key])?,
+            None => self.bind(decoder, row.position).map(|()| &self.plans[&decoder.serial])?,
         };
         match plan {
-            Ok(plan) => match plan.append(fields, columns) {
-                Ok(()) => Ok(Outcome::Row),
-                Err(mismatch) => Err(Failure::Rejected(Rejection::Unfit { side, mismatch })),
-            },
-            Err(reason) if self.policy == OnIncompatible::Reject => {
-                Err(Failure::Rejected(Rejection::Incompatible(id, reason.clone().into())))
+            Ok(plan) => {
+                row.unchanged
+                    .leaves
+                    .extend(placeholders.iter().flat_map(|(position, _)| plan.all_leaves(*position)));
+                let appended = plan.append(fields, &placeholders, row.columns, &mut row.warnings);
+                appended.map_err(|mismatch| Rejection::Unfit { side, mismatch }.into())
             }
-            Err(reason) => Err(Failure::Interrupted(Interruption::Incompatible(id, reason.clone()))),
+            Err(reason) if self.settings.policy == OnIncompatible::Reject || !may_pause => {
+                Err(Rejection::Incompatible(decoder.name, reason.clone().into()).into())
+            }
+            Err(reason) => Err(Stop::Interrupted(Interruption::Incompatible(decoder.name, reason.clone()))),
         }
     }
 
-    fn bind(&mut self, decoder: &Decoder) -> Result<(), Failure> {
-        let (side, id, message) = &decoder.key;
-        // A GUID says nothing about a schema's age, so the last new name wins.
-        let id = if let SchemaId::Id(id) = id { *id } else { i32::MAX };
-        let before = self.mapping.fields.clone();
-        let bindings = self.mapping.bind(
-            Writer { side: *side, id, message: message.as_deref() },
-            &decoder.fields,
-            self.policy,
+    fn bind(&mut self, decoder: &Decoder, position: Option<SourcePosition>) -> Result<(), Stop> {
+        let Decoder { side, ref fields, .. } = *decoder;
+        // Only an id says something about a schema's age. Among the others, the last new name wins.
+        let id = if let SchemaName::Registered(SchemaId::Id(id)) = decoder.name { id } else { i32::MAX };
+        let (mut mapping, policy) = (self.mapping.clone(), self.settings.policy);
+        let bound = mapping.bind(Writer { side, id, message: decoder.message() }, fields, policy).and_then(
+            |bindings| {
+                match (side, position) {
+                    (Side::Key, _) if self.is_upsert() => {
+                        self.warnings.extend(keys::check_form(
+                            &self.mapping,
+                            &mut mapping,
+                            decoder,
+                            &bindings,
+                            &self.settings.keys,
+                            policy,
+                        )?);
+                    }
+                    (Side::Value, Some(position)) => {
+                        self.warnings.extend(mapping.follow_source_columns(
+                            &self.mapping,
+                            fields,
+                            &bindings,
+                            position.handled_ns,
+                        ));
+                    }
+                    _ => {}
+                }
+                Ok(bindings)
+            },
         );
-        if self.mapping.fields != before {
-            return Err(self.change_layout());
+        if bound.is_ok() {
+            if decoder.name == SchemaName::Embedded {
+                mapping.origins.embedded_types[side as usize]
+                    .get_or_insert(decoder.type_name.clone().unwrap_or_default());
+            }
+            if mem::replace(&mut self.mapping, mapping).fields != self.mapping.fields {
+                return Err(self.change_layout());
+            }
         }
-        self.plans.insert(
-            decoder.key.clone(),
-            bindings.map(|bindings| Plan::new(&decoder.fields, &bindings, &self.layout)),
-        );
+        if self.plans.len() >= CACHED_PLANS_MAX {
+            self.plans.clear();
+        }
+        self.plans.insert(decoder.serial, bound.map(|bindings| Plan::new(fields, &bindings, &self.layout)));
         Ok(())
     }
 }

@@ -1,94 +1,260 @@
-//! Decodes a key or value, and finds the table's row in it, also inside Debezium's envelope.
+//! Decodes a key or value with one schema, and finds the table's row in it, also inside Debezium's envelope.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
+use klamm_debezium::{Operation, SourcePosition, Type as ConnectType, is_envelope, placeholder};
 use klamm_schema::{
     Datum, Field, FieldIdentity, InvalidSchema, Mismatch, Schema, SchemaId, SchemaType, Shape, Side,
 };
+use serde_json::Value;
 
 use crate::{
-    json::{self, Members},
+    json,
     rejection::Rejection,
-    source::{SourceField, SourceType},
+    source::{SourceField, SourceType, Translator, json_shape},
 };
 
-const ENVELOPE_FIELDS: [&str; 4] = ["after", "op", "before", "source"];
+/// The schema that a record was written with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SchemaName {
+    /// A schema in the registry.
+    Registered(SchemaId),
+    /// A schema that Kafka Connect's `JsonConverter` has sent with the record.
+    Embedded,
+}
 
-/// A schema and, for Protobuf, one of its messages.
-pub(crate) type DecoderKey = (Side, SchemaId, Option<String>);
+impl fmt::Display for SchemaName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Registered(id) => write!(f, "schema {id}"),
+            Self::Embedded => f.write_str("the record's own schema"),
+        }
+    }
+}
 
 pub(crate) struct Decoder {
-    pub(crate) key: DecoderKey,
+    /// It differs from that of all other decoders of a converter.
+    pub(crate) serial: usize,
+    pub(crate) side: Side,
+    pub(crate) name: SchemaName,
+    /// The name of the record's type.
+    pub(crate) type_name: Option<String>,
     /// The top-level fields that the schema gives the table.
     pub(crate) fields: Vec<Option<SourceField>>,
-    schema: Arc<Schema>,
+    schema: Option<Arc<Schema>>,
     shape: Shape,
-    position: RowPosition,
+    form: Form,
 }
 
 /// Where the top-level fields are in a decoded value.
-enum RowPosition {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
     /// The value is the only field.
     Whole,
     /// The value is a record of them.
     Record,
-    /// The value is an envelope, whose fields `after` and `op` have these positions.
-    Envelope { after: usize, operation: usize },
+    /// The value is an envelope, whose field `after` has them.
+    Envelope,
+    /// The value is an envelope of MongoDB, whose `after` is a string. Its own fields are the table's.
+    Document,
+}
+
+/// What a record asks of its table. `R` is the row.
+pub(crate) enum Change<R> {
+    Row(R),
+    Delete,
+    Truncate,
+}
+
+impl<R> Change<R> {
+    /// Returns the change of an event with these fields `op` and `after`.
+    pub(crate) fn of_event(operation: &[u8], after: Option<R>) -> Result<Self, Rejection> {
+        match (Operation::parse(operation), after) {
+            (Some(Operation::Delete), _) => Ok(Self::Delete),
+            (Some(Operation::Truncate), _) => Ok(Self::Truncate),
+            (_, Some(row)) => Ok(Self::Row(row)),
+            (_, None) => {
+                Err(Rejection::MissingRow { operation: String::from_utf8_lossy(operation).into_owned() })
+            }
+        }
+    }
+}
+
+/// The use of a new decoder.
+#[derive(Clone, Copy)]
+pub(crate) struct Purpose {
+    pub(crate) serial: usize,
+    pub(crate) side: Side,
+    pub(crate) unwraps_envelopes: bool,
 }
 
 impl Decoder {
-    pub(crate) fn new(
-        key: DecoderKey,
-        schema: Arc<Schema>,
-        unwraps_envelopes: bool,
+    /// Creates the decoder of a registered schema. For Protobuf, `message` selects one of its messages.
+    pub(crate) fn registered(
+        purpose: Purpose,
+        id: SchemaId,
+        schema: &Arc<Schema>,
+        message: Option<String>,
     ) -> Result<Self, InvalidSchema> {
-        let (mut shape, identities) = schema.shape_with_identities(key.2.as_deref())?;
-        let (fields, position) = match (key.0, SourceType::of(&mut shape, &mut identities.into_iter(), 0)) {
-            (Side::Value, SourceType::Struct(fields)) => {
-                envelope(&fields).filter(|_| unwraps_envelopes).unwrap_or((fields, RowPosition::Record))
+        let ((shape, identities), text) = (schema.shape_with_identities(message.as_deref())?, schema.text());
+        let connect = match schema.kind() {
+            SchemaType::Avro if text.contains("\"connect.") => ConnectType::from_avro(text),
+            SchemaType::Json if text.contains("\"connect.") => ConnectType::from_json_schema(text),
+            _ => ConnectType::Other,
+        };
+        Ok(Self {
+            name: SchemaName::Registered(id),
+            type_name: message.or_else(|| schema.record_name(&[])),
+            schema: Some(Arc::clone(schema)),
+            ..Self::new(purpose, shape, identities, &connect, text)
+        })
+    }
+
+    /// Creates the decoder of a schema in `JsonConverter`'s format, or returns None if `text` is no such schema.
+    pub(crate) fn embedded(purpose: Purpose, text: &str) -> Option<Self> {
+        let schema: Value =
+            serde_json::from_str(text).ok().filter(|schema: &Value| schema["optional"].is_boolean())?;
+        let connect = ConnectType::from_connect(&schema);
+        let type_name = schema["name"].as_str().map(str::to_owned);
+        Some(Self { type_name, ..Self::new(purpose, json_shape(&connect), Vec::new(), &connect, text) })
+    }
+
+    fn new(
+        purpose: Purpose,
+        mut shape: Shape,
+        identities: Vec<FieldIdentity>,
+        connect: &ConnectType,
+        text: &str,
+    ) -> Self {
+        let Purpose { serial, side, unwraps_envelopes } = purpose;
+        let has_zoned_nanos = ["io.debezium.connector.sqlserver", "io.debezium.connector.oracle"]
+            .iter()
+            .any(|name| text.contains(name));
+        let mut translator = Translator { identities: &mut identities.into_iter(), has_zoned_nanos };
+        let (fields, form) = match (side, translator.translate(&mut shape, Some(connect), 0)) {
+            (Side::Value, (SourceType::Struct(fields), _)) => {
+                let find = |name: &str| fields.iter().flatten().find(|field| field.name == name);
+                match find("after").filter(|_| unwraps_envelopes && is_envelope(|name| find(name).is_some()))
+                {
+                    Some(SourceField { kind: SourceType::Struct(row), .. }) => (row.clone(), Form::Envelope),
+                    Some(_) if find("updateDescription").or(find("patch")).is_some() => {
+                        (fields, Form::Document)
+                    }
+                    _ => (fields, Form::Record),
+                }
             }
-            (side, kind) => {
+            (_, (kind, fallback)) => {
                 let name = if side == Side::Key { "kafka_key_fields" } else { "value" }.to_owned();
-                (
-                    vec![Some(SourceField { name, identity: FieldIdentity::default(), kind })],
-                    RowPosition::Whole,
-                )
+                let identity = FieldIdentity::default();
+                (vec![Some(SourceField { name, identity, kind, fallback, has_default: false })], Form::Whole)
             }
         };
-        Ok(Self { key, fields, schema, shape, position })
+        Self { serial, side, name: SchemaName::Embedded, type_name: None, fields, schema: None, shape, form }
     }
 
-    pub(crate) fn decode<'a>(&'a self, body: &'a [u8]) -> Result<Vec<Datum<'a>>, Mismatch> {
-        let mut datums = Vec::with_capacity(32);
-        match self.schema.kind() {
-            SchemaType::Avro => self.schema.flatten_avro(&self.shape, body, &mut datums)?,
-            _ => json::flatten(self.schema.decode(body, None)?.trim(), &self.shape, &mut datums)?,
-        }
-        Ok(datums)
+    /// Returns the Protobuf message, if the schema is one.
+    pub(crate) fn message(&self) -> Option<&str> {
+        self.type_name
+            .as_deref()
+            .filter(|_| self.schema.as_ref().is_some_and(|schema| schema.kind() == SchemaType::Protobuf))
     }
 
-    /// Returns the values from the first top-level field on, or None if the record is null or a deletion.
-    pub(crate) fn row<'a>(&self, datums: &'a [Datum<'a>]) -> Result<Option<&'a [Datum<'a>]>, Rejection> {
-        Ok(match (&self.position, &self.shape) {
-            (RowPosition::Whole, _) => Some(datums),
-            _ if datums[0] == Datum::Null => None,
-            (&RowPosition::Envelope { after, operation }, Shape::Record(fields)) => {
-                let [after, operation] =
-                    [after, operation].map(|position| skip_fields(&datums[1..], &fields[..position]));
-                let operation = if let Datum::Bytes(operation) = &operation[0] { &**operation } else { b"" };
-                changed_row(operation, (after[0] != Datum::Null).then_some(&after[1..]))?
+    /// Returns the values, and the number of a Protobuf field that the schema lacks.
+    pub(crate) fn decode<'a>(&'a self, body: &'a [u8]) -> Result<(Vec<Datum<'a>>, Option<u32>), Mismatch> {
+        let (mut datums, mut unknown) = (Vec::with_capacity(32), None);
+        match &self.schema {
+            Some(schema) if schema.kind() == SchemaType::Avro => {
+                schema.flatten_avro(&self.shape, body, &mut datums)?
             }
-            _ => Some(&datums[1..]),
-        })
+            Some(schema) => {
+                let json;
+                (json, unknown) = schema.decode_tolerant(body, None)?;
+                json::flatten(json.trim(), &self.shape, &mut datums)?;
+            }
+            None => json::flatten(&String::from_utf8_lossy(body), &self.shape, &mut datums)?,
+        }
+        Ok((datums, unknown))
+    }
+
+    /// Returns the record's change. Its row has the values from the first top-level field on.
+    pub(crate) fn change<'a>(
+        &'a self,
+        datums: &'a [Datum<'a>],
+    ) -> Result<Change<&'a [Datum<'a>]>, Rejection> {
+        let field = |name| member((datums, &self.shape), name).map(|(datums, _)| datums);
+        match self.form {
+            Form::Whole => Ok(Change::Row(datums)),
+            _ if datums[0] == Datum::Null => Ok(Change::Delete),
+            Form::Record => Ok(Change::Row(&datums[1..])),
+            Form::Envelope | Form::Document => {
+                let operation =
+                    if let Some([Datum::Bytes(operation), ..]) = field("op") { &**operation } else { b"" };
+                let after = field("after").filter(|after| after[0] != Datum::Null);
+                Change::of_event(
+                    operation,
+                    after.map(|after| if self.form == Form::Envelope { &after[1..] } else { &datums[1..] }),
+                )
+            }
+        }
+    }
+
+    /// Returns the position of a change event in its database, or None for another record.
+    pub(crate) fn position(&self, datums: &[Datum<'_>], record_ns: i64) -> Option<SourcePosition> {
+        let envelope =
+            Some((datums, &self.shape)).filter(|_| matches!(self.form, Form::Envelope | Form::Document))?;
+        let number = |parent, name: &str| {
+            if let Datum::Integer(number) = member(parent, name)?.0[0] { Some(number) } else { None }
+        };
+        let source = member(envelope, "source");
+        Some(SourcePosition::read(|name| number(envelope, name), |name| number(source?, name), record_ns))
+    }
+
+    /// Returns the top-level fields of a row that have Debezium's placeholder: each position, with the number of its values.
+    pub(crate) fn placeholders(&self, row: &[Datum<'_>]) -> Vec<(usize, usize)> {
+        let may_start = |datum: &Datum<'_>| match datum {
+            Datum::Bytes(bytes) => placeholder::is_text(bytes),
+            datum => *datum == Datum::Entries(placeholder::TEXT.len()),
+        };
+        let shape = match (self.form, &self.shape) {
+            (Form::Envelope, Shape::Record(fields)) => {
+                fields.iter().find(|field| field.name == "after").map(|after| &after.shape)
+            }
+            (Form::Record, shape) => Some(shape),
+            _ => None,
+        };
+        let Some(Shape::Record(fields)) = shape.filter(|_| row.iter().any(may_start)) else {
+            return Vec::new();
+        };
+        let (mut rest, mut found) = (row, Vec::new());
+        for (position, field) in fields.iter().enumerate() {
+            let value;
+            (value, rest) = rest.split_at(rest.len() - skip(rest, &field.shape).len());
+            found.extend(is_placeholder(value).then_some((position, value.len())));
+        }
+        found
     }
 }
 
-fn envelope(fields: &[Option<SourceField>]) -> Option<(Vec<Option<SourceField>>, RowPosition)> {
-    let position =
-        |name| fields.iter().position(|field| field.as_ref().is_some_and(|field| field.name == name));
-    let [Some(after), Some(operation), Some(_), Some(_)] = ENVELOPE_FIELDS.map(position) else { return None };
-    let SourceType::Struct(row) = &fields[after].as_ref()?.kind else { return None };
-    Some((row.clone(), RowPosition::Envelope { after, operation }))
+fn is_placeholder(value: &[Datum<'_>]) -> bool {
+    let is_text = |datum: &Datum<'_>| matches!(datum, Datum::Bytes(bytes) if placeholder::is_text(bytes));
+    match value {
+        [text] => is_text(text),
+        [Datum::Entries(1), parts @ ..] => parts.iter().all(is_text),
+        [Datum::Entries(_), items @ ..] => {
+            items.iter().cloned().eq(placeholder::TEXT.bytes().map(|byte| Datum::Integer(byte.into())))
+        }
+        _ => false,
+    }
+}
+
+/// A value with its shape. Other values may follow it.
+type Shaped<'a> = (&'a [Datum<'a>], &'a Shape);
+
+/// Returns a field of a record that is not null.
+fn member<'a>(record: Shaped<'a>, name: &str) -> Option<Shaped<'a>> {
+    let ([Datum::Record, values @ ..], Shape::Record(fields)) = record else { return None };
+    let position = fields.iter().position(|field| field.name == name)?;
+    Some((skip_fields(values, &fields[..position]), &fields[position].shape))
 }
 
 fn skip_fields<'a>(datums: &'a [Datum<'a>], fields: &[Field]) -> &'a [Datum<'a>] {
@@ -105,32 +271,4 @@ fn skip<'a>(datums: &'a [Datum<'a>], shape: &Shape) -> &'a [Datum<'a>] {
         }
         _ => rest,
     }
-}
-
-/// Returns the row after a change event, or None for a deletion.
-fn changed_row<T>(operation: &[u8], after: Option<T>) -> Result<Option<T>, Rejection> {
-    match (operation, after) {
-        (b"d", _) => Ok(None),
-        (_, Some(row)) => Ok(Some(row)),
-        (_, None) => {
-            Err(Rejection::MissingRow { operation: String::from_utf8_lossy(operation).into_owned() })
-        }
-    }
-}
-
-/// Returns the value of an upsert without a schema: the row of an envelope in JSON, or None for its deletion, or else the value itself.
-pub(crate) fn row_without_schema(value: &[u8]) -> Result<Option<&[u8]>, Rejection> {
-    let Some(Ok(members)) = value.starts_with(b"{").then(|| serde_json::from_slice::<Members<'_>>(value))
-    else {
-        return Ok(Some(value));
-    };
-    // Kafka Connect can send the schema with each value.
-    let payload =
-        members.get("schema").and(members.get("payload")).and_then(|json| serde_json::from_str(json).ok());
-    let members = payload.unwrap_or(members);
-    let [Some(after), Some(operation), Some(_), Some(_)] = ENVELOPE_FIELDS.map(|name| members.get(name))
-    else {
-        return Ok(Some(value));
-    };
-    changed_row(operation.trim_matches('"').as_bytes(), (after != "null").then_some(after.as_bytes()))
 }

@@ -62,6 +62,11 @@ impl Footer {
         self.metadata.num_row_groups()
     }
 
+    /// Returns the number of rows in a row group.
+    pub fn rows(&self, group: usize) -> usize {
+        self.metadata.row_group(group).num_rows() as usize
+    }
+
     fn chunk(&self, group: usize, id: i32) -> Option<&ColumnChunkMetaData> {
         Some(self.metadata.row_group(group).column(*self.positions.get(&id)?))
     }
@@ -81,7 +86,7 @@ impl Footer {
         bytes: Bytes,
     ) -> Result<impl Iterator<Item = Result<Columns, FormatError>>, FormatError> {
         let part = Arc::new(FilePart { start: self.range(group, layout).start, bytes });
-        let rows = self.metadata.row_group(group).num_rows() as usize;
+        let rows = self.rows(group);
         let open = |chunk: &ColumnChunkMetaData| {
             let pages = SerializedPageReader::new(Arc::clone(&part), chunk, rows, None);
             pages.map(|pages| get_column_reader(chunk.column_descr_ptr(), Box::new(pages)))

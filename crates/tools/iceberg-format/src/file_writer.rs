@@ -88,10 +88,11 @@ impl FileWriter {
             let descriptor = self.writer.schema_descr().column(index);
             let physical = descriptor.physical_type();
             let (bytes, mut metadata) = chunk::encode(column, descriptor, &mut compressor)?;
-            if self.stats.binary_search_by_key(&index, |(index, _)| *index).is_ok()
-                && let Some(statistics) = chunk_statistics(column, physical)
-            {
-                metadata = metadata.set_statistics(statistics);
+            if let Ok(position) = self.stats.binary_search_by_key(&index, |(index, _)| *index) {
+                self.stats[position].1.bytes += bytes.len();
+                if let Some(statistics) = chunk_statistics(column, physical) {
+                    metadata = metadata.set_statistics(statistics);
+                }
             }
             chunks.push((bytes, metadata.build()?));
         }

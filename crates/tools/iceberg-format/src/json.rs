@@ -19,7 +19,7 @@ const DOUBLE_DIGITS_MAX: usize = 17;
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// The members of a JSON object, in order and with any duplicates.
-pub(crate) struct Members<'a>(Vec<(Cow<'a, str>, &'a str)>);
+pub(crate) struct Members<'a>(pub(crate) Vec<(Cow<'a, str>, &'a str)>);
 
 impl<'a> Members<'a> {
     /// Returns the JSON of a member.
@@ -157,7 +157,7 @@ fn significant_digits(json: &str) -> Option<(String, i64)> {
 }
 
 /// Returns the number times 10 to the power of `scale`, if that is an integer.
-fn unscaled(json: &str, scale: u32) -> Option<i128> {
+pub(crate) fn unscaled(json: &str, scale: u32) -> Option<i128> {
     if let (0, Ok(number)) = (scale, json.parse()) {
         return Some(number);
     }

@@ -8,8 +8,9 @@ use serde_json::json;
 
 use self::avro::{field, items, number, record, text};
 use crate::{
-    FormatError,
-    metadata::{PartitionSpec, Snapshot, TableMetadata},
+    FormatError, PartitionValue,
+    metadata::{PartitionField, Snapshot, TableMetadata},
+    schema::{Primitive, Type},
 };
 
 /// The kind of rows in a file, or in the files of a manifest.
@@ -22,12 +23,12 @@ pub enum Content {
 }
 
 /// A partition of a table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Partition {
     /// The id of the partition spec.
     pub spec_id: i32,
     /// The value of the spec's field. None if it is null, or the spec has no field.
-    pub value: Option<i32>,
+    pub value: Option<PartitionValue>,
 }
 
 /// The statistics of a column outside lists and maps.
@@ -35,6 +36,7 @@ pub struct Partition {
 pub struct ColumnStats {
     pub(crate) id: i32,
     pub(crate) nulls: i64,
+    pub(crate) bytes: Option<i64>,
     /// The lower and the upper bound.
     pub(crate) bounds: Option<[Vec<u8>; 2]>,
 }
@@ -92,8 +94,8 @@ pub struct Manifest {
     pub spec_id: i32,
     /// The number of entries that are not deleted.
     pub live_files: usize,
-    /// The complete entry, which later lists repeat.
-    encoded: Value,
+    /// The values of the complete entry, which later lists repeat.
+    encoded: Box<[Value]>,
 }
 
 impl Manifest {
@@ -104,22 +106,27 @@ impl Manifest {
         snapshot: &Snapshot,
         entries: &[Entry],
     ) -> Result<(Self, Vec<u8>), FormatError> {
-        let TableFile { content, partition, .. } = entries[0].file;
+        let TableFile { content, ref partition, .. } = entries[0].file;
         let spec = table
             .partition_specs
             .get(partition.spec_id as usize)
             .ok_or(FormatError::Invalid("partition spec"))?;
+        let field = spec
+            .fields
+            .first()
+            .map(|field| partition_type(field, table).map(|kind| (field, kind)))
+            .transpose()?;
         let properties = [
-            ("schema", table.schema().to_string()),
+            ("schema", table.schema().to_owned()),
             ("schema-id", table.schema_id().to_string()),
             ("partition-spec", json!(spec.fields).to_string()),
             ("partition-spec-id", spec.spec_id.to_string()),
             ("content", if content == Content::Data { "data" } else { "deletes" }.to_owned()),
         ];
         let bytes = avro::encode(
-            &avro::entry_schema(spec),
+            &avro::entry_schema(field),
             &properties,
-            &mut entries.iter().map(|entry| entry.to_avro(spec)),
+            &mut entries.iter().map(|entry| entry.to_avro(field)),
         )?;
         let with_status = |status| entries.iter().filter(move |entry| entry.status == status);
         let files = |status| Value::Int(with_status(status).count() as i32);
@@ -141,7 +148,8 @@ impl Manifest {
             ("deleted_rows_count", rows(Status::Deleted)),
             (
                 "partitions",
-                Some(Value::Array(spec.fields.iter().map(|_| partition_summary(entries)).collect())).into(),
+                Some(Value::Array(field.iter().map(|(_, kind)| partition_summary(entries, *kind)).collect()))
+                    .into(),
             ),
         ]);
         Ok((Self::from_avro(&encoded).expect("it has all fields"), bytes))
@@ -167,10 +175,13 @@ impl Manifest {
             ("parent-snapshot-id", json!(snapshot.parent_snapshot_id).to_string()),
             ("sequence-number", snapshot.sequence_number.to_string()),
         ];
+        let schema = avro::list_schema();
+        let names =
+            || schema["fields"].as_array().into_iter().flatten().filter_map(|field| field["name"].as_str());
         avro::encode(
-            &avro::list_schema(),
+            &schema,
             &properties,
-            &mut manifests.iter().map(|manifest| manifest.encoded.clone()),
+            &mut manifests.iter().map(|manifest| record(names().zip(manifest.encoded.clone()).collect())),
         )
     }
 
@@ -188,13 +199,14 @@ impl Manifest {
     }
 
     fn from_avro(encoded: &Value) -> Option<Self> {
+        let Value::Record(fields) = encoded else { return None };
         Some(Self {
             path: text(encoded, "manifest_path")?,
             content: content_of(encoded)?,
             spec_id: number(encoded, "partition_spec_id")? as i32,
             live_files: (number(encoded, "added_files_count")? + number(encoded, "existing_files_count")?)
                 as usize,
-            encoded: encoded.clone(),
+            encoded: fields.iter().map(|(_, value)| value.clone()).collect(),
         })
     }
 }
@@ -203,9 +215,46 @@ fn content_of(record: &Value) -> Option<Content> {
     [Content::Data, Content::Deletes].get(number(record, "content")? as usize).copied()
 }
 
-fn partition_summary(entries: &[Entry]) -> Value {
-    let values = || entries.iter().map(|entry| entry.file.partition.value);
-    let bound = |value: Option<i32>| value.map(|value| Value::Bytes(value.to_le_bytes().into())).into();
+/// Returns the paths in a manifest list, or those of a manifest's files that are not deleted. Any engine may have written it.
+pub fn listed_paths(bytes: &[u8]) -> Result<Vec<String>, FormatError> {
+    let path = |entry: &Value| match field(entry, "data_file") {
+        Some(_) if number(entry, "status")? == Status::Deleted as i64 => Some(None),
+        Some(file) => text(file, "file_path").map(Some),
+        None => text(entry, "manifest_path").map(Some),
+    };
+    Ok(avro::decode(bytes, path)?.into_iter().flatten().collect())
+}
+
+/// The only field of a partition spec, with the type of its values.
+type TypedField<'a> = (&'a PartitionField, Primitive);
+
+fn partition_type(field: &PartitionField, table: &TableMetadata) -> Result<Primitive, FormatError> {
+    match &*field.transform {
+        "identity" => match table
+            .mapping()?
+            .fields
+            .iter()
+            .find(|column| column.id == field.source_id)
+            .map(|column| &column.kind)
+        {
+            Some(Type::Primitive(primitive)) => Ok(*primitive),
+            _ => Err(FormatError::Invalid("partition spec")),
+        },
+        "day" => Ok(Primitive::Date),
+        _ => Ok(Primitive::Int),
+    }
+}
+
+fn partition_summary(entries: &[Entry], kind: Primitive) -> Value {
+    let values = || entries.iter().map(|entry| entry.file.partition.value.as_ref());
+    let encode = |value: &PartitionValue| match value {
+        PartitionValue::Number(number) => {
+            number.to_le_bytes()[..if kind == Primitive::Long { 8 } else { 4 }].to_vec()
+        }
+        PartitionValue::Boolean(flag) => vec![u8::from(*flag)],
+        PartitionValue::Text(text) => text.clone().into(),
+    };
+    let bound = |value: Option<&PartitionValue>| value.map(|value| Value::Bytes(encode(value))).into();
     record(vec![
         ("contains_null", values().any(|value| value.is_none()).into()),
         ("contains_nan", Some(false).into()),
@@ -214,9 +263,27 @@ fn partition_summary(entries: &[Entry]) -> Value {
     ])
 }
 
+impl TableFile {
+    /// Returns the path of a delete file's only data file.
+    fn referenced_data_file(&self) -> Option<String> {
+        let [lower, upper] =
+            self.stats.first().filter(|_| self.content == Content::Deletes)?.bounds.as_ref()?;
+        String::from_utf8(lower.clone()).ok().filter(|_| lower == upper)
+    }
+}
+
 impl Entry {
-    fn to_avro(&self, spec: &PartitionSpec) -> Value {
+    fn to_avro(&self, partition: Option<TypedField<'_>>) -> Value {
         let file = &self.file;
+        let partition = partition.map(|(field, kind)| {
+            let value = file.partition.value.clone().map(|value| match value {
+                PartitionValue::Number(number) if kind == Primitive::Long => Value::Long(number),
+                PartitionValue::Number(number) => Value::Int(number as i32),
+                PartitionValue::Boolean(flag) => Value::Boolean(flag),
+                PartitionValue::Text(text) => Value::String(text),
+            });
+            (&*field.name, value.into())
+        });
         let by_column = |value: &dyn Fn(&ColumnStats) -> Option<Value>| {
             let pair =
                 |stats: &ColumnStats| Some(record(vec![("key", stats.id.into()), ("value", value(stats)?)]));
@@ -228,16 +295,15 @@ impl Entry {
             ("content", Value::Int(file.content as i32)),
             ("file_path", file.path.clone().into()),
             ("file_format", "PARQUET".into()),
-            (
-                "partition",
-                record(spec.fields.iter().map(|field| (&*field.name, file.partition.value.into())).collect()),
-            ),
+            ("partition", record(Vec::from_iter(partition))),
             ("record_count", Value::Long(file.rows as i64)),
             ("file_size_in_bytes", Value::Long(file.bytes as i64)),
+            ("column_sizes", by_column(&|stats| stats.bytes.map(Value::Long))),
             ("value_counts", by_column(&|_| Some(Value::Long(file.rows as i64)))),
             ("null_value_counts", by_column(&|stats| Some(stats.nulls.into()))),
             ("lower_bounds", bounds(0)),
             ("upper_bounds", bounds(1)),
+            ("referenced_data_file", file.referenced_data_file().into()),
         ]);
         record(vec![
             ("status", Value::Int(self.status as i32)),
@@ -250,17 +316,26 @@ impl Entry {
 
     fn from_avro(entry: &Value) -> Option<Self> {
         let file = field(entry, "data_file")?;
+        let find = |name, id| items(file, name).iter().find(|pair| number(pair, "key") == Some(id));
         let bound = |name, id| {
-            let pair = items(file, name).iter().find(|pair| number(pair, "key") == Some(id))?;
-            if let Value::Bytes(bytes) = field(pair, "value")? { Some(bytes.clone()) } else { None }
+            if let Value::Bytes(bytes) = field(find(name, id)?, "value")? {
+                Some(bytes.clone())
+            } else {
+                None
+            }
         };
         let column_stats = |pair| {
             let id = number(pair, "key")?;
             let bounds = bound("lower_bounds", id).zip(bound("upper_bounds", id)).map(Into::into);
-            Some(ColumnStats { id: id as i32, nulls: number(pair, "value")?, bounds })
+            let bytes = find("column_sizes", id).and_then(|size| number(size, "value"));
+            Some(ColumnStats { id: id as i32, nulls: number(pair, "value")?, bytes, bounds })
         };
         let partition @ Value::Record(fields) = field(file, "partition")? else { return None };
-        let value = fields.first().and_then(|(name, _)| Some(number(partition, name)? as i32));
+        let value = fields.first().and_then(|(name, _)| match field(partition, name)? {
+            Value::Boolean(flag) => Some(PartitionValue::Boolean(*flag)),
+            Value::String(text) => Some(PartitionValue::Text(text.clone())),
+            _ => number(partition, name).map(PartitionValue::Number),
+        });
         Some(Self {
             status: *[Status::Existing, Status::Added, Status::Deleted]
                 .get(number(entry, "status")? as usize)?,

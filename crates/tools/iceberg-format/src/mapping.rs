@@ -2,16 +2,23 @@
 //!
 //! Invariants: Columns are only added, renamed and widened. Binding a schema again changes nothing, whichever others were bound in between.
 
-use std::{collections::BTreeMap, sync::Arc};
+mod binder;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use klamm_schema::Side;
 use serde::{Deserialize, Serialize};
 
+use self::binder::Binder;
 use crate::{
     layout::Layout,
     schema::{Field, Primitive, Type},
-    source::{SourceField, SourceType},
+    source::SourceField,
     system_columns::{self, LAST_FIELD_ID},
+    warning::Warning,
 };
 
 const FIELDS_MAX: i32 = 2000;
@@ -66,6 +73,11 @@ pub enum Incompatible {
         /// The field's type.
         new: String,
     },
+    /// No key of this schema would equal an earlier one.
+    #[error(
+        "the key has other fields or types than before, so its records would not replace the earlier rows"
+    )]
+    KeyFields,
     /// The table would be too wide.
     #[error("the table would have more than {FIELDS_MAX} fields")]
     TooManyFields,
@@ -84,29 +96,65 @@ pub struct Mapping {
 pub(crate) struct Origins {
     /// The id of the column for values without a schema.
     pub(crate) raw_value: Option<i32>,
-    by_id: BTreeMap<i32, Origin>,
+    pub(crate) by_id: BTreeMap<i32, Origin>,
+    /// True if that column has had the rows of change events.
+    #[serde(default)]
+    pub(crate) has_raw_events: bool,
+    /// The id of the column with the positions of change events.
+    #[serde(default)]
+    pub(crate) position: Option<i32>,
+    /// For keys and for values: the name of the first schema that a record has carried.
+    #[serde(default)]
+    pub(crate) embedded_types: [Option<String>; 2],
+    /// The forms of the keys in a table of upserts.
+    #[serde(default)]
+    pub(crate) key_forms: BTreeSet<String>,
 }
 
 /// The schema field that fills a column.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Origin {
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Origin {
     is_key: bool,
     /// The field's names and aliases in all schemas so far. The column is named after the first.
-    names: Vec<String>,
+    pub(crate) names: Vec<String>,
     /// The id of the schema that named the column.
     named_by: i32,
     /// The outermost Protobuf message, and the field's number.
     #[serde(skip_serializing_if = "Option::is_none")]
-    number: Option<(String, u32)>,
+    pub(crate) number: Option<(String, u32)>,
     /// The id of the column with the field's nanoseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    nanos: Option<i32>,
+    pub(crate) nanos: Option<i32>,
+    /// For each other name, the id of the schema from which on the field no longer has it. The default is `named_by`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    named_until: BTreeMap<String, i32>,
+    /// The name before the first change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    first_name: Option<String>,
+    /// What the values stand for. A column without it takes that of its next field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    meaning: Option<String>,
+    /// The time of the first change event with this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    added_ns: Option<i64>,
+    /// True once a later change event has lacked the field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_dropped: bool,
+}
+
+impl Origin {
+    pub(crate) fn first_name(&self) -> &str {
+        self.first_name.as_ref().or(self.names.first()).map_or("", String::as_str)
+    }
 }
 
 /// The column of a source field, with those of its struct's fields or of its collection's items.
 pub(crate) struct Binding {
     pub(crate) id: i32,
     pub(crate) nanos: Option<i32>,
+    pub(crate) uses_fallback: bool,
+    /// The columns that the field has for its other types.
+    pub(crate) other_ids: Vec<i32>,
     pub(crate) children: Vec<Option<Self>>,
 }
 
@@ -138,6 +186,63 @@ impl Mapping {
         Layout::new(&self.fields)
     }
 
+    /// Returns the smallest layout that has each row's place, its key, and its position in the source database.
+    pub fn key_layout(&self) -> Arc<Layout> {
+        let nanos: Vec<_> =
+            self.columns_of(Side::Key).map(|field| self.origins.by_id[&field.id].nanos).collect();
+        let others = self
+            .fields
+            .iter()
+            .filter(|field| Some(field.id) == self.origins.position || nanos.contains(&Some(field.id)));
+        let fields =
+            self.fields[..=system_columns::KEY].iter().chain(self.columns_of(Side::Key)).chain(others);
+        Layout::new(&Vec::from_iter(fields.cloned()))
+    }
+
+    /// Iterates over the top-level columns that the schemas of keys, or of values, fill.
+    pub(crate) fn columns_of(&self, side: Side) -> impl Iterator<Item = &Field> {
+        let is_of_side = move |origin: &Origin| origin.is_key == (side == Side::Key);
+        self.fields.iter().filter(move |field| self.origins.by_id.get(&field.id).is_some_and(is_of_side))
+    }
+
+    pub(crate) fn add_position_column(&mut self) {
+        let id = self.last_id + 1;
+        let parts = vec![
+            Field::optional(id + 1, "ts_ns", Primitive::Long),
+            Field::optional(id + 2, "lsn", Primitive::Long),
+        ];
+        self.fields.push(Field::optional(id, &free_name(&self.fields, "kafka_source"), Type::Struct(parts)));
+        (self.origins.position, self.last_id) = (Some(id), id + 2);
+    }
+
+    /// Compares the columns with those of a change event at this time. Changes of the source's columns come without events for its rows.
+    pub(crate) fn follow_source_columns(
+        &mut self,
+        before: &Self,
+        sources: &[Option<SourceField>],
+        bindings: &[Option<Binding>],
+        time_ns: i64,
+    ) -> Vec<Warning> {
+        let bound = || sources.iter().flatten().zip(bindings.iter().flatten());
+        let mut warnings = Vec::new();
+        for (source, binding) in bound().filter(|(_, binding)| binding.id > before.last_id) {
+            self.origins.by_id.entry(binding.id).and_modify(|origin| origin.added_ns = Some(time_ns));
+            let lacks_values =
+                source.has_default && binding.other_ids.is_empty() && before.has_decoded(Side::Value);
+            warnings.extend(lacks_values.then(|| Warning::NewDefault(source.name.clone())));
+        }
+        let present: BTreeSet<_> =
+            bound().flat_map(|(_, binding)| binding.other_ids.iter().chain([&binding.id])).collect();
+        for field in before.columns_of(Side::Value).filter(|field| !present.contains(&field.id)) {
+            let origin = self.origins.by_id.get_mut(&field.id).expect("origins stay");
+            if !origin.is_dropped && origin.added_ns < Some(time_ns) {
+                origin.is_dropped = true;
+                warnings.push(Warning::DroppedColumn(field.name.clone()));
+            }
+        }
+        warnings
+    }
+
     fn add_column(&mut self, name: &str, primitive: Primitive) {
         self.last_id += 1;
         self.fields.push(Field::optional(self.last_id, &free_name(&self.fields, name), primitive));
@@ -155,193 +260,24 @@ impl Mapping {
         self.origins.by_id.values().any(|origin| origin.is_key == (side == Side::Key))
     }
 
-    /// Finds or creates the top-level column of each field. After an error, the mapping is unchanged.
+    /// Finds or creates the top-level column of each field. After an error, the mapping must be dropped.
     pub(crate) fn bind(
         &mut self,
         writer: Writer<'_>,
         sources: &[Option<SourceField>],
         policy: OnIncompatible,
     ) -> Result<Vec<Option<Binding>>, Incompatible> {
-        let mut fields = self.fields.clone();
-        let mut binder =
-            Binder { writer, policy, last_id: self.last_id, origins: self.origins.by_id.clone() };
-        let bindings = binder.bind_fields(sources, &mut fields, "")?;
-        (self.fields, self.last_id, self.origins.by_id) = (fields, binder.last_id, binder.origins);
-        Ok(bindings)
+        let Self { fields, last_id, origins } = self;
+        Binder { writer, policy, last_id, origins: &mut origins.by_id }.bind_fields(sources, fields, "")
     }
 }
 
 /// Returns a name for a new column. Most readers ignore the case of letters, and take dots for paths.
 fn free_name(siblings: &[Field], name: &str) -> String {
-    let base = if name.is_empty() { "_".to_owned() } else { name.replace('.', "_") };
+    let is_reserved = name.is_empty() || name.to_lowercase().starts_with("kafka_column_");
+    let base = format!("{}{}", if is_reserved { "_" } else { "" }, name.replace('.', "_"));
     let taken: Vec<_> =
         siblings.iter().map(|field| &*field.name).chain(RESERVED_NAMES).map(str::to_lowercase).collect();
     let mut names = [base.clone()].into_iter().chain((2..).map(|number| format!("{base}_{number}")));
     names.find(|name| !taken.contains(&name.to_lowercase())).expect("the numbers don't end")
-}
-
-fn fits(source: &SourceType, column: &Type) -> bool {
-    match (source, column) {
-        (SourceType::Primitive { primitive, .. }, Type::Primitive(column)) => {
-            column.widened_for(*primitive).is_some()
-        }
-        (SourceType::Struct(_), Type::Struct(_)) => true,
-        (SourceType::List(item), Type::List(element)) => fits(item, &element.kind),
-        (SourceType::Map(value), Type::Map(entry)) => fits(value, &entry[1].kind),
-        _ => false,
-    }
-}
-
-struct Binder<'a> {
-    writer: Writer<'a>,
-    policy: OnIncompatible,
-    last_id: i32,
-    origins: BTreeMap<i32, Origin>,
-}
-
-impl Binder<'_> {
-    fn next_id(&mut self) -> Result<i32, Incompatible> {
-        self.last_id += 1;
-        if self.last_id > FIELDS_MAX { Err(Incompatible::TooManyFields) } else { Ok(self.last_id) }
-    }
-
-    /// Returns a column type for `source`. Its structs get their fields when they are bound.
-    fn new_type(&mut self, source: &SourceType) -> Result<Type, Incompatible> {
-        Ok(match source {
-            SourceType::Primitive { primitive, .. } => Type::Primitive(*primitive),
-            SourceType::Struct(_) => Type::Struct(Vec::new()),
-            SourceType::List(item) => {
-                Type::List(Box::new(Field::optional(self.next_id()?, "element", self.new_type(item)?)))
-            }
-            SourceType::Map(value) => Type::Map(Box::new([
-                Field::required(self.next_id()?, "key", Primitive::String),
-                Field::optional(self.next_id()?, "value", self.new_type(value)?),
-            ])),
-        })
-    }
-
-    /// Returns how closely a column's origin matches a field, where 0 is closest, or None if it does not.
-    fn distance(&self, origin: &Origin, source: &SourceField) -> Option<u8> {
-        let number = origin.number.as_ref().map(|(message, number)| (message.as_str(), *number));
-        if origin.is_key != (self.writer.side == Side::Key) {
-            None
-        } else if number.is_some() && number == self.writer.message.zip(source.identity.number) {
-            Some(0)
-        } else if origin.names.first() == Some(&source.name) {
-            Some(1)
-        } else {
-            let is_known = |name: &String| *name == source.name || source.identity.aliases.contains(name);
-            origin.names.iter().any(is_known).then_some(2)
-        }
-    }
-
-    fn bind_fields(
-        &mut self,
-        sources: &[Option<SourceField>],
-        fields: &mut Vec<Field>,
-        parent: &str,
-    ) -> Result<Vec<Option<Binding>>, Incompatible> {
-        // Each column is a candidate for only one field, so no two fields can share it.
-        let mut candidates = vec![Vec::new(); sources.len()];
-        for (position, field) in fields.iter().enumerate() {
-            let Some(origin) = self.origins.get(&field.id) else { continue };
-            let distances = sources.iter().enumerate();
-            let closest = distances
-                .filter_map(|(index, source)| Some((self.distance(origin, source.as_ref()?)?, index)))
-                .min();
-            if let Some((distance, index)) = closest {
-                candidates[index].push((distance, position));
-            }
-        }
-        let bind = |(source, candidates): (&Option<SourceField>, &Vec<_>)| {
-            source.as_ref().map(|source| self.bind_field(source, candidates, fields, parent)).transpose()
-        };
-        sources.iter().zip(&candidates).map(bind).collect()
-    }
-
-    fn bind_field(
-        &mut self,
-        source: &SourceField,
-        candidates: &[(u8, usize)],
-        fields: &mut Vec<Field>,
-        parent: &str,
-    ) -> Result<Binding, Incompatible> {
-        let path = format!("{parent}{:.200}", source.name);
-        let fitting =
-            candidates.iter().filter(|(_, position)| fits(&source.kind, &fields[*position].kind)).min();
-        let position = fitting.map_or(fields.len(), |(_, position)| *position);
-        if fitting.is_none() {
-            let (id, kind) = (self.next_id()?, self.new_type(&source.kind)?);
-            if let Some((_, old)) = candidates.first().filter(|_| self.policy != OnIncompatible::AddColumn) {
-                return Err(Incompatible::Type {
-                    path,
-                    old: fields[*old].kind.to_string(),
-                    new: kind.to_string(),
-                });
-            }
-            fields.push(Field::optional(id, &free_name(fields, &source.name), kind));
-        }
-        let nanos = self.update_origin(source, fields, position)?;
-        Ok(Binding { nanos, ..self.bind_type(&source.kind, &mut fields[position], &path)? })
-    }
-
-    /// Records that `source` fills the column at `position`, which may rename it. Returns the id of the column for its nanoseconds.
-    fn update_origin(
-        &mut self,
-        source: &SourceField,
-        fields: &mut Vec<Field>,
-        position: usize,
-    ) -> Result<Option<i32>, Incompatible> {
-        let (id, writer) = (fields[position].id, self.writer);
-        let mut origin = self.origins.remove(&id).unwrap_or_else(|| Origin {
-            is_key: writer.side == Side::Key,
-            names: vec![source.name.clone()],
-            named_by: writer.id,
-            number: writer.message.map(str::to_owned).zip(source.identity.number),
-            nanos: None,
-        });
-        if !origin.names.contains(&source.name) && writer.id >= origin.named_by {
-            origin.names.insert(0, source.name.clone());
-            origin.named_by = writer.id;
-            fields[position].name.clear();
-            fields[position].name = free_name(fields, &source.name);
-            if let Some(nanos) = fields.iter().position(|field| Some(field.id) == origin.nanos) {
-                fields[nanos].name.clear();
-                fields[nanos].name = free_name(fields, &format!("{}_nanos", fields[position].name));
-            }
-        }
-        for name in source.identity.aliases.iter().chain([&source.name]) {
-            if !origin.names.contains(name) {
-                origin.names.push(name.clone());
-            }
-        }
-        if matches!(source.kind, SourceType::Primitive { has_nanos: true, .. }) && origin.nanos.is_none() {
-            let name = free_name(fields, &format!("{}_nanos", fields[position].name));
-            fields.push(Field::optional(*origin.nanos.insert(self.next_id()?), &name, Primitive::Int));
-        }
-        Ok(self.origins.entry(id).or_insert(origin).nanos)
-    }
-
-    fn bind_type(
-        &mut self,
-        source: &SourceType,
-        field: &mut Field,
-        path: &str,
-    ) -> Result<Binding, Incompatible> {
-        let children = match (source, &mut field.kind) {
-            (SourceType::Primitive { primitive, .. }, Type::Primitive(column)) => {
-                *column = column.widened_for(*primitive).expect("the field fits its column");
-                Vec::new()
-            }
-            (SourceType::Struct(sources), Type::Struct(fields)) => {
-                self.bind_fields(sources, fields, &format!("{path}."))?
-            }
-            (SourceType::List(item), Type::List(element)) => vec![Some(self.bind_type(item, element, path)?)],
-            (SourceType::Map(value), Type::Map(entry)) => {
-                vec![Some(self.bind_type(value, &mut entry[1], path)?)]
-            }
-            _ => unreachable!("the field fits its column"),
-        };
-        Ok(Binding { id: field.id, nanos: None, children })
-    }
 }

@@ -1,8 +1,8 @@
 //! The reasons why a record goes to the error table. Their messages fill its column `error`.
 
-use klamm_schema::{Mismatch, SchemaId, Side};
+use klamm_schema::{Mismatch, Side};
 
-use crate::mapping::Incompatible;
+use crate::{decoder::SchemaName, mapping::Incompatible};
 
 /// The reason why a record does not fit its table.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -13,9 +13,20 @@ pub enum Rejection {
     /// Some readers can't show the record's timestamp.
     #[error("the timestamp {0} ms is outside the years 1 to 9999")]
     Timestamp(i64),
-    /// The value has no usable schema, or does not match it.
-    #[error("the value can't be decoded: {0}")]
-    Undecodable(Mismatch),
+    /// The key or value has no usable schema, or does not match it.
+    #[error("the {side} can't be decoded: {1}", side = .0.name())]
+    Undecodable(Side, Mismatch),
+    /// The record's own schema has another name than that of the table's first record.
+    #[error("the record's schema is named '{found:.200}', and the table's '{expected:.200}'")]
+    OtherType {
+        /// The name in the record.
+        found: String,
+        /// The name that the table has.
+        expected: String,
+    },
+    /// A table of change events without a schema gets another value.
+    #[error("the value is no change event, as the table's other records are")]
+    NoEvent,
     /// A column would change a decoded value.
     #[error("the {side} does not fit the table: {mismatch}", side = .side.name())]
     Unfit {
@@ -25,8 +36,8 @@ pub enum Rejection {
         mismatch: Mismatch,
     },
     /// The topic's settings reject the records of incompatible schemas.
-    #[error("schema {0} is incompatible with the table: {1}")]
-    Incompatible(SchemaId, Box<Incompatible>),
+    #[error("{0} is incompatible with the table: {1}")]
+    Incompatible(SchemaName, Box<Incompatible>),
     /// A change event is neither a deletion, nor has a row.
     #[error("the change event '{operation:.20}' has no row in `after`")]
     MissingRow {
@@ -36,6 +47,16 @@ pub enum Rejection {
     /// These headers, each with its index and name, have names that a string column can't hold.
     #[error("header names are not UTF-8; by index, in hexadecimal: {}", indexed_hex(.0))]
     HeaderNames(Vec<(usize, Vec<u8>)>),
+}
+
+impl Rejection {
+    /// Returns true if a row of the error table with this `error` has its whole record. The others lack a timestamp or a header's name, or
+    /// have a batch.
+    pub fn keeps_record(error: &[u8]) -> bool {
+        !["the timestamp ", "header names ", "`value` has "]
+            .iter()
+            .any(|start| error.starts_with(start.as_bytes()))
+    }
 }
 
 fn indexed_hex(names: &[(usize, Vec<u8>)]) -> String {

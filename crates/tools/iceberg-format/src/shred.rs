@@ -1,15 +1,17 @@
 //! Distributes the values of a decoded record over a table's leaf columns.
 
-use std::{collections::BTreeSet, slice};
+use std::{collections::BTreeSet, mem, slice};
 
 use klamm_schema::{Datum, Mismatch};
 
 use crate::{
     columns::{Cell, Columns, with_number_cell},
+    conversion::Conversion,
     layout::{FieldLayout, Layout, Levels},
     mapping::Binding,
     schema::Primitive,
     source::{SourceField, SourceType},
+    warning::Warning,
 };
 
 /// A null struct takes a level in each of its columns, so a small record could otherwise fill the memory.
@@ -22,11 +24,14 @@ struct Step {
     field: FieldLayout,
     /// The leaf with a timestamp's nanoseconds.
     nanos: Option<usize>,
+    /// The leaves of the columns that the field has for its other types.
+    other_leaves: Vec<usize>,
     kind: StepKind,
 }
 
 enum StepKind {
     Leaf(Primitive),
+    Converted(Primitive, Conversion),
     /// `absent` has the struct's leaves that this schema does not fill.
     Struct {
         fields: Plan,
@@ -45,16 +50,37 @@ impl Plan {
         layout: &Layout,
     ) -> Self {
         let step = |(source, binding): (&Option<SourceField>, &Option<Binding>)| {
-            let source = source.as_ref()?;
-            Some((source.name.clone(), Step::new(&source.kind, binding.as_ref()?, layout)))
+            let (source, binding) = source.as_ref().zip(binding.as_ref())?;
+            let kind = source.fallback.as_ref().filter(|_| binding.uses_fallback).unwrap_or(&source.kind);
+            Some((source.name.clone(), Step::new(kind, binding, layout)))
         };
         Self(sources.iter().zip(bindings).map(step).collect())
     }
 
-    /// Appends the values of the top-level fields to the current row.
-    pub(crate) fn append(&self, datums: &[Datum<'_>], columns: &mut Columns) -> Result<(), Mismatch> {
-        Shredder { datums: datums.iter(), bytes_max: columns.bytes() + ROW_BYTES_MAX, columns }
-            .fields(self, 0)
+    /// Returns the leaves of all columns of a top-level field.
+    pub(crate) fn all_leaves(&self, position: usize) -> impl Iterator<Item = usize> {
+        self.0[position].iter().flat_map(|(_, step)| step.leaves().chain(step.other_leaves.iter().copied()))
+    }
+
+    /// Appends the values of the top-level fields to the current row. `skipped` has the positions of fields to leave null, each with the
+    /// number of its values.
+    pub(crate) fn append(
+        &self,
+        datums: &[Datum<'_>],
+        skipped: &[(usize, usize)],
+        columns: &mut Columns,
+        warnings: &mut Vec<Warning>,
+    ) -> Result<(), Mismatch> {
+        let bytes_max = columns.bytes() + ROW_BYTES_MAX;
+        let mut shredder =
+            Shredder { datums: datums.iter(), bytes_max, columns, has_infinity: false, warnings };
+        let mut start = 0;
+        for (position, count) in skipped {
+            shredder.fields(&self.0[start..*position], 0)?;
+            shredder.datums.nth(count - 1);
+            start = position + 1;
+        }
+        shredder.fields(&self.0[start..], 0)
     }
 }
 
@@ -62,7 +88,12 @@ impl Step {
     fn new(source: &SourceType, binding: &Binding, layout: &Layout) -> Self {
         let field = layout.fields[&binding.id].clone();
         let kind = match source {
-            SourceType::Primitive { .. } => StepKind::Leaf(layout.leaves[field.leaves.start].primitive),
+            SourceType::Primitive(scalar) => {
+                let primitive = layout.leaves[field.leaves.start].primitive;
+                scalar.conversion.map_or(StepKind::Leaf(primitive), |conversion| {
+                    StepKind::Converted(primitive, conversion)
+                })
+            }
             SourceType::Struct(sources) => {
                 let fields = Plan::new(sources, &binding.children, layout);
                 let filled: BTreeSet<_> =
@@ -78,7 +109,8 @@ impl Step {
                 StepKind::Entries { has_keys: matches!(source, SourceType::Map(_)), item: Box::new(item) }
             }
         };
-        Self { field, nanos: binding.nanos.map(|id| layout.fields[&id].leaves.start), kind }
+        let other_leaves = binding.other_ids.iter().flat_map(|id| layout.fields[id].leaves.clone()).collect();
+        Self { field, nanos: binding.nanos.map(|id| layout.fields[&id].leaves.start), other_leaves, kind }
     }
 
     fn leaves(&self) -> impl Iterator<Item = usize> {
@@ -90,6 +122,9 @@ struct Shredder<'a> {
     datums: slice::Iter<'a, Datum<'a>>,
     columns: &'a mut Columns,
     bytes_max: usize,
+    /// True if the current field has an infinite value.
+    has_infinity: bool,
+    warnings: &'a mut Vec<Warning>,
 }
 
 impl<'a> Shredder<'a> {
@@ -98,10 +133,15 @@ impl<'a> Shredder<'a> {
         self.datums.next().expect("the values follow the schema")
     }
 
-    fn fields(&mut self, plan: &Plan, repetition: i16) -> Result<(), Mismatch> {
-        for field in &plan.0 {
+    fn fields(&mut self, fields: &[Option<(String, Step)>], repetition: i16) -> Result<(), Mismatch> {
+        for field in fields {
             match field {
-                Some((name, step)) => self.value(step, repetition).map_err(|error| error.in_field(name))?,
+                Some((name, step)) => {
+                    self.value(step, repetition).map_err(|error| error.in_field(name))?;
+                    if mem::take(&mut self.has_infinity) {
+                        self.warnings.push(Warning::Infinity(name.clone()));
+                    }
+                }
                 None => _ = self.next_datum(),
             }
         }
@@ -132,9 +172,15 @@ impl<'a> Shredder<'a> {
                 .push_nulls(step.leaves(), Levels { definition: present.definition - 1, repetition }),
             (_, Datum::Entries(0)) => self.columns.push_nulls(step.leaves(), present),
             (StepKind::Leaf(primitive), datum) => self.leaf(step, *primitive, datum, repetition)?,
+            (&StepKind::Converted(primitive, conversion), datum) => {
+                let clamped = conversion.clamp_infinity(datum).inspect(|_| self.has_infinity = true);
+                let converted =
+                    clamped.map_or_else(|| conversion.apply(datum, &mut self.datums, primitive), Ok)?;
+                self.leaf(step, primitive, &converted, repetition)?;
+            }
             (StepKind::Struct { fields, absent }, _) => {
                 self.columns.push_nulls(absent.iter().copied(), present);
-                self.fields(fields, repetition)?;
+                self.fields(&fields.0, repetition)?;
             }
             (StepKind::Entries { has_keys, item }, Datum::Entries(count)) => {
                 let mut keys = Vec::new();
@@ -177,6 +223,8 @@ impl<'a> Shredder<'a> {
             (Datum::Integer(number), Primitive::Double) => {
                 return Err(Mismatch::new(format!("a double can't hold {number} exactly")));
             }
+            (&Datum::Integer(number), _) => Cell::Word(number),
+            (Datum::Bytes(bytes), _) => Cell::Bytes(bytes),
             (&Datum::Decimal(number), Primitive::Decimal { precision, .. }) => {
                 if number.unsigned_abs() >= 10u128.pow(precision) {
                     return Err(Mismatch::new(format!("the number has more than {precision} digits")));

@@ -16,6 +16,8 @@ const BOUND_BYTES_MAX: usize = 16;
 pub(crate) struct StatsBuilder {
     leaf: Leaf,
     nulls: usize,
+    /// The size of the column's chunks.
+    pub(crate) bytes: usize,
     numbers: Option<[i128; 2]>,
     /// The smallest and the largest prefix. A prefix that is longer than a bound stands for a truncated value.
     prefixes: Option<[Vec<u8>; 2]>,
@@ -50,7 +52,7 @@ pub(crate) fn chunk_statistics(column: &Column, physical: Physical) -> Option<St
 
 impl StatsBuilder {
     pub(crate) fn new(leaf: Leaf) -> Self {
-        Self { leaf, nulls: 0, numbers: None, prefixes: None }
+        Self { leaf, nulls: 0, bytes: 0, numbers: None, prefixes: None }
     }
 
     /// Readers find a data file's deletes by the bounds of the paths, so those stay complete.
@@ -94,7 +96,7 @@ impl StatsBuilder {
             Some([min, max]) => self.upper_bound(max).map(|upper| [self.truncate(min).to_vec(), upper]),
             None => self.numbers.map(|both| both.map(serialize)),
         };
-        ColumnStats { id: self.leaf.id, nulls: self.nulls as i64, bounds }
+        ColumnStats { id: self.leaf.id, nulls: self.nulls as i64, bytes: Some(self.bytes as i64), bounds }
     }
 
     fn truncate<'a>(&self, value: &'a [u8]) -> &'a [u8] {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::{
     columns::{Cell, Columns},
     layout::{Layout, Levels},
+    rows::RowIndex,
     schema::{Field, Primitive, Type},
 };
 
@@ -25,7 +26,7 @@ pub(crate) const LAST_FIELD_ID: i32 = 8;
 /// Iceberg's reserved id of the column `file_path` in a position delete file.
 pub(crate) const DELETE_PATH_FIELD_ID: i32 = 2_147_483_546;
 /// The years 1 to 9999, which all readers can show.
-const TIMESTAMP_RANGE_MS: Range<i64> = -62_135_596_800_000..253_402_300_800_000;
+pub(crate) const TIMESTAMP_RANGE_MS: Range<i64> = -62_135_596_800_000..253_402_300_800_000;
 
 /// A Kafka record with its position.
 #[derive(Debug, Clone, Copy, Default)]
@@ -48,6 +49,10 @@ impl KafkaRecord<'_> {
     /// Returns the timestamp, if the record has one that a table can hold.
     pub fn valid_timestamp_ms(&self) -> Option<i64> {
         Some(self.timestamp_ms).filter(|ms| *ms != -1 && TIMESTAMP_RANGE_MS.contains(ms))
+    }
+
+    pub(crate) fn timestamp_ns(&self) -> i64 {
+        self.timestamp_ms.max(0).saturating_mul(1_000_000)
     }
 
     /// Starts a row with the columns that every table has.
@@ -102,15 +107,60 @@ pub(crate) fn kafka_fields() -> Vec<Field> {
     ]
 }
 
-/// Returns the smallest layout that has the columns for [`keys`].
-pub fn key_layout() -> Arc<Layout> {
-    Layout::new(&kafka_fields()[..=KEY])
+/// Iterates over the partition, the offset and the timestamp in milliseconds of each row. A missing timestamp is -1.
+pub fn places(columns: &Columns) -> impl Iterator<Item = (i32, i64, i64)> {
+    let rows =
+        columns.words(PARTITION).flatten().zip(columns.words(OFFSET).flatten()).zip(columns.words(TIMESTAMP));
+    rows.map(|((partition, offset), micros)| {
+        (partition as i32, offset, micros.map_or(-1, |micros| micros / 1000))
+    })
 }
 
-/// Iterates over the key, the partition and the timestamp in milliseconds of each row. A missing timestamp is -1.
-pub fn keys(columns: &Columns) -> impl Iterator<Item = (&[u8], i32, i64)> {
-    let rows = columns.byte_values(KEY).zip(columns.words(PARTITION).flatten()).zip(columns.words(TIMESTAMP));
-    rows.map(|((key, partition), micros)| (key, partition as i32, micros.map_or(-1, |micros| micros / 1000)))
+/// A row of the error table.
+pub struct RejectedRecord {
+    place: (i32, i64, i64),
+    key: Option<Bytes>,
+    value: Option<Bytes>,
+    headers: Vec<(String, Option<Bytes>)>,
+    /// The reason.
+    pub error: String,
+}
+
+impl RejectedRecord {
+    /// Reads the rows of an error table.
+    pub fn read(columns: &Columns) -> Vec<Self> {
+        let rows = RowIndex::new(columns);
+        let bytes = |(_, cell): (Levels, Option<Cell<'_>>)| {
+            if let Cell::Bytes(bytes) = cell? { Some(Bytes::copy_from_slice(bytes)) } else { None }
+        };
+        let read = |(row, place)| {
+            let headers =
+                rows.cells(HEADER_KEY, row).map(bytes).zip(rows.cells(HEADER_VALUE, row).map(bytes));
+            Self {
+                place,
+                key: rows.cells(KEY, row).find_map(bytes),
+                value: rows.cells(REJECTED_VALUE, row).find_map(bytes),
+                headers: headers
+                    .filter_map(|(name, value)| Some((String::from_utf8_lossy(&name?).into_owned(), value)))
+                    .collect(),
+                error: String::from_utf8_lossy(rows.bytes(REJECTION_REASON, row)).into_owned(),
+            }
+        };
+        places(columns).enumerate().map(read).collect()
+    }
+
+    /// Returns the record.
+    pub fn record(&self) -> KafkaRecord<'_> {
+        let (partition, offset, timestamp_ms) = self.place;
+        KafkaRecord {
+            partition,
+            offset,
+            timestamp_ms,
+            key: self.key.as_deref(),
+            value: self.value.as_deref(),
+            headers: &self.headers,
+        }
+    }
 }
 
 /// Returns the layout of a position delete file.

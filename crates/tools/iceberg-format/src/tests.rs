@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_schema::{Schema, SchemaId, SchemaType, frame};
+use klamm_schema::{Schema, SchemaId, SchemaType, Side, frame};
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
 
 use crate::{metadata::TableMetadata, system_columns::KafkaRecord, *};
@@ -14,29 +14,40 @@ fn encode(columns: &Columns) -> Bytes {
     writer.finish().unwrap().pieces.concat().into()
 }
 
+fn settings(mode: Mode, policy: OnIncompatible) -> Settings {
+    Settings {
+        mode,
+        policy,
+        keys: KeySettings::default(),
+        has_several_partitions: false,
+        truncations: Vec::new(),
+    }
+}
+
 /// Exports pairs of a schema and a record in JSON. Returns each record's columns from the schema, or the reason why it has no row.
 fn export(kind: SchemaType, policy: OnIncompatible, records: &[(&str, &str)]) -> Vec<String> {
-    let mut table =
-        TableMetadata::new(String::new(), String::new(), &Mapping::for_topic(), Partitioning::Day);
+    let mut table = TableMetadata::new(String::new(), String::new(), &Mapping::for_topic(), None);
     let mut files = Vec::new();
     for (id, (text, json)) in (1..).zip(records) {
         let schema = Arc::new(Schema::parse(kind, text, Vec::new()).unwrap());
         let value = frame(id, &schema.encode(json, None).unwrap());
-        let mut converter = Converter::new(table.mapping().unwrap(), Mode::Append, policy);
-        converter.add_schema(SchemaId::Id(id), Ok(schema));
+        let mut converter = Converter::new(table.mapping().unwrap(), settings(Mode::Append, policy));
+        converter.schemas.add_schema(Side::Value, SchemaId::Id(id), Ok(schema));
         files.push(loop {
             let mut columns = Columns::new(converter.layout());
             match converter.convert(&KafkaRecord { value: Some(&value), ..Default::default() }, &mut columns)
             {
                 Ok(Outcome::Rejected(reason)) => break Err(reason.to_string()),
                 Ok(_) => break Ok(encode(&columns)),
-                Err(Interruption::NeedsSubject(side)) => converter.set_has_subject(side, true),
+                Err(Interruption::Lookup(Lookup::Subject(side))) => {
+                    converter.schemas.set_has_subject(side, true)
+                }
                 Err(Interruption::Incompatible(_, reason)) => break Err(reason.to_string()),
                 Err(other) => assert_eq!(other, Interruption::LayoutChanged),
             }
         });
         table.set_mapping(converter.mapping());
-        table = TableMetadata::decode(table.to_json().to_string().as_bytes()).unwrap();
+        table = TableMetadata::decode(&table.encode()).unwrap();
     }
     let layout = table.mapping().unwrap().layout();
     let rewrite = |file: Bytes| {

@@ -3,7 +3,7 @@
 use apache_avro::{Reader, Schema, Writer, types::Value, writer::datum::GenericDatumWriter};
 use serde_json::{Value as Json, json};
 
-use crate::{FormatError, metadata::PartitionSpec};
+use crate::{FormatError, metadata::PartitionField, schema::Primitive};
 
 /// Readers only compare the marker after each block, so it need not be random.
 const SYNC_MARKER: [u8; 16] = *b"klamm-manifest\xf3\x9d";
@@ -27,10 +27,12 @@ fn by_column(id: i32, name: &str, key_id: i32, kind: &str) -> Json {
     optional(id, name, json!({"type": "array", "logicalType": "map", "items": entry}))
 }
 
-pub(super) fn entry_schema(spec: &PartitionSpec) -> Json {
-    let partition = spec.fields.iter().map(|field| match &*field.transform {
-        "day" => optional(field.field_id, &field.name, json!({"type": "int", "logicalType": "date"})),
-        _ => optional(field.field_id, &field.name, "int"),
+pub(super) fn entry_schema(partition: Option<(&PartitionField, Primitive)>) -> Json {
+    let partition = partition.iter().map(|(field, kind)| match kind {
+        Primitive::Date => {
+            optional(field.field_id, &field.name, json!({"type": "int", "logicalType": "date"}))
+        }
+        _ => optional(field.field_id, &field.name, kind.to_string()),
     });
     let file = [
         required(134, "content", "int"),
@@ -39,10 +41,12 @@ pub(super) fn entry_schema(spec: &PartitionSpec) -> Json {
         required(102, "partition", record_type("r102", &partition.collect::<Vec<_>>())),
         required(103, "record_count", "long"),
         required(104, "file_size_in_bytes", "long"),
+        by_column(108, "column_sizes", 117, "long"),
         by_column(109, "value_counts", 119, "long"),
         by_column(110, "null_value_counts", 121, "long"),
         by_column(125, "lower_bounds", 126, "bytes"),
         by_column(128, "upper_bounds", 129, "bytes"),
+        optional(143, "referenced_data_file", "string"),
     ];
     let entry = [
         required(0, "status", "int"),
