@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use klamm_client::{Client, JsonRequest};
 use tokio::time::timeout;
 
-use crate::{API, CLIENT_ID, ExportState, Failure, LoadedTable, Namespace, Request, TableStatus};
+use crate::{API, CLIENT_ID, Catalog, ExportState, Failure, LoadedTable, Namespace, Request, TableStatus};
 
 /// The longest wait for a broker's status, including the connection. The broker measures the lag for up to two seconds.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
@@ -52,9 +52,44 @@ impl IcebergClient {
         })
     }
 
-    /// Returns the sorted names of the exported topics that the caller may describe.
-    pub async fn list(&self, broker: i32) -> Result<Vec<String>, Error> {
-        self.0.call_broker_json(broker, &Request::List, CALL_TIMEOUT).await
+    /// Returns the tables of the exported topics that the caller may describe.
+    pub async fn catalog(&self, broker: i32) -> Result<Catalog, Error> {
+        self.0.call_broker_json(broker, &Request::Catalog, CALL_TIMEOUT).await
+    }
+
+    /// Waits until a topic's table has the records that are committed now. Returns the reason if it does not get them.
+    pub async fn flush(&self, topic: &str) -> Result<Option<String>, Error> {
+        self.0
+            .call_broker_json(
+                self.exporter(topic).await?,
+                &Request::Flush { topic: topic.to_owned() },
+                CALL_TIMEOUT,
+            )
+            .await
+    }
+
+    /// Starts a replay of a topic's error table.
+    pub async fn replay(&self, topic: &str) -> Result<(), Error> {
+        self.0
+            .call_broker_json(
+                self.exporter(topic).await?,
+                &Request::Replay { topic: topic.to_owned() },
+                CALL_TIMEOUT,
+            )
+            .await
+    }
+
+    /// Returns the leader of a topic's first partition.
+    async fn exporter(&self, topic: &str) -> Result<i32, Error> {
+        let leader = self
+            .0
+            .topic(topic, false)
+            .await?
+            .partitions
+            .first()
+            .map(|partition| partition.leader)
+            .filter(|id| *id >= 0);
+        Ok(leader.ok_or_else(|| Failure::Unavailable("no broker runs the export now".to_owned()))?)
     }
 
     /// Returns a table's current metadata. Any broker can load any table.

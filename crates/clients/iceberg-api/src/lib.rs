@@ -7,4 +7,4 @@ mod snippets;
 
 pub use client::{Error, IcebergClient};
 pub use messages::*;
-pub use snippets::{ReaderSnippet, TableDetails, snippets};
+pub use snippets::{ReaderSnippet, TableDetails};

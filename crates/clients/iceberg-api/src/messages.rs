@@ -30,9 +30,53 @@ pub enum Request {
         /// The topic's name.
         topic: String,
     },
+    /// Returns the [`Catalog`] with the tables of the topics that the caller may describe.
+    Catalog,
+    /// Waits until the table has the records that are committed now, and returns the reason if it does not get them. It goes to the broker
+    /// that runs the export, and needs the right Delete on the topic.
+    Flush {
+        /// The topic's name.
+        topic: String,
+    },
+    /// Starts a replay of the error table. It goes to the broker that runs the export, and needs the rights Read and AlterConfigs.
+    Replay {
+        /// The topic's name.
+        topic: String,
+    },
 }
 
-/// A namespace of the catalog. An exported topic has a table in each.
+/// The content of the REST catalog.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Catalog {
+    /// The tables, sorted by topic.
+    pub tables: Vec<TableName>,
+    /// Settings that readers need for the store, such as `s3.endpoint`. They hold no credentials.
+    pub defaults: BTreeMap<String, String>,
+}
+
+/// The name of a topic's table in the REST catalog.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct TableName {
+    /// The topic's name.
+    pub topic: String,
+    /// The table's namespace. That of the error table follows from it.
+    pub namespace: String,
+    /// The name of both tables.
+    pub table: String,
+}
+
+impl TableName {
+    /// Returns the namespace of one of the topic's tables.
+    pub fn namespace_of(&self, kind: Namespace) -> String {
+        match kind {
+            _ if self.namespace == Namespace::Topics.name() => kind.name().to_owned(),
+            Namespace::Topics => self.namespace.clone(),
+            Namespace::Errors => format!("{}_errors", self.namespace),
+        }
+    }
+}
+
+/// One of a topic's two tables, named after its default namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Namespace {
@@ -81,7 +125,7 @@ pub struct LoadedTable {
     pub metadata_location: String,
     /// The content of that file.
     pub metadata: Box<RawValue>,
-    /// Settings that readers need for the store, such as `s3.endpoint`. They hold no credentials.
+    /// Settings that override the reader's own. There are none.
     pub config: BTreeMap<String, String>,
 }
 
@@ -113,12 +157,40 @@ pub struct ExportGap {
     pub to: i64,
 }
 
+/// A way in which a table differs from its source, or from its settings, although the export goes on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ExportWarning {
+    /// The difference, and its remedy.
+    pub message: String,
+    /// How often it has occurred.
+    pub count: u64,
+    /// The partition of the first record that caused it, or null if none did.
+    pub partition: Option<i32>,
+    /// The offset of that record.
+    pub offset: Option<i64>,
+}
+
+/// The last replay of an error table on the broker that runs the export.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReplayStatus {
+    /// True until it has ended.
+    pub is_running: bool,
+    /// The number of rows that have left the error table.
+    pub rows: u64,
+    /// Why it has ended early.
+    pub error: Option<String>,
+}
+
 /// The status of a topic's Iceberg table. Its figures are zero while the export is unassigned or starting.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TableStatus {
     /// The topic's name.
     pub topic: String,
+    /// The table's namespace in the built-in catalog.
+    pub namespace: String,
+    /// The table's name.
+    pub table: String,
     /// `append` or `upsert`.
     pub mode: String,
     /// The state of the export.
@@ -149,4 +221,8 @@ pub struct TableStatus {
     pub gap_offsets: u64,
     /// The latest gaps.
     pub gaps: Vec<ExportGap>,
+    /// The other differences between the table and its source.
+    pub warnings: Vec<ExportWarning>,
+    /// The last replay of the error table.
+    pub replay: Option<ReplayStatus>,
 }

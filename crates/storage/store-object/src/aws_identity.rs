@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use bytes::Bytes;
 use object_store::{
-    aws::{AmazonS3Builder, AwsCredential, AwsCredentialProvider},
-    client::HttpClient,
+    aws::{AmazonS3Builder, AwsAuthorizer, AwsCredential, AwsCredentialProvider},
+    client::{HttpClient, HttpRequestBody},
 };
 use tokio::sync::OnceCell;
 
@@ -38,6 +39,8 @@ enum Cause {
     Config(ConfigError),
     #[error("{}", error_summary(.0))]
     Fetch(Box<object_store::Error>),
+    #[error("the request can't be signed: {0}")]
+    Request(http::Error),
 }
 
 impl AwsIdentity {
@@ -54,6 +57,30 @@ impl AwsIdentity {
         let provider = self.provider.get_or_try_init(|| async { create_provider(&self.options) }).await;
         let provider = provider.map_err(|error| AwsIdentityError(Cause::Config(error)))?;
         provider.get_credential().await.map_err(|error| AwsIdentityError(Cause::Fetch(Box::new(error))))
+    }
+
+    /// Adds the headers of a signature (SigV4) to a request. Its URI is a path and a query, which follow `origin`.
+    ///
+    /// # Errors
+    /// If there are no credentials.
+    pub async fn sign(
+        &self,
+        origin: &str,
+        request: &mut http::Request<Bytes>,
+        service: &str,
+        region: &str,
+    ) -> Result<(), AwsIdentityError> {
+        let credentials = self.credentials().await?;
+        let signed =
+            http::Request::builder().method(request.method()).uri(format!("{origin}{}", request.uri()));
+        let mut signed = signed
+            .body(HttpRequestBody::from(request.body().clone()))
+            .map_err(|error| AwsIdentityError(Cause::Request(error)))?;
+        *signed.headers_mut() = request.headers().clone();
+        let authorized = AwsAuthorizer::new(&credentials, service, region).try_authorize(&mut signed, None);
+        authorized.map_err(|error| AwsIdentityError(Cause::Fetch(Box::new(error))))?;
+        *request.headers_mut() = signed.into_parts().0.headers;
+        Ok(())
     }
 }
 

@@ -38,7 +38,8 @@ impl CloudStore {
     }
 }
 
-const GCS_CREDENTIAL_VARIABLES: [(&str, Gcs); 3] = [
+const GCS_CREDENTIAL_VARIABLES: [(&str, Gcs); 4] = [
+    ("GOOGLE_OAUTH_ACCESS_TOKEN", Gcs::BearerToken),
     ("GOOGLE_APPLICATION_CREDENTIALS", Gcs::ApplicationCredentials),
     ("GOOGLE_SERVICE_ACCOUNT", Gcs::ServiceAccount),
     ("GOOGLE_SERVICE_ACCOUNT_KEY", Gcs::ServiceAccountKey),

@@ -1,69 +1,87 @@
-//! The data files that one round adds to a table. Each partition has one open file, and all of them share the memory limits.
+//! The data files that one round adds to a table: one for each partition, as far as the memory allows.
+//!
+//! The rows of all partitions share one buffer. When it is full, a partition with enough rows gets a row group. The rows of the others
+//! wait in a temporary file, so that records in any order of partitions give the same files as sorted ones.
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeMap, mem, path::Path, sync::Arc};
 
 use futures_util::future::try_join_all;
 use klamm_env::busy;
 use klamm_iceberg_format::{
-    Columns, FileWriter, Layout,
+    Columns, FileWriter, Layout, PartitionRule, PartitionValue, RowIndex,
     manifest::{Content, Partition},
 };
 
 use crate::{
     error::Result,
-    file_name::{FileName, RowId},
+    file_name::{FileId, FileName, RowId},
     memory::Limits,
+    spill::{Spill, SpilledRows},
     table::{CONCURRENT_REQUESTS, LiveFile, Table},
 };
 
 struct OpenFile {
     name: FileName,
-    writer: FileWriter,
-    /// The rows for the next row group.
-    buffer: Columns,
+    /// The number of its rows, which are in this order: encoded, spilled, buffered.
+    rows: u32,
+    writer: Option<Box<FileWriter>>,
+    spilled: SpilledRows,
+    /// The positions of its rows in the buffer.
+    buffered: Vec<u32>,
+}
+
+impl OpenFile {
+    fn encoded_bytes(&self) -> usize {
+        self.writer.as_ref().map_or(0, |writer| writer.bytes())
+    }
+
+    /// Encodes the spilled rows and `later` as a row group.
+    fn encode(&mut self, later: &Columns, spill: &mut Spill<'_>) -> Result<()> {
+        let writer = self.writer.get_or_insert_with(|| FileWriter::new(later.layout()).into());
+        let Some(mut columns) = spill.read(mem::take(&mut self.spilled), later.layout())? else {
+            return Ok(writer.write(later)?);
+        };
+        columns.append_except(later, &vec![false; later.rows()]);
+        Ok(writer.write(&columns)?)
+    }
 }
 
 pub(crate) struct Batch<'a> {
     table: &'a Table,
-    layout: Arc<Layout>,
+    rule: Option<PartitionRule>,
     limits: Limits,
+    /// A row that is appended here must be passed to [`Self::place_last_row`].
+    pub(crate) buffer: Columns,
+    spill: Spill<'a>,
     /// The open files, by the value of their partition.
-    open: BTreeMap<Option<i32>, OpenFile>,
-    buffered_bytes: usize,
-    encoded_bytes: usize,
+    open: BTreeMap<Option<PartitionValue>, OpenFile>,
     /// The files that are complete and stored.
     pub(crate) files: Vec<LiveFile>,
 }
 
 impl<'a> Batch<'a> {
-    pub(crate) fn new(table: &'a Table, layout: Arc<Layout>, limits: Limits) -> Self {
-        Self {
-            table,
-            layout,
-            limits,
-            open: BTreeMap::new(),
-            buffered_bytes: 0,
-            encoded_bytes: 0,
-            files: Vec::new(),
-        }
+    /// `rule` is that of the table's default partition spec.
+    pub(crate) fn new(
+        table: &'a Table,
+        layout: &Arc<Layout>,
+        rule: Option<PartitionRule>,
+        limits: Limits,
+        scratch_folder: &'a Path,
+    ) -> Self {
+        let (buffer, spill) = (Columns::new(layout), Spill::new(scratch_folder));
+        Self { table, rule, limits, buffer, spill, open: BTreeMap::new(), files: Vec::new() }
     }
 
-    /// Lets `write` append a row to a partition. Returns its result, and the position that such a row has.
-    pub(crate) fn append<T>(
-        &mut self,
-        partition: Option<i32>,
-        write: impl FnOnce(&mut Columns) -> T,
-    ) -> (T, RowId) {
-        let file = self.open.entry(partition).or_insert_with(|| {
-            let writer = FileWriter::new(&self.layout);
-            self.encoded_bytes += writer.bytes();
-            OpenFile { name: self.table.new_name(), writer, buffer: Columns::new(&self.layout) }
-        });
-        let row = RowId { file: file.name.id, position: (file.writer.rows() + file.buffer.rows()) as u32 };
-        let before = file.buffer.bytes();
-        let result = write(&mut file.buffer);
-        self.buffered_bytes += file.buffer.bytes() - before;
-        (result, row)
+    /// Assigns the buffer's last row to the file of its partition, and returns its position there.
+    pub(crate) fn place_last_row(&mut self) -> RowId {
+        let file =
+            self.open.entry(self.rule.and_then(|rule| rule.apply(&self.buffer))).or_insert_with(|| {
+                let (spilled, buffered) = Default::default();
+                OpenFile { name: self.table.new_name(), rows: 0, writer: None, spilled, buffered }
+            });
+        file.buffered.push(self.buffer.rows() as u32 - 1);
+        file.rows += 1;
+        RowId { file: file.name.id, position: file.rows - 1 }
     }
 
     /// Returns true if the batch has rows, and all of them are in stored files.
@@ -71,75 +89,103 @@ impl<'a> Batch<'a> {
         self.open.is_empty() && !self.files.is_empty()
     }
 
+    pub(crate) fn open_files(&self) -> impl ExactSizeIterator<Item = FileId> {
+        self.open.values().map(|file| file.name.id)
+    }
+
     pub(crate) fn is_over_limit(&self) -> bool {
-        self.buffered_bytes > self.limits.buffer_bytes || self.encoded_bytes > self.limits.file_bytes
+        self.buffer.bytes() > self.limits.buffer_bytes
     }
 
-    /// Returns the partitions of the largest files by `size`, which have half of the total.
-    fn larger_half(&self, total: usize, size: fn(&OpenFile) -> usize) -> Vec<Option<i32>> {
-        let mut sizes: Vec<_> =
-            self.open.iter().map(|(partition, file)| (Reverse(size(file)), *partition)).collect();
-        sizes.sort_unstable();
-        let mut selected = 0;
-        let is_needed = |(Reverse(bytes), _): &(Reverse<usize>, _)| {
-            selected += bytes;
-            selected - bytes < total / 2
-        };
-        sizes.into_iter().take_while(is_needed).map(|(_, partition)| partition).collect()
-    }
-
-    /// Encodes the largest buffers and stores the largest files, as far as the limits require.
+    /// Empties a full buffer, and stores the largest files as far as the limits require.
     #[klamm_env::boxed]
     pub(crate) async fn free_memory(&mut self) -> Result<()> {
-        if self.buffered_bytes > self.limits.buffer_bytes {
-            let is_single = self.open.len() == 1;
-            for partition in self.larger_half(self.buffered_bytes, |file| file.buffer.bytes()) {
-                let file = self.open.get_mut(&partition).expect("the file is open");
-                busy(|| file.writer.write(&file.buffer))?;
-                // The limits don't count spare capacity, so only a single buffer may keep it.
-                if is_single { file.buffer.clear() } else { drop(file.buffer.take()) }
-            }
-            self.recount();
+        if !self.is_over_limit() {
+            return Ok(());
         }
-        if self.encoded_bytes > self.limits.file_bytes {
-            self.close(self.larger_half(self.encoded_bytes, |file| file.writer.bytes())).await?;
+        self.empty_buffer().await?;
+        let mut sizes: Vec<_> =
+            self.open.iter().map(|(value, file)| (Reverse(file.encoded_bytes()), value)).collect();
+        let total: usize = sizes.iter().map(|(Reverse(bytes), _)| bytes).sum();
+        if total > self.limits.file_bytes {
+            sizes.sort_unstable();
+            let mut selected = 0;
+            let is_needed = |(Reverse(bytes), _): &(Reverse<usize>, _)| {
+                selected += bytes;
+                selected - bytes < total / 2
+            };
+            let largest = sizes.into_iter().take_while(is_needed).map(|(_, value)| value.clone()).collect();
+            self.close(largest).await?;
         }
         Ok(())
     }
 
-    fn recount(&mut self) {
-        self.buffered_bytes = self.open.values().map(|file| file.buffer.bytes()).sum();
-        self.encoded_bytes = self.open.values().map(|file| file.writer.bytes()).sum();
+    async fn empty_buffer(&mut self) -> Result<()> {
+        let Self { buffer, spill, open, limits, .. } = self;
+        if open.len() > 1 {
+            spill.check_space(&self.table.folder.env, buffer.bytes()).await?;
+        }
+        busy(|| -> Result<()> {
+            let (mut index, is_single) = (None, open.len() == 1);
+            for file in open.values_mut().filter(|file| !file.buffered.is_empty()) {
+                let positions = mem::take(&mut file.buffered);
+                let selected;
+                let rows = if positions.len() == buffer.rows() {
+                    &*buffer
+                } else {
+                    selected = index.get_or_insert_with(|| RowIndex::new(buffer)).select(&positions);
+                    &selected
+                };
+                match is_single || file.spilled.bytes + rows.bytes() >= limits.buffer_bytes / 4 {
+                    true => file.encode(rows, spill)?,
+                    false => spill.write(rows, &mut file.spilled)?,
+                }
+            }
+            Ok(())
+        })?;
+        buffer.clear();
+        Ok(())
     }
 
     /// Stores all open files, and gives later ones this layout.
-    pub(crate) async fn change_layout(&mut self, layout: &Arc<Layout>) -> Result<()> {
-        self.layout = Arc::clone(layout);
-        self.close(self.open.keys().copied().collect()).await
+    pub(crate) async fn close_all(&mut self, layout: &Arc<Layout>) -> Result<()> {
+        self.close(self.open.keys().cloned().collect()).await?;
+        self.buffer = Columns::new(layout);
+        Ok(())
     }
 
     /// Stores all open files, and returns all files of the batch.
     pub(crate) async fn finish(mut self) -> Result<Vec<LiveFile>> {
-        self.close(self.open.keys().copied().collect()).await?;
+        self.close(self.open.keys().cloned().collect()).await?;
         Ok(self.files)
     }
 
+    /// Stores the files of these partitions. Afterwards, no other file may have buffered rows.
     #[klamm_env::boxed]
-    async fn close(&mut self, partitions: Vec<Option<i32>>) -> Result<()> {
-        for partitions in partitions.chunks(CONCURRENT_REQUESTS) {
-            let mut puts = Vec::new();
-            for &value in partitions {
-                let OpenFile { name, mut writer, buffer } =
-                    self.open.remove(&value).expect("the file is open");
-                if writer.rows() + buffer.rows() > 0 {
-                    let encoded = busy(|| writer.write(&buffer).and_then(|()| writer.finish()))?;
-                    let partition = Partition { spec_id: self.table.metadata.default_spec_id, value };
-                    puts.push(self.table.put_file(name, Content::Data, partition, encoded));
+    async fn close(&mut self, partitions: Vec<Option<PartitionValue>>) -> Result<()> {
+        let Self { table, buffer, spill, open, files, limits, .. } = self;
+        let (mut index, mut puts, mut bytes) = (None, Vec::new(), 0);
+        for value in partitions {
+            let mut file = open.remove(&value).expect("the file is open");
+            let encoded = busy(|| -> Result<_> {
+                match file.buffered.len() == buffer.rows() {
+                    true => file.encode(buffer, spill)?,
+                    false => file.encode(
+                        &index.get_or_insert_with(|| RowIndex::new(buffer)).select(&file.buffered),
+                        spill,
+                    )?,
                 }
+                Ok(file.writer.take().expect("it has rows").finish()?)
+            })?;
+            bytes += encoded.pieces.iter().map(|piece| piece.len()).sum::<usize>();
+            let partition = Partition { spec_id: table.metadata.default_spec_id, value };
+            puts.push(table.put_file(file.name, Content::Data, partition, encoded));
+            if puts.len() == CONCURRENT_REQUESTS || bytes > limits.buffer_bytes {
+                files.extend(try_join_all(mem::take(&mut puts)).await?);
+                bytes = 0;
             }
-            self.files.extend(try_join_all(puts).await?);
         }
-        self.recount();
+        files.extend(try_join_all(puts).await?);
         Ok(())
     }
 }

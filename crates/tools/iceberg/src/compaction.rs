@@ -2,14 +2,17 @@
 //! concurrent deletion can be lost.
 
 use klamm_env::busy;
-use klamm_iceberg_format::{Columns, FileWriter, manifest::Content};
+use klamm_iceberg_format::{
+    Columns, FileWriter, KeyHasher, Mode,
+    manifest::{Content, Partition},
+};
 
 use crate::{
-    error::{Error, Result},
+    error::Result,
     file_name::{FileId, RowId},
     key_index::KeyIndex,
     memory::{Limits, Memory},
-    plan::plan,
+    plan::{Group, Policy, plan},
     snapshot::Change,
     table::{LiveFile, Table},
 };
@@ -21,48 +24,52 @@ impl Table {
         &mut self,
         mut index: Option<&mut KeyIndex>,
         memory: &Memory,
-        purge_interval_ms: i64,
+        (mode, purge_interval_ms): (Mode, i64),
         offsets: &[i64],
     ) -> Result<bool> {
-        let groups = busy(|| plan(&self.files, memory.limits, self.now_ms(), purge_interval_ms));
+        // Each partition with a replaced row costs a delete file in every commit.
+        let only_partition = Some(Partition { spec_id: self.metadata.default_spec_id, value: None })
+            .filter(|_| mode == Mode::Upsert && self.metadata.is_unpartitioned());
+        let policy =
+            Policy { limits: memory.limits, now_ms: self.now_ms(), purge_interval_ms, only_partition };
+        let groups = busy(|| plan(&self.files, &policy));
         if groups.is_empty() {
             return Ok(false);
         }
-        let (turn, mut change) = (memory.turn().await, Change::default());
+        let (turn, mut change) = (memory.turn().await, Change { is_rewrite: true, ..Change::default() });
         for group in groups {
-            match self.files[&group[0]].file.content {
+            match self.files[&group.files[0]].file.content {
                 Content::Data => {
                     change.added.extend(self.rewrite_data(&group, index.as_deref_mut(), memory.limits).await?)
                 }
-                Content::Deletes => change.added.extend(self.merge_deletes(&group).await?),
+                Content::Deletes => change.added.extend(self.merge_deletes(&group.files).await?),
             }
-            change.removed.extend(group);
+            change.removed.extend(group.files);
         }
         if let Some(index) = index {
             busy(|| index.flush_rows())?;
         }
+        let _slot = memory.commit_slot().await;
         drop(turn);
-        for live in self.files_with(Content::Deletes) {
-            if live.targets.keys().all(|id| change.removed.contains(id) || !self.files.contains_key(id)) {
-                change.removed.insert(live.name.id);
-            }
-        }
         self.add_snapshot(change, offsets).await?;
         self.commit().await.map(|()| true)
     }
 
     async fn rewrite_data(
         &self,
-        group: &[FileId],
+        Group { files: group, partition }: &Group,
         mut index: Option<&mut KeyIndex>,
         limits: Limits,
     ) -> Result<Option<LiveFile>> {
-        let layout = self.metadata.mapping().map_err(Error::damaged(&self.folder.location))?.layout();
+        let mapping = self.mapping()?;
+        let layout = mapping.layout();
+        let hasher =
+            KeyHasher::new(&mapping, &layout, index.as_ref().map(|index| index.keys).unwrap_or_default());
         let (name, mut writer, mut buffer) =
             (self.new_name(), FileWriter::new(&layout), Columns::new(&layout));
         let mut write = |columns: Columns| -> Result<()> {
             if let Some(index) = &mut index {
-                index.set_rows(RowId { file: name.id, position: writer.rows() as u32 }, &columns, &[])?;
+                index.set_rows(RowId { file: name.id, position: writer.rows() as u32 }, &columns, &hasher)?;
             }
             Ok(writer.write(&columns)?)
         };
@@ -79,9 +86,7 @@ impl Table {
         if writer.rows() == 0 {
             return Ok(None);
         }
-        self.put_file(name, Content::Data, self.files[&group[0]].file.partition, writer.finish()?)
-            .await
-            .map(Some)
+        self.put_file(name, Content::Data, partition.clone(), writer.finish()?).await.map(Some)
     }
 
     async fn merge_deletes(&self, group: &[FileId]) -> Result<Vec<LiveFile>> {

@@ -1,4 +1,4 @@
-//! Reads and writes position delete files. Each belongs to one partition, and may name several of its data files.
+//! Reads and writes position delete files. Each new one names one data file, which is the form that all readers handle.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use futures_util::future::try_join_all;
 use klamm_env::busy;
 use klamm_iceberg_format::{
     Columns, EncodedFile, FileWriter, FormatError,
-    manifest::{Content, Partition},
+    manifest::{Content, TableFile},
     system_columns::{append_delete, delete_layout, deletes},
 };
 
@@ -18,21 +18,14 @@ use crate::{
 
 const ROWS_PER_GROUP: usize = 16 << 10;
 
-/// The sorted rows to delete from each data file, by its path.
-type RowsByPath<'a> = BTreeMap<&'a str, &'a [RowId]>;
-
-fn encode(rows: &RowsByPath<'_>) -> Result<EncodedFile, FormatError> {
+fn encode(path: &str, rows: &[RowId]) -> Result<EncodedFile, FormatError> {
     let layout = delete_layout();
-    let (mut writer, mut columns) = (FileWriter::new(&layout), Columns::new(&layout));
-    for (path, rows) in rows {
-        for row in *rows {
-            append_delete(path, row.position, &mut columns);
-            if columns.rows() == ROWS_PER_GROUP {
-                writer.write(&columns.take())?;
-            }
-        }
+    let mut writer = FileWriter::new(&layout);
+    for rows in rows.chunks(ROWS_PER_GROUP) {
+        let mut columns = Columns::new(&layout);
+        rows.iter().for_each(|row| append_delete(path, row.position, &mut columns));
+        writer.write(&columns)?;
     }
-    writer.write(&columns)?;
     writer.finish()
 }
 
@@ -46,42 +39,24 @@ impl Table {
         time_ms: i64,
     ) -> Result<Vec<LiveFile>> {
         busy(|| rows.sort_unstable());
-        let mut partitions = BTreeMap::<Partition, RowsByPath<'_>>::new();
-        for rows in rows.chunk_by(|a, b| a.file == b.file) {
-            let live = self
-                .files
-                .get(&rows[0].file)
-                .or_else(|| new_files.iter().find(|live| live.name.id == rows[0].file));
-            let file = &live.expect("only rows of live files are deleted").file;
-            partitions.entry(file.partition).or_default().insert(&file.path, rows);
-        }
         let mut files = Vec::new();
-        for partitions in Vec::from_iter(partitions).chunks(CONCURRENT_REQUESTS) {
-            let puts =
-                partitions.iter().map(|(partition, rows)| self.put_delete_file(*partition, rows, time_ms));
+        for targets in Vec::from_iter(rows.chunk_by(|a, b| a.file == b.file)).chunks(CONCURRENT_REQUESTS) {
+            let puts = targets.iter().map(|rows| {
+                let live = self
+                    .files
+                    .get(&rows[0].file)
+                    .or_else(|| new_files.iter().find(|live| live.name.id == rows[0].file));
+                self.put_delete_file(&live.expect("only rows of live files are deleted").file, rows, time_ms)
+            });
             files.extend(try_join_all(puts).await?);
         }
         Ok(files)
     }
 
-    async fn put_delete_file(
-        &self,
-        partition: Partition,
-        rows: &RowsByPath<'_>,
-        time_ms: i64,
-    ) -> Result<LiveFile> {
-        let live = self
-            .put_file(
-                FileName { time_ms, ..self.new_name() },
-                Content::Deletes,
-                partition,
-                busy(|| encode(rows))?,
-            )
-            .await?;
-        Ok(LiveFile {
-            targets: rows.values().map(|rows| (rows[0].file, rows.len() as u64)).collect(),
-            ..live
-        })
+    async fn put_delete_file(&self, target: &TableFile, rows: &[RowId], time_ms: i64) -> Result<LiveFile> {
+        let (name, encoded) = (FileName { time_ms, ..self.new_name() }, busy(|| encode(&target.path, rows))?);
+        let live = self.put_file(name, Content::Deletes, target.partition.clone(), encoded).await?;
+        Ok(LiveFile { targets: BTreeMap::from([(rows[0].file, rows.len() as u64)]), ..live })
     }
 
     /// Passes each row that these delete files delete from a current data file to `consume`, after the id of its delete file.

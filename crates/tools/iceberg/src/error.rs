@@ -3,15 +3,14 @@
 use std::{io, path::PathBuf, sync::Arc};
 
 use klamm_iceberg_api::ExportState;
-use klamm_iceberg_format::{FormatError, Incompatible};
-use klamm_schema::SchemaId;
+use klamm_iceberg_format::{FormatError, Incompatible, SchemaName};
 use klamm_store::{BlobError, ConnectError, PutError};
 
 use crate::outside::PublishError;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-const REBUILD: &str = "set klamm.iceberg.mode=off, delete the table's folder, and set the mode again";
+const REBUILD: &str = "start a new table by raising klamm.iceberg.generation";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -43,8 +42,14 @@ pub(crate) enum Error {
         "the table's files name its earlier location, {0}; set iceberg.store to reach it there, or {REBUILD}"
     )]
     Moved(String),
-    #[error("the key index can't use its temporary files in {0}: {1}")]
-    KeyIndex(PathBuf, io::Error),
+    #[error(
+        "another engine has written {0}; move it and all later versions away to continue without that change, or {REBUILD}"
+    )]
+    Foreign(String),
+    #[error("the outside catalog has chosen the location {0:.500}, which this broker can't use")]
+    Location(String),
+    #[error("the export can't use its temporary files in {0}: {1}")]
+    Scratch(PathBuf, io::Error),
     #[error("the topic can't be read: {0}")]
     Fetch(#[from] klamm_client::Error),
     #[error("a batch of the topic is damaged: {0}")]
@@ -55,21 +60,25 @@ pub(crate) enum Error {
     AwaitsSchema,
     #[error("the topic was deleted")]
     TopicDeleted,
-    #[error("the table has partition {partition} up to offset {offset}, beyond its end; {REBUILD}")]
-    Truncated { partition: i32, offset: i64 },
+    #[error(
+        "partition {partition} no longer has the records that the table took from it at offset {offset}, as after its disk was restored; {REBUILD}"
+    )]
+    Diverged { partition: i32, offset: i64 },
     #[error("the schema registry failed: {0}")]
     Registry(#[from] klamm_registry_client::Error),
     #[error(
-        "schema {id}, at offset {offset} of partition {partition}, is incompatible with the table: {reason}; \
+        "{schema}, at offset {offset} of partition {partition}, is incompatible with the table: {reason}; \
          set klamm.iceberg.incompatible.schema to add-column or reject"
     )]
-    Incompatible { id: SchemaId, partition: i32, offset: i64, reason: Box<Incompatible> },
+    Incompatible { schema: SchemaName, partition: i32, offset: i64, reason: Box<Incompatible> },
     #[error(
         "the export is paused, because {0}; a reader of the topic takes it over by setting klamm.iceberg.mode again"
     )]
     Denied(Denial),
     #[error(transparent)]
     Publish(#[from] PublishError),
+    #[error("the outside catalog gives no credentials for the table's files: {0}")]
+    Credentials(PublishError),
 }
 
 impl Error {
@@ -84,11 +93,16 @@ impl Error {
             Self::Fetch(_)
                 | Self::Batch(_)
                 | Self::Unavailable(_)
-                | Self::Truncated { .. }
+                | Self::Diverged { .. }
                 | Self::Registry(_)
                 | Self::Denied(_)
                 | Self::Incompatible { .. }
         )
+    }
+
+    /// Returns true if only the outside catalog has failed, so that the table stays usable.
+    pub(crate) fn is_of_catalog(&self) -> bool {
+        matches!(self, Self::Publish(_) | Self::Location(_))
     }
 
     pub(crate) fn state(&self) -> ExportState {
@@ -97,7 +111,8 @@ impl Error {
             | Self::Newer
             | Self::Denied(_)
             | Self::Moved(_)
-            | Self::Truncated { .. }
+            | Self::Foreign(_)
+            | Self::Diverged { .. }
             | Self::Incompatible { .. } => ExportState::Paused,
             _ => ExportState::Failing,
         }

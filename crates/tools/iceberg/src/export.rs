@@ -1,70 +1,39 @@
 //! A topic's table and its error table, which change together.
 //!
-//! The commit to the topic's table decides for both: it has the offsets, and names the new files of the error table. Those are added
-//! right after it, or at the next takeover.
+//! The commit to the topic's table decides for both: it has the offsets, and names the files that the error table gains and loses. That
+//! table is changed right after it, or at the next takeover.
 
 use std::sync::Arc;
 
 use klamm_client::{At, TopicPartition};
-use klamm_iceberg_api::{ExportGap, Namespace};
-use klamm_iceberg_format::{Mapping, Partitioning, manifest::TableFile, metadata::TableMetadata};
+use klamm_iceberg_api::ExportGap;
+use klamm_iceberg_format::{KeySettings, Mapping, Mode, PartitionRule, metadata::TableMetadata};
 use klamm_schema::Guid;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
 use twox_hash::XxHash3_128;
 
 use crate::{
+    deleted_keys::DeletedKeys,
     error::{Error, Result},
+    folder::TableFolder,
     host::{ExportedTopic, Host},
     key_index::KeyIndex,
+    progress::Progress,
     schema_wait::SchemaWait,
     snapshot::Change,
-    table::{LiveFile, Table, property},
-    warehouse::{TableFolder, Warehouse},
+    table::{ERRORS_BESIDE_PROPERTY, LiveFile, Table},
+    warehouse::Warehouse,
 };
 
-const PROGRESS_PROPERTY: &str = "klamm.progress";
-const GAPS_LISTED_MAX: usize = 20;
-
-/// The value of [`PROGRESS_PROPERTY`].
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Progress {
-    /// The next offset of each partition. Partitions that were added since start at 0.
-    pub(crate) offsets: Vec<i64>,
-    pub(crate) gap_offsets: u64,
-    pub(crate) gaps: Vec<ExportGap>,
-    /// The table's rows reflect all tombstones that were committed before this time.
-    #[serde(default)]
-    pub(crate) caught_up_ms: i64,
-    /// The files that the last round wrote for the error table.
-    error_files: Vec<TableFile>,
-}
-
-impl Progress {
-    pub(crate) fn of(metadata: &TableMetadata) -> Result<Self> {
-        property(metadata, PROGRESS_PROPERTY)?
-            .ok_or_else(|| Error::Missing(format!("the property {PROGRESS_PROPERTY}")))
-    }
-
-    pub(crate) fn store(&self, metadata: &mut TableMetadata) {
-        metadata.properties.insert(PROGRESS_PROPERTY.to_owned(), json!(self).to_string());
-    }
-
-    pub(crate) fn skip_gap(&mut self, gap: ExportGap) {
-        self.offsets[gap.partition as usize] = gap.to;
-        self.add_gap(gap);
-    }
-
-    pub(crate) fn add_gap(&mut self, gap: ExportGap) {
-        self.gap_offsets += gap.to.abs_diff(gap.from);
-        self.gaps.drain(..self.gaps.len().saturating_sub(GAPS_LISTED_MAX - 1));
-        self.gaps.push(gap);
-    }
-}
+const LATE_START: &str = "the topic had deleted its first records before the table was created";
 
 impl ExportedTopic {
     pub(crate) fn all_partitions(&self) -> Vec<TopicPartition> {
         (0..self.partitions as i32).map(|index| TopicPartition::new(&self.name, index)).collect()
+    }
+
+    /// Returns the rule for a table with this mapping. An invalid column gives none, and the status reports it.
+    pub(crate) fn partition_rule(&self, mapping: &Mapping) -> Option<PartitionRule> {
+        mapping.partition_rule(self.partitioning, self.partition_column.as_deref()).ok()?
     }
 }
 
@@ -73,17 +42,49 @@ impl Host {
         self.warehouse.as_ref().map_err(|reason| Error::NoWarehouse(Arc::clone(reason)))
     }
 
+    /// Returns the offsets of all partitions of a topic.
+    pub(crate) async fn offsets(&self, topic: &ExportedTopic, at: At, committed: bool) -> Result<Vec<i64>> {
+        Ok(self.client.offsets(&topic.all_partitions(), at, committed).await?.into_values().collect())
+    }
+
+    /// Returns the folder of a topic's table, or that of its error table if `table` is the former's metadata.
     pub(crate) async fn table_folder(
         &self,
         topic: &ExportedTopic,
-        namespace: Namespace,
+        table: Option<&TableMetadata>,
     ) -> Result<TableFolder> {
         // A restored topic can have the id of its original, with other records at the same offsets.
-        let id = XxHash3_128::oneshot(&[self.cluster_id, topic.id].concat()) as u64;
-        let suffix = if namespace == Namespace::Errors { "/errors" } else { "" };
-        self.warehouse()?
-            .table_folder(&format!("{:.100}-{}-{id:016x}{suffix}", topic.name, topic.mode.name()))
-            .await
+        let mut identity = [self.cluster_id, topic.id].concat();
+        identity.extend(topic.generation.to_le_bytes().into_iter().filter(|_| topic.generation > 0));
+        let (id, mode) = (XxHash3_128::oneshot(&identity) as u64, topic.mode.name());
+        let suffix = table.map_or("", |table| {
+            if table.properties.contains_key(ERRORS_BESIDE_PROPERTY) { "-errors" } else { "/errors" }
+        });
+        self.warehouse()?.table_folder(&format!("{:.100}-{mode}-{id:016x}{suffix}", topic.name)).await
+    }
+
+    /// Returns the metadata of a topic's new table. `was_exported` is true if an earlier table should have existed.
+    async fn first_metadata(
+        &self,
+        topic: &ExportedTopic,
+        folder: &TableFolder,
+        was_exported: bool,
+    ) -> Result<TableMetadata> {
+        let mut progress =
+            Progress { offsets: self.offsets(topic, At::Earliest, true).await?, ..Progress::default() };
+        for (partition, to) in (0..).zip(progress.offsets.clone()).filter(|(_, start)| *start > 0) {
+            progress.warn(&topic.name, LATE_START, partition, to);
+            if was_exported {
+                progress.add_gap(ExportGap { partition, from: 0, to });
+            }
+        }
+        let mapping = Mapping::for_topic();
+        let mut metadata = new_metadata(folder, &mapping, topic.partition_rule(&mapping));
+        progress.store(&mut metadata);
+        metadata
+            .properties
+            .extend(topic.has_free_locations.then(|| (ERRORS_BESIDE_PROPERTY.to_owned(), "true".to_owned())));
+        Ok(metadata)
     }
 }
 
@@ -91,14 +92,9 @@ impl Host {
 pub(crate) fn new_metadata(
     folder: &TableFolder,
     mapping: &Mapping,
-    partitioning: Partitioning,
+    rule: Option<PartitionRule>,
 ) -> TableMetadata {
-    TableMetadata::new(
-        Guid(folder.env.entropy.bytes16()).to_string(),
-        folder.location.clone(),
-        mapping,
-        partitioning,
-    )
+    TableMetadata::new(Guid(folder.env.entropy.bytes16()).to_string(), folder.location.clone(), mapping, rule)
 }
 
 pub(crate) struct Export {
@@ -107,66 +103,83 @@ pub(crate) struct Export {
     pub(crate) progress: Progress,
     /// The index of a table of upserts, once a record has needed it.
     pub(crate) index: Option<KeyIndex>,
+    pub(crate) deleted_keys: DeletedKeys,
     pub(crate) schema_wait: SchemaWait,
+    /// The leader and its epoch of each partition whose records were found to be the table's.
+    pub(crate) verified_leaders: Vec<(i32, i32)>,
 }
 
 impl Export {
     /// Creates the tables, or takes them over.
     #[klamm_env::boxed]
-    pub(crate) async fn open(host: &Host, topic: &ExportedTopic) -> Result<Self> {
-        let folder = host.table_folder(topic, Namespace::Topics).await?;
+    pub(crate) async fn open(host: &Host, topic: &ExportedTopic, was_exported: bool) -> Result<Self> {
+        let folder = host.table_folder(topic, None).await?;
         let (version, metadata) = match folder.metadata_for_takeover().await? {
             Some(current) => current,
-            None => {
-                let offsets = host
-                    .client
-                    .offsets(&topic.all_partitions(), At::Earliest, true)
-                    .await?
-                    .into_values()
-                    .collect();
-                let mut metadata = new_metadata(&folder, &Mapping::for_topic(), topic.partitioning);
-                Progress { offsets, ..Progress::default() }.store(&mut metadata);
-                (0, metadata)
-            }
+            None => (0, host.first_metadata(topic, &folder, was_exported).await?),
         };
-        let table = Table::take_over(folder, version, metadata, None).await?;
-        Self::recover(table, host.table_folder(topic, Namespace::Errors).await?).await
+        let error_folder = host.table_folder(topic, Some(&metadata)).await?;
+        let files = host.files_folder(&folder, &metadata)?;
+        let table = Table::take_over(folder, files, version, metadata, None).await?;
+        let mut export =
+            Self::recover(table, error_folder, |folder, metadata| host.files_folder(folder, metadata))
+                .await?;
+        if topic.mode == Mode::Upsert && topic.partitions > 1 {
+            export.deleted_keys = DeletedKeys::find(&export.table).await?;
+        }
+        Ok(export)
     }
 
     /// Takes the error table in `folder` over too, and completes the last commit.
-    pub(crate) async fn recover(mut table: Table, folder: TableFolder) -> Result<Self> {
-        let new = || (0, new_metadata(&folder, &Mapping::for_errors(), Partitioning::None));
+    pub(crate) async fn recover(
+        mut table: Table,
+        folder: TableFolder,
+        files_folder: impl FnOnce(&TableFolder, &TableMetadata) -> Result<TableFolder>,
+    ) -> Result<Self> {
+        let new = || (0, new_metadata(&folder, &Mapping::for_errors(), None));
         let (version, metadata) = folder.metadata_for_takeover().await?.unwrap_or_else(new);
-        let errors = Table::take_over(folder, version, metadata, Some(table.epoch)).await?;
+        let files = files_folder(&folder, &metadata)?;
+        let errors = Table::take_over(folder, files, version, metadata, Some(table.epoch())).await?;
         table.load_delete_targets().await?;
-        let mut export = Self {
-            progress: Progress::of(&table.metadata)?,
-            table,
-            errors,
-            index: None,
-            schema_wait: SchemaWait::default(),
-        };
+        let (progress, (deleted_keys, schema_wait, verified_leaders)) =
+            (Progress::of(&table.metadata)?, Default::default());
+        let mut export =
+            Self { progress, table, errors, index: None, deleted_keys, schema_wait, verified_leaders };
         export.commit_error_files().await?;
         Ok(export)
     }
 
-    /// Commits the files of a round with the current progress.
+    pub(crate) fn key_settings(&self, topic: &ExportedTopic) -> KeySettings {
+        let seed = XxHash3_128::oneshot(self.table.folder.location.as_bytes()) as u64;
+        KeySettings { seed, has_several_types: topic.has_record_subjects[0] }
+    }
+
+    /// Commits the changes of both tables with the current progress.
     #[klamm_env::boxed]
-    pub(crate) async fn commit(&mut self, added: Vec<LiveFile>, error_files: Vec<LiveFile>) -> Result<()> {
-        self.progress.error_files = error_files.into_iter().map(|live| live.file).collect();
+    pub(crate) async fn commit(&mut self, change: Change, errors: Change) -> Result<()> {
+        self.progress.error_files = errors.added.into_iter().map(|live| live.file).collect();
+        self.progress.replayed_error_files = errors.removed.into_iter().collect();
         self.progress.store(&mut self.table.metadata);
-        if !added.is_empty() {
-            self.table.add_snapshot(Change { added, ..Change::default() }, &self.progress.offsets).await?;
+        if !change.is_empty() {
+            self.table.add_snapshot(change, &self.progress.offsets).await?;
         }
-        self.errors.keep_uncommitted();
+        self.errors.store_files().await?;
         self.table.commit().await?;
         self.commit_error_files().await
     }
 
     async fn commit_error_files(&mut self) -> Result<()> {
-        let added = self.progress.error_files.drain(..).map(LiveFile::new).collect::<Result<Vec<_>>>()?;
-        if added.first().is_some_and(|live| live.name.sequence > self.errors.metadata.sequence()) {
-            self.errors.add_snapshot(Change { added, ..Change::default() }, &self.progress.offsets).await?;
+        let mut added = self.progress.error_files.drain(..).map(LiveFile::new).collect::<Result<Vec<_>>>()?;
+        added.retain(|live| live.name.sequence > self.errors.metadata.sequence());
+        let removed = self
+            .progress
+            .replayed_error_files
+            .drain(..)
+            .filter(|id| self.errors.files.contains_key(id))
+            .collect();
+        let change = Change { added, removed, is_rewrite: false };
+        if !change.is_empty() {
+            self.errors.add_snapshot(change, &self.progress.offsets).await?;
             self.errors.commit().await?;
         }
         Ok(())

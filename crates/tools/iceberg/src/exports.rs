@@ -1,25 +1,44 @@
 //! A broker's view of all exported topics. It starts and stops their tasks, and responds to the private API and to retention.
 
-use std::{collections::BTreeMap, mem, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    mem,
+    panic::AssertUnwindSafe,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures_util::{FutureExt as _, future::join_all};
-use klamm_iceberg_api::{ExportState, Failure, LoadedTable, Namespace, TableStatus};
+use klamm_client::At;
+use klamm_iceberg_api::{ExportState, Failure, LoadedTable, Namespace, ReplayStatus, TableName, TableStatus};
 use parking_lot::Mutex;
-use tokio::{sync::Notify, task::JoinSet, time::sleep};
+use tokio::{
+    sync::Notify,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 use crate::{
     error::{Error, Result},
-    export::Progress,
+    folder::metadata_name,
     host::{ExportedTopic, Host},
     memory::Memory,
-    task::{Shared, Task},
-    warehouse::metadata_name,
+    progress::Progress,
+    shared::Shared,
+    task::Task,
 };
 
 /// The minimum time between two reads of the offsets of a table that another broker writes.
 const OFFSETS_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest wait of [`Exports::flush`].
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(15);
 /// The delay before an export starts again after a panic.
 const RESTART_DELAY: Duration = Duration::from_secs(60);
+
+const NOT_EXPORTED: &str = "has no Iceberg table; set klamm.iceberg.mode";
 
 /// The exports of a broker. Dropping it stops them.
 pub struct Exports {
@@ -27,6 +46,8 @@ pub struct Exports {
     memory: Arc<Memory>,
     /// The exported topics, by id.
     topics: Mutex<BTreeMap<[u8; 16], Entry>>,
+    /// False until the first [`Self::update`], whose topics were exported before this broker started.
+    has_started: AtomicBool,
 }
 
 struct Entry {
@@ -42,6 +63,7 @@ impl Exports {
             memory: Arc::new(Memory::new(host.memory_bytes, host.peak_memory_bytes)),
             host: Arc::new(host),
             topics: Mutex::default(),
+            has_started: AtomicBool::new(false),
         })
     }
 
@@ -49,20 +71,33 @@ impl Exports {
     pub fn update(&self, exported: Vec<ExportedTopic>) {
         let mut topics = self.topics.lock();
         let mut previous = mem::take(&mut *topics);
+        let has_started = self.has_started.swap(true, Ordering::Relaxed);
         for topic in exported {
-            let is_same_export =
-                |old: &ExportedTopic| (old.mode, old.is_local) == (topic.mode, topic.is_local);
-            let entry = previous.remove(&topic.id).filter(|entry| is_same_export(&entry.shared.topic.lock()));
-            let shared =
-                &topics.entry(topic.id).or_insert(entry.unwrap_or_else(|| self.start(&topic))).shared;
+            let is_same_table =
+                |old: &ExportedTopic| (old.mode, old.generation) == (topic.mode, topic.generation);
+            let entry = previous.remove(&topic.id).filter(|entry| is_same_table(&entry.shared.topic.lock()));
+            let was_exported = entry.as_ref().map_or(!has_started, |entry| entry.shared.was_exported);
+            let entry = entry.filter(|entry| entry.shared.topic.lock().is_local == topic.is_local);
+            let shared = &topics
+                .entry(topic.id)
+                .or_insert(entry.unwrap_or_else(|| self.start(&topic, was_exported)))
+                .shared;
+            if *shared.topic.lock() != topic {
+                let (TableName { namespace, table, .. }, mut status) =
+                    (table_name(&topic), shared.status.lock());
+                (status.namespace, status.table) = (namespace, table);
+            }
             if mem::replace(&mut *shared.topic.lock(), topic.clone()) != topic {
                 shared.changed.notify_one();
             }
         }
     }
 
-    fn start(&self, topic: &ExportedTopic) -> Entry {
+    fn start(&self, topic: &ExportedTopic, was_exported: bool) -> Entry {
+        let TableName { namespace, table, .. } = table_name(topic);
         let status = TableStatus {
+            namespace,
+            table,
             topic: topic.name.clone(),
             mode: topic.mode.name().to_owned(),
             state: if topic.is_local { ExportState::Starting } else { ExportState::Unassigned },
@@ -71,6 +106,8 @@ impl Exports {
         };
         let shared = Arc::new(Shared {
             topic: topic.clone().into(),
+            was_exported,
+            settled_offsets: Default::default(),
             changed: Notify::new(),
             status: status.into(),
             offsets: Mutex::default(),
@@ -113,15 +150,82 @@ impl Exports {
             .collect()
     }
 
-    /// Returns the sorted names of the exported topics.
-    pub fn topics(&self) -> Vec<String> {
-        self.by_name().into_keys().collect()
+    fn find(&self, topic: &str) -> Option<Arc<Shared>> {
+        self.topics
+            .lock()
+            .values()
+            .find(|entry| entry.shared.topic.lock().name == topic)
+            .map(|entry| Arc::clone(&entry.shared))
+    }
+
+    fn find_local(&self, topic: &str) -> Result<Arc<Shared>, Failure> {
+        let shared = self.find(topic).ok_or_else(|| not_found(topic, NOT_EXPORTED))?;
+        Some(shared)
+            .filter(|shared| shared.topic.lock().is_local)
+            .ok_or_else(|| Failure::Unavailable("the export is moving to another broker".to_owned()))
+    }
+
+    /// Returns the exported topics with their tables' names, sorted by topic.
+    pub fn tables(&self) -> Vec<TableName> {
+        let mut tables: Vec<_> =
+            self.topics.lock().values().map(|entry| table_name(&entry.shared.topic.lock())).collect();
+        tables.sort_by(|one, other| one.topic.cmp(&other.topic));
+        tables
+    }
+
+    /// Returns the settings with which readers reach the tables' store.
+    pub fn reader_config(&self) -> BTreeMap<String, String> {
+        self.host.warehouse().map(|warehouse| warehouse.reader_config.clone()).unwrap_or_default()
+    }
+
+    /// Waits until a local export has all records that are committed now. Returns the reason if it does not get them in time.
+    #[klamm_env::boxed]
+    pub async fn flush(&self, topic: &str) -> Result<Option<String>, Failure> {
+        let shared = self.find_local(topic)?;
+        let (topic, mut settled) = (shared.topic(), shared.settled_offsets.subscribe());
+        let wait = async {
+            let ends = self.host.offsets(&topic, At::Latest, true).await?;
+            let has_all = |offsets: &[i64]| {
+                ends.iter().enumerate().all(|(index, end)| offsets.get(index).unwrap_or(&0) >= end)
+            };
+            while !has_all(&settled.borrow_and_update()) {
+                shared.changed.notify_one();
+                let _ = settled.changed().await;
+                if shared.status.lock().message.is_some() && !has_all(&settled.borrow()) {
+                    return Ok(false);
+                }
+            }
+            Ok::<_, Error>(true)
+        };
+        Ok(match timeout(FLUSH_TIMEOUT, wait).await {
+            Ok(Ok(true)) => None,
+            Ok(Err(error)) => Some(error.to_string()),
+            _ => Some(
+                shared
+                    .status
+                    .lock()
+                    .message
+                    .clone()
+                    .unwrap_or_else(|| "the export is still catching up".to_owned()),
+            ),
+        })
+    }
+
+    /// Starts a replay of a local export's error table, unless one is running. The status shows its end.
+    pub fn replay(&self, topic: &str) -> Result<(), Failure> {
+        let shared = self.find_local(topic)?;
+        shared.status.lock().replay = Some(ReplayStatus { is_running: true, ..ReplayStatus::default() });
+        shared.changed.notify_one();
+        Ok(())
     }
 
     /// Returns the status of those of these topics that are exported, with their current lag.
     #[klamm_env::boxed]
     pub async fn status(&self, topics: &[String]) -> Vec<TableStatus> {
-        let mut all = self.by_name();
+        let mut all = match topics {
+            [only] => self.find(only).map(|shared| (only.clone(), shared)).into_iter().collect(),
+            _ => self.by_name(),
+        };
         let status = |shared: Arc<Shared>| async move {
             match shared.topic().is_local {
                 true => shared.measure_lag(&self.host).await,
@@ -144,30 +248,35 @@ impl Exports {
     /// Reads a table's current metadata from the store.
     #[klamm_env::boxed]
     pub async fn load(&self, namespace: Namespace, topic: &str) -> Result<LoadedTable, Failure> {
-        let not_found = |reason| Failure::NotFound(format!("topic {} {reason}", topic.escape_debug()));
-        let shared = self
-            .by_name()
-            .remove(topic)
-            .ok_or_else(|| not_found("has no Iceberg table; set klamm.iceberg.mode"))?;
+        let shared = self.find(topic).ok_or_else(|| not_found(topic, NOT_EXPORTED))?;
         let table = self
             .read_table(namespace, &shared.topic())
             .await
             .map_err(|error| Failure::Unavailable(error.to_string()))?;
-        table.ok_or_else(|| not_found("has no Iceberg table yet; see `klamm iceberg status`"))
+        table.ok_or_else(|| not_found(topic, "has no Iceberg table yet; see `klamm iceberg status`"))
     }
 
     async fn read_table(&self, namespace: Namespace, topic: &ExportedTopic) -> Result<Option<LoadedTable>> {
-        let folder = self.host.table_folder(topic, namespace).await?;
+        let mut folder = self.host.table_folder(topic, None).await?;
+        if namespace == Namespace::Errors {
+            let Some((_, table)) = folder.metadata().await? else { return Ok(None) };
+            folder = self.host.table_folder(topic, Some(&table)).await?;
+        }
         let Some((version, bytes)) = folder.current().await? else { return Ok(None) };
         let metadata_location = folder.path(&metadata_name(version));
         let metadata = serde_json::from_slice(&bytes)
             .map_err(|error| Error::Damaged(metadata_location.clone(), error.into()))?;
-        Ok(Some(LoadedTable {
-            metadata_location,
-            metadata,
-            config: self.host.warehouse()?.reader_config.clone(),
-        }))
+        Ok(Some(LoadedTable { metadata_location, metadata, config: BTreeMap::new() }))
     }
+}
+
+fn not_found(topic: &str, reason: &str) -> Failure {
+    Failure::NotFound(format!("topic {} {reason}", topic.escape_debug()))
+}
+
+fn table_name(topic: &ExportedTopic) -> TableName {
+    let namespace = topic.namespace.as_deref().unwrap_or(Namespace::Topics.name()).to_owned();
+    TableName { topic: topic.name.clone(), namespace, table: topic.table.clone() }
 }
 
 /// Runs an export, and reports a panic in its status. Parquet's decoders can panic at a damaged file.
@@ -181,9 +290,7 @@ async fn supervise(host: Arc<Host>, memory: Arc<Memory>, shared: Arc<Shared>) {
 }
 
 async fn refresh_offsets(host: &Host, shared: &Shared) -> Result<()> {
-    if let Some((_, metadata)) =
-        host.table_folder(&shared.topic(), Namespace::Topics).await?.metadata().await?
-    {
+    if let Some((_, metadata)) = host.table_folder(&shared.topic(), None).await?.metadata().await? {
         *shared.offsets.lock() = Progress::of(&metadata)?.offsets;
     }
     Ok(())

@@ -5,6 +5,9 @@ use std::fmt;
 /// A random number that identifies a file.
 pub(crate) type FileId = u64;
 
+/// The id of no file. The key index has it for rows that still lack some values.
+pub(crate) const PARTIAL_FILE: FileId = 0;
+
 /// The position of a row in a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RowId {

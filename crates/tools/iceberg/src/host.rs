@@ -1,6 +1,6 @@
 //! The resources and settings that a broker gives its exports.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use klamm_client::Client;
 use klamm_iceberg_format::{Mode, OnIncompatible, Partitioning};
@@ -22,14 +22,16 @@ pub struct Host {
     pub owners: Box<dyn Owners>,
     /// The store of the tables, or the reason why there is none.
     pub warehouse: Result<Warehouse, Arc<NoWarehouse>>,
-    /// An existing folder for the temporary files of key indexes.
+    /// The environment variables of object stores.
+    pub store_variables: BTreeMap<String, String>,
+    /// An existing folder for temporary files.
     pub scratch_folder: PathBuf,
     /// The memory that all exports share.
     pub memory_bytes: usize,
     /// The memory that they may take while they convert very large batches.
     pub peak_memory_bytes: usize,
     /// Another catalog, which gets each commit too.
-    pub outside_catalog: Option<OutsideCatalog>,
+    pub outside_catalog: Option<Arc<OutsideCatalog>>,
 }
 
 /// The rights of the users who started the exports. An export has no others.
@@ -59,6 +61,18 @@ pub struct ExportedTopic {
     pub is_local: bool,
     /// True while a mirror copies the topic.
     pub is_mirrored: bool,
+    /// True if the topic's `cleanup.policy` has `compact`.
+    pub is_compacted: bool,
+    /// True if the cluster's format level lets a new table have files outside its folder.
+    pub has_free_locations: bool,
+    /// `klamm.iceberg.namespace`, if it is set.
+    pub namespace: Option<String>,
+    /// `klamm.iceberg.table`, or else the topic's name.
+    pub table: String,
+    /// `klamm.iceberg.generation`
+    pub generation: u32,
+    /// `klamm.iceberg.partition.column`, if it is set.
+    pub partition_column: Option<String>,
     /// `klamm.iceberg.mode`
     pub mode: Mode,
     /// `klamm.iceberg.partitioning`

@@ -1,12 +1,20 @@
 //! Divides the memory of a broker's exports. An export holds rows only while it has a turn, so the memory does not grow with their number.
+//! A commit needs only a slot, of which there are many, because it mostly waits for the store.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 const TURN_BYTES_MIN: usize = 128 << 20;
 const TURNS_MAX: usize = 4;
+/// The size of the files of a table that wait for its commit.
+pub(crate) const DEFERRED_BYTES_MAX: usize = 256 << 10;
+/// The memory of a commit: the deferred files, and a metadata file with an hour's snapshots.
+const SLOT_BYTES: usize = 1 << 20;
+const SLOTS_MIN: usize = 8;
+const SLOTS_MAX: usize = 64;
 
 pub(crate) struct Memory {
     turns: Semaphore,
+    slots: Semaphore,
     pub(crate) limits: Limits,
     /// The fetcher's limit. It accepts a record whose headers take this much memory, and a batch of eight times this size.
     pub(crate) partition_bytes: usize,
@@ -30,7 +38,17 @@ impl Memory {
         };
         // A batch is held decompressed, as columns, and encoded.
         let partition_bytes = (peak_bytes / turns / 4 / 8).min(32 << 20);
-        Self { turns: Semaphore::new(turns), limits, partition_bytes }
+        Self {
+            turns: Semaphore::new(turns),
+            slots: Semaphore::new((bytes / 8 / SLOT_BYTES).clamp(SLOTS_MIN, SLOTS_MAX)),
+            limits,
+            partition_bytes,
+        }
+    }
+
+    /// The holder of a slot must not wait for a turn.
+    pub(crate) async fn commit_slot(&self) -> SemaphorePermit<'_> {
+        self.slots.acquire().await.expect("the semaphore is never closed")
     }
 
     pub(crate) async fn turn(&self) -> SemaphorePermit<'_> {

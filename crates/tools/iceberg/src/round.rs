@@ -1,36 +1,29 @@
 //! One round of an export: it reads the records after the table's offsets, writes their files, and commits them.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use klamm_client::{At, Client, Fetched, Fetcher, Isolation, Record, TopicPartition};
 use klamm_env::busy;
 use klamm_iceberg_api::ExportGap;
-use klamm_iceberg_format::{
-    Converter, Interruption, Mapping, Mode, Outcome, Rejection, system_columns::KafkaRecord,
-};
-use klamm_registry_client::{Error as RegistryError, RegistryClient};
-use klamm_schema::Mismatch;
+use klamm_iceberg_format::{Interruption, Mode, Rejection, Truncation, system_columns::KafkaRecord};
 use tokio::{sync::SemaphorePermit, time::timeout};
 
 use crate::{
-    batch::Batch,
     error::{Error, Result},
-    export::{Export, Progress},
-    file_name::RowId,
+    export::Export,
     host::{ExportedTopic, Host},
     inspect::{self, Unreadable},
-    key_index::KeyIndex,
-    memory::{Limits, Memory},
-    schema_wait::SchemaWait,
+    memory::Memory,
+    progress::Mark,
+    sink::{Refusal, Sink},
 };
 
 /// A round with a backlog commits after this time, so that rows stay fresh and other tables get their turn.
 const READ_TIME_MAX: Duration = Duration::from_secs(4);
 /// A round without any progress waits this long for a slow store.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 /// A round ends once the remaining partitions have failed for this long.
 const FAILING_TIME_MAX: Duration = Duration::from_millis(500);
-const FILES_MAX: usize = 1000;
 const RESPONSE_BYTES_MIN: usize = 64 << 10;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The fetcher's limit for a partition before the round has its turn.
@@ -42,8 +35,8 @@ pub(crate) enum RoundEnd {
     CaughtUp,
     /// It has reached one of its limits.
     Backlog,
-    /// The schema of the next record may still be on its way.
-    AwaitsSchema,
+    /// The schema of the next record, or the location of the table's files, may still be on its way.
+    Waiting,
     /// The next record can't be read or converted.
     Stopped(Error),
 }
@@ -56,98 +49,86 @@ impl Export {
         memory: &Memory,
         topic: &ExportedTopic,
     ) -> Result<RoundEnd> {
-        if topic.mode == Mode::Upsert {
-            KeyIndex::check_space(&self.table, &host.scratch_folder, self.index.as_ref()).await?;
-            if self.index.is_none() {
-                self.index = Some(KeyIndex::build(&self.table, &host.scratch_folder, memory).await?);
-            }
-        }
-        let (limits, started_ms) = (memory.limits, self.table.now_ms());
-        let has_rows = self.table.rows() > 0;
+        self.progress.grow(topic.partitions);
+        self.prepare_index(host, memory, topic).await?;
+        let (started_ms, has_rows) = (self.table.now_ms(), self.table.rows() > 0);
         if !has_rows {
             self.progress.caught_up_ms = started_ms;
         }
-        self.progress.offsets.resize(self.progress.offsets.len().max(topic.partitions), 0);
-        let (before, spec_id) = (self.progress.offsets.clone(), self.table.metadata.default_spec_id);
-        self.table.metadata.set_partitioning(topic.partitioning);
-        let mapping = self.table.metadata.mapping().map_err(Error::damaged(&self.table.folder.location))?;
-        let converter = Converter::new(mapping, topic.mode, topic.on_incompatible);
-        let error_limits =
-            Limits { file_bytes: limits.file_bytes / 4, buffer_bytes: limits.buffer_bytes / 4 };
+        let (offsets, spec_id, mapping) =
+            (self.progress.offsets.clone(), self.table.metadata.default_spec_id, self.table.mapping()?);
         let mut round = Round {
             host,
             topic,
             memory,
-            registry: host.owners.restrict(topic, &host.registry),
             turn: None,
             deadline: None,
             needs_tombstones: has_rows && topic.mode == Mode::Upsert,
             rejections: BTreeMap::new(),
-            schema_wait: &mut self.schema_wait,
-            rows: Batch::new(&self.table, Arc::clone(converter.layout()), limits),
-            errors: Batch::new(&self.errors, Mapping::for_errors().layout(), error_limits),
-            converter,
-            index: self.index.as_mut(),
-            replaced: Vec::new(),
-            progress: &mut self.progress,
+            truncation: None,
+            sink: self.sink(host, memory.limits, topic, topic.on_incompatible)?,
         };
         let end = match round.read().await {
-            Err(Error::AwaitsSchema) => RoundEnd::AwaitsSchema,
+            Err(Error::AwaitsSchema) => RoundEnd::Waiting,
             Err(error) if error.is_of_source() => RoundEnd::Stopped(error),
             end => end?,
         };
-        let Round { rows, errors, converter, index, mut replaced, turn, .. } = { round };
-        let (mut added, error_files) = (rows.finish().await?, errors.finish().await?);
-        if let Some(index) = index {
-            busy(|| index.flush(&mut replaced))?;
-            if matches!(end, RoundEnd::CaughtUp) {
-                index.expire_tombstones();
-            }
-            added.extend(self.table.put_deletes(replaced, &added, self.table.now_ms()).await?);
-        }
-        drop(turn);
+        let Round { sink, turn, truncation, .. } = { round };
+        let has_new_columns = *sink.converter.mapping() != mapping;
+        let written = sink.finish().await?;
         if matches!(end, RoundEnd::CaughtUp) {
             self.progress.caught_up_ms = started_ms;
         }
-        if self.progress.offsets != before || self.table.metadata.default_spec_id != spec_id {
-            self.table.metadata.set_mapping(converter.mapping());
-            self.commit(added, error_files).await?;
+        if self.progress.offsets != offsets
+            || self.table.metadata.default_spec_id != spec_id
+            || has_new_columns
+        {
+            self.commit_written(written, memory, turn).await?;
+        } else {
+            drop(turn);
+        }
+        if let Some(index) = self.index.as_mut().filter(|_| topic.partitions == 1) {
+            let generation = index.end_generation();
+            index.expire_tombstones(generation);
+        }
+        if let Some((truncation, mark)) = truncation {
+            let index = truncation.partition as usize;
+            (self.progress.offsets[index], self.progress.marks[index]) = (truncation.offset + 1, Some(mark));
+            self.truncate(truncation, memory, topic).await?;
         }
         Ok(end)
     }
 }
 
-struct Round<'a> {
+pub(crate) fn kafka_record(partition: i32, record: &Record) -> KafkaRecord<'_> {
+    let Record { offset, timestamp_ms, ref key, ref value, ref headers } = *record;
+    KafkaRecord { partition, offset, timestamp_ms, key: key.as_deref(), value: value.as_deref(), headers }
+}
+
+struct Round<'a, 'm> {
     host: &'a Host,
     topic: &'a ExportedTopic,
-    memory: &'a Memory,
-    /// It has the rights of the export's owner.
-    registry: RegistryClient,
+    memory: &'m Memory,
     /// It is taken when the first records arrive, so that an unavailable topic does not hold up others.
-    turn: Option<SemaphorePermit<'a>>,
+    turn: Option<SemaphorePermit<'m>>,
     /// The end of the time limit, which starts with the first records.
     deadline: Option<Duration>,
     /// True if a missed tombstone could leave a deleted key in the table.
     needs_tombstones: bool,
     /// The records of the current fetch that go to the error table without a conversion, by offset.
     rejections: BTreeMap<i64, Rejection>,
-    schema_wait: &'a mut SchemaWait,
-    converter: Converter,
-    rows: Batch<'a>,
-    errors: Batch<'a>,
-    index: Option<&'a mut KeyIndex>,
-    /// The rows that this round deletes.
-    replaced: Vec<RowId>,
-    /// Its offsets always follow the last record that the batches or the index have.
-    progress: &'a mut Progress,
+    /// The record that has ended the round, because it deletes all earlier rows.
+    truncation: Option<(Truncation, Mark)>,
+    /// The offsets of its progress always follow the last record that it has.
+    sink: Sink<'a>,
 }
 
-impl Round<'_> {
+impl Round<'_, '_> {
     #[klamm_env::boxed]
     async fn read(&mut self) -> Result<RoundEnd> {
         let (client, clock) = (self.host.client.apart(), &self.host.client.env().clock);
         let positions: BTreeMap<_, _> =
-            self.topic.all_partitions().into_iter().zip(self.progress.offsets.clone()).collect();
+            self.topic.all_partitions().into_iter().zip(self.sink.progress.offsets.clone()).collect();
         // The partitions that are not finished, each with the first end that a fetch reported.
         let mut ends: BTreeMap<_, Option<i64>> = positions.keys().map(|of| (of.partition, None)).collect();
         let mut fetcher = Fetcher::new(client, Isolation::ReadCommitted, positions).at_once();
@@ -193,15 +174,15 @@ impl Round<'_> {
             } else if decoded_bytes > 0 && self.turn.is_none() {
                 // The records are fetched again, because many tables may be waiting.
                 for Fetched { of, .. } in response {
-                    fetcher.seek(&of, self.progress.offsets[of.partition as usize]);
+                    fetcher.seek(&of, self.sink.progress.offsets[of.partition as usize]);
                 }
                 (self.turn, advanced_at) = (Some(self.memory.turn().await), clock.monotonic());
                 continue;
             }
-            self.converter.recheck_subjects();
+            self.sink.converter.schemas.recheck();
             for fetched in response {
                 let partition = fetched.of.partition;
-                let has_advanced = fetched.next > self.progress.offsets[partition as usize];
+                let has_advanced = fetched.next > self.sink.progress.offsets[partition as usize];
                 if !self.append_fetched(fetcher.client(), &fetched).await? {
                     return Ok(RoundEnd::Backlog);
                 }
@@ -230,9 +211,7 @@ impl Round<'_> {
     fn is_full(&self) -> bool {
         // A file that starts late would stay small, and compaction would write its rows again.
         let is_late = |deadline| self.host.client.env().clock.monotonic() + READ_TIME_MAX / 2 > deadline;
-        (self.rows.is_stored() && self.deadline.is_some_and(is_late))
-            || self.rows.files.len() >= FILES_MAX
-            || size_of_val(&*self.replaced) >= self.memory.limits.buffer_bytes
+        self.truncation.is_some() || self.sink.is_full(self.deadline.is_some_and(is_late))
     }
 
     /// Returns the next response, after skipping any gaps.
@@ -252,7 +231,7 @@ impl Round<'_> {
             let Err(klamm_client::Error::OutOfRange { of, offset }) = response else { return Ok(response?) };
             for (of, to) in self.host.client.offsets(&self.topic.all_partitions(), At::Earliest, true).await?
             {
-                let (partition, from) = (of.partition, self.progress.offsets[of.partition as usize]);
+                let (partition, from) = (of.partition, self.sink.progress.offsets[of.partition as usize]);
                 if from < to {
                     tracing::warn!(
                         topic = of.topic,
@@ -261,12 +240,12 @@ impl Round<'_> {
                         to,
                         "records were deleted before their export to Iceberg"
                     );
-                    self.progress.skip_gap(ExportGap { partition, from, to });
+                    self.sink.progress.skip_gap(ExportGap { partition, from, to });
                     fetcher.seek(&of, to);
                 }
             }
-            if self.progress.offsets[of.partition as usize] == offset {
-                return Err(Error::Truncated { partition: of.partition, offset });
+            if self.sink.progress.offsets[of.partition as usize] == offset {
+                return Err(Error::Diverged { partition: of.partition, offset });
             }
         }
     }
@@ -276,8 +255,10 @@ impl Round<'_> {
     async fn skip_unreadable(&mut self, fetcher: &mut Fetcher, partitions: Vec<i32>) -> Result<bool> {
         let mut has_skipped = false;
         for partition in partitions {
-            let (of, from) =
-                (TopicPartition::new(&self.topic.name, partition), self.progress.offsets[partition as usize]);
+            let (of, from) = (
+                TopicPartition::new(&self.topic.name, partition),
+                self.sink.progress.offsets[partition as usize],
+            );
             let Some(Unreadable { offsets, batch, reason }) =
                 inspect::unreadable(fetcher.client(), &of, from, self.memory.partition_bytes).await?
             else {
@@ -298,9 +279,9 @@ impl Round<'_> {
                 value: Some(batch.bytes()),
                 ..KafkaRecord::default()
             };
-            self.errors.append(None, |columns| record.append_rejected(&reason.to_string(), columns));
-            self.progress.skip_gap(ExportGap { partition, from, to });
-            self.errors.free_memory().await?;
+            self.sink.reject(&record, &reason.to_string());
+            self.sink.progress.skip_gap(ExportGap { partition, from, to });
+            self.sink.free_memory().await?;
             fetcher.seek(&of, to);
             has_skipped = true;
         }
@@ -312,18 +293,18 @@ impl Round<'_> {
     async fn append_fetched(&mut self, client: &Client, fetched: &Fetched) -> Result<bool> {
         let (partition, index) = (fetched.of.partition, fetched.of.partition as usize);
         // Until a tombstone can have expired, compaction has removed only records that a later one replaces.
-        let behind_ms = client.env().clock.steady_ms() - self.progress.caught_up_ms;
+        let behind_ms = client.env().clock.steady_ms() - self.sink.progress.caught_up_ms;
         let mut gaps = match self.needs_tombstones && behind_ms >= self.topic.delete_retention_ms {
-            true => inspect::compacted_offsets(client, fetched, self.progress.offsets[index]).await?,
+            true => inspect::compacted_offsets(client, fetched, self.sink.progress.offsets[index]).await?,
             false => Vec::new(),
         };
         self.rejections = inspect::invalid_header_names(client, fetched, self.memory.partition_bytes).await?;
         let result = self.append(partition, &fetched.records).await;
         if matches!(result, Ok(true)) {
-            self.progress.offsets[index] = fetched.next;
+            self.sink.progress.offsets[index] = fetched.next;
         }
         // The next round finds the later gaps again.
-        gaps.retain(|gap| gap.end <= self.progress.offsets[index]);
+        gaps.retain(|gap| gap.end <= self.sink.progress.offsets[index]);
         if let (Some(first), Some(last)) = (gaps.first(), gaps.last()) {
             let (topic, from, to) = (&self.topic.name, first.start, last.end);
             tracing::warn!(
@@ -335,7 +316,7 @@ impl Round<'_> {
             );
         }
         for gap in gaps {
-            self.progress.add_gap(ExportGap { partition, from: gap.start, to: gap.end });
+            self.sink.progress.add_gap(ExportGap { partition, from: gap.start, to: gap.end });
         }
         result
     }
@@ -343,90 +324,40 @@ impl Round<'_> {
     /// Appends records of a partition. Returns false if the round became full before the last one.
     async fn append(&mut self, partition: i32, mut records: &[Record]) -> Result<bool> {
         while !records.is_empty() && !self.is_full() {
-            if let Some(interruption) = busy(|| self.convert(partition, &mut records))? {
-                self.resolve(interruption, partition, records[0].offset).await?;
+            let before = records;
+            let interruption = busy(|| self.convert(partition, &mut records))?;
+            if let Some(last) = before[..before.len() - records.len()].last() {
+                let progress = &mut self.sink.progress;
+                (progress.offsets[partition as usize], progress.marks[partition as usize]) =
+                    (last.offset + 1, Some(Mark::of(last)));
             }
-            self.rows.free_memory().await?;
-            self.errors.free_memory().await?;
+            if let Some(interruption) = interruption {
+                self.sink.resolve(interruption, partition, records[0].offset).await?;
+            }
+            self.sink.free_memory().await?;
         }
         Ok(records.is_empty())
     }
 
     /// Converts and removes records from the start of `records`, until I/O is needed.
     fn convert(&mut self, partition: i32, records: &mut &[Record]) -> Result<Option<Interruption>> {
-        while let [Record { offset, timestamp_ms, key, value, headers }, rest @ ..] = *records {
-            let (key, value) = (key.as_deref(), value.as_deref());
-            let record =
-                KafkaRecord { partition, offset: *offset, timestamp_ms: *timestamp_ms, key, value, headers };
-            let table_partition =
-                record.valid_timestamp_ms().and_then(|ms| self.topic.partitioning.apply(ms));
-            let (outcome, row) =
-                self.rows.append(table_partition, |columns| match self.rejections.remove(offset) {
-                    Some(rejection) => Ok(Outcome::Rejected(rejection)),
-                    None => self.converter.convert(&record, columns),
-                });
-            match (outcome, &mut self.index) {
-                (Err(interruption), _) => return Ok(Some(interruption)),
-                (Ok(Outcome::Rejected(reason)), _) => {
-                    _ = self
-                        .errors
-                        .append(None, |columns| record.append_rejected(&reason.to_string(), columns))
-                }
-                (Ok(outcome), Some(index)) => {
-                    index.upsert(&record, (outcome == Outcome::Row).then_some(row), &mut self.replaced)?
-                }
-                (Ok(_), None) => {}
+        while let [first, rest @ ..] = *records
+            && !self.sink.is_over_limit()
+        {
+            let record = kafka_record(partition, first);
+            match self.rejections.remove(&first.offset) {
+                Some(rejection) => self.sink.reject(&record, &rejection.to_string()),
+                None => match self.sink.push(&record)? {
+                    None => {}
+                    Some(Refusal::Interrupted(interruption)) => return Ok(Some(interruption)),
+                    Some(Refusal::Truncate(truncation)) => {
+                        self.truncation = Some((truncation, Mark::of(first)));
+                        break;
+                    }
+                },
             }
-            (self.progress.offsets[partition as usize], *records) = (offset + 1, rest);
-            if self.rows.is_over_limit() || self.errors.is_over_limit() {
-                break;
-            }
+            *records = rest;
         }
         Ok(None)
-    }
-
-    /// Stops the round if a mirror may still copy the schema that this record lacks.
-    async fn await_mirror(&mut self, partition: i32, offset: i64) -> Result<()> {
-        let (client, now) = (&self.host.client, self.host.client.env().clock.monotonic());
-        if !self.topic.is_mirrored || self.schema_wait.has_waited(partition, offset, now) {
-            return Ok(());
-        }
-        let ends = client.offsets(&self.topic.all_partitions(), At::Latest, true).await?;
-        self.schema_wait.start(ends.into_values().collect(), now);
-        Err(Error::AwaitsSchema)
-    }
-
-    #[klamm_env::boxed]
-    async fn resolve(&mut self, interruption: Interruption, partition: i32, offset: i64) -> Result<()> {
-        let (registry, topic) = (&self.host.registry, self.topic);
-        match interruption {
-            Interruption::NeedsSubject(side) => {
-                let has_subject = topic.has_record_subjects[side as usize]
-                    || registry.api().version(&side.subject(&topic.name), None, true).await?.is_some();
-                if !has_subject {
-                    self.await_mirror(partition, offset).await?;
-                }
-                self.converter.set_has_subject(side, has_subject);
-            }
-            Interruption::NeedsSchema(side, id) => {
-                match self.registry.schema(&side.subject(&topic.name), id).await {
-                    Err(error) if error.is_denied() => {
-                        // An owner who has just lost the whole topic pauses the export instead.
-                        self.host.owners.authorize(topic).map_err(Error::Denied)?;
-                        self.converter.add_schema(id, Err(Mismatch::new(error.to_string())));
-                    }
-                    Err(error @ (RegistryError::Record(_) | RegistryError::Invalid(_))) => {
-                        self.await_mirror(partition, offset).await?;
-                        self.converter.add_schema(id, Err(Mismatch::new(error.to_string())));
-                    }
-                    schema => self.converter.add_schema(id, Ok(schema?)),
-                }
-            }
-            Interruption::LayoutChanged => self.rows.change_layout(self.converter.layout()).await?,
-            Interruption::Incompatible(id, reason) => {
-                return Err(Error::Incompatible { id, partition, offset, reason: reason.into() });
-            }
-        }
-        Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! Reads the rows of a table's Parquet files, with one row group in memory at a time.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -10,7 +10,7 @@ use klamm_iceberg_format::{Columns, Footer, Layout, manifest::TableFile};
 use crate::{
     error::{Error, Result},
     file_name::{FileId, RowId},
-    table::{CONCURRENT_REQUESTS, Table},
+    table::{CONCURRENT_REQUESTS, LiveFile, Table},
 };
 
 /// The first read of a file. It has most footers, and all of a small file.
@@ -18,6 +18,18 @@ const TAIL_BYTES: u64 = 256 << 10;
 
 /// Receives consecutive rows of a file, and the position of the first. It may block.
 type Consumer<'a> = dyn FnMut(RowId, &Columns) -> Result<()> + Send + 'a;
+
+/// A file whose footer has been read.
+pub(crate) struct FileReader<'a> {
+    table: &'a Table,
+    id: FileId,
+    file: TableFile,
+    tail: Bytes,
+    footer: Footer,
+}
+
+/// A row group's index, and the positions of its rows.
+pub(crate) type RowGroup = (usize, Range<u32>);
 
 impl Table {
     /// Passes all rows of these files to `consume`, in order.
@@ -29,46 +41,58 @@ impl Table {
         consume: &mut Consumer<'_>,
     ) -> Result<()> {
         for ids in ids.chunks(CONCURRENT_REQUESTS) {
-            let tails =
-                try_join_all(ids.iter().map(|id| self.tail(&self.files[id].file, TAIL_BYTES))).await?;
-            for (id, tail) in ids.iter().zip(tails) {
-                self.scan_file(*id, tail, layout, consume).await?;
+            for reader in try_join_all(ids.iter().map(|id| self.open_file(&self.files[id]))).await? {
+                for group in reader.row_groups() {
+                    reader.read(&group, layout, consume).await?;
+                }
             }
         }
         Ok(())
     }
 
-    async fn tail(&self, file: &TableFile, bytes: u64) -> Result<Bytes> {
-        self.folder.get_range(&file.path, file.bytes.saturating_sub(bytes)..file.bytes).await
+    /// Opens a current file, or one that was written for the next commit.
+    pub(crate) async fn open_file(&self, live: &LiveFile) -> Result<FileReader<'_>> {
+        let (file, damaged) = (&live.file, Error::damaged(&live.file.path));
+        let last = |bytes: u64| self.get_range(&file.path, file.bytes.saturating_sub(bytes)..file.bytes);
+        let mut tail = last(TAIL_BYTES).await?;
+        let footer_bytes = Footer::size(&tail).map_err(&damaged)?;
+        if footer_bytes > tail.len() {
+            tail = last(footer_bytes as u64).await?;
+        }
+        let footer = Footer::decode(&tail, file.rows).map_err(&damaged)?;
+        Ok(FileReader { table: self, id: live.name.id, file: file.clone(), tail, footer })
+    }
+}
+
+impl FileReader<'_> {
+    pub(crate) fn row_groups(&self) -> Vec<RowGroup> {
+        let mut end = 0;
+        let next = |index| {
+            let start = end;
+            end += self.footer.rows(index) as u32;
+            (index, start..end)
+        };
+        (0..self.footer.row_groups()).map(next).collect()
     }
 
-    async fn scan_file(
+    pub(crate) async fn read(
         &self,
-        id: FileId,
-        mut tail: Bytes,
+        (index, rows): &RowGroup,
         layout: &Arc<Layout>,
         consume: &mut Consumer<'_>,
     ) -> Result<()> {
-        let (file, mut first) = (&self.files[&id].file, RowId { file: id, position: 0 });
-        let damaged = Error::damaged(&file.path);
-        let footer_bytes = Footer::size(&tail).map_err(&damaged)?;
-        if footer_bytes > tail.len() {
-            tail = self.tail(file, footer_bytes as u64).await?;
-        }
-        let footer = Footer::decode(&tail, file.rows).map_err(&damaged)?;
-        for group in 0..footer.row_groups() {
-            let range = footer.range(group, layout);
-            let bytes = match range.start.checked_sub(file.bytes - tail.len() as u64) {
-                Some(start) => tail.slice(tail.len().min(start as usize)..),
-                None => self.folder.get_range(&file.path, range).await?,
-            };
-            busy(|| {
-                footer.read(group, layout, bytes).map_err(&damaged)?.try_for_each(|columns| {
-                    let columns = columns.map_err(&damaged)?;
-                    consume(first, &columns).map(|()| first.position += columns.rows() as u32)
-                })
-            })?;
-        }
-        Ok(())
+        let (Self { file, tail, footer, .. }, damaged) = (self, Error::damaged(&self.file.path));
+        let (range, mut first) =
+            (footer.range(*index, layout), RowId { file: self.id, position: rows.start });
+        let bytes = match range.start.checked_sub(file.bytes - tail.len() as u64) {
+            Some(start) => tail.slice(tail.len().min(start as usize)..),
+            None => self.table.get_range(&file.path, range).await?,
+        };
+        busy(|| {
+            footer.read(*index, layout, bytes).map_err(&damaged)?.try_for_each(|columns| {
+                let columns = columns.map_err(&damaged)?;
+                consume(first, &columns).map(|()| first.position += columns.rows() as u32)
+            })
+        })
     }
 }

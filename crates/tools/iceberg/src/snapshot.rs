@@ -9,25 +9,33 @@ use std::{
 use klamm_env::busy;
 use klamm_iceberg_format::{
     manifest::{Content, Entry, Manifest, Status},
-    metadata::Snapshot,
+    metadata::{Snapshot, VERSION_KEY, WRITER_KEY},
 };
 
 use crate::{
     error::Result,
     file_name::{FileId, FileName},
-    table::{CONCURRENT_REQUESTS, LiveFile, Table, WRITER_PROPERTY},
-    warehouse::MANIFESTS,
+    folder::MANIFESTS,
+    table::{CONCURRENT_REQUESTS, LiveFile, Table},
 };
 
 const MANIFEST_ENTRIES_MAX: usize = 256;
 /// Manifests that are less than half full are merged once there are this many.
 const SMALL_MANIFESTS_MAX: usize = 24;
 
-/// The difference between two snapshots. Only a compaction removes files, and it changes no row.
+/// The difference between two snapshots. The delete files of removed data files are removed too.
 #[derive(Default)]
 pub(crate) struct Change {
     pub(crate) added: Vec<LiveFile>,
     pub(crate) removed: BTreeSet<FileId>,
+    /// True if no row changes.
+    pub(crate) is_rewrite: bool,
+}
+
+impl Change {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.added.is_empty() && self.removed.is_empty()
+    }
 }
 
 /// The entries for new manifests, by their content and partition spec.
@@ -37,21 +45,26 @@ impl Table {
     /// Writes the manifests of a snapshot with this change, and adds the snapshot to the metadata for the next commit. `offsets` has the
     /// next offset of each partition.
     #[klamm_env::boxed]
-    pub(crate) async fn add_snapshot(&mut self, change: Change, offsets: &[i64]) -> Result<()> {
+    pub(crate) async fn add_snapshot(&mut self, mut change: Change, offsets: &[i64]) -> Result<()> {
+        for live in self.files_with(Content::Deletes) {
+            if live.targets.keys().all(|id| change.removed.contains(id) || !self.files.contains_key(id)) {
+                change.removed.insert(live.name.id);
+            }
+        }
         let name = self.new_name();
         let snapshot = Snapshot {
             // JavaScript keeps 53 bits of a number.
             snapshot_id: (name.id >> 11) as i64,
-            parent_snapshot_id: self.metadata.snapshots.last().map(|parent| parent.snapshot_id),
+            parent_snapshot_id: self.metadata.snapshots.current().map(|parent| parent.snapshot_id),
             sequence_number: name.sequence,
             timestamp_ms: name.time_ms,
-            manifest_list: self.manifest_path(name),
+            manifest_list: self.files_folder.file_path(MANIFESTS, name),
             summary: self.summary(&change, offsets),
             schema_id: self.metadata.schema_id(),
         };
         let (snapshot_id, mut pending) = (snapshot.snapshot_id, PendingEntries::new());
         for manifests in self.take_outdated_manifests(&change.removed).chunks(CONCURRENT_REQUESTS) {
-            for mut entry in self.folder.entries(manifests).await?.into_iter().flatten() {
+            for mut entry in self.files_folder.entries(manifests).await?.into_iter().flatten() {
                 entry.status = Status::Existing;
                 if FileName::parse(&entry.file.path).is_some_and(|name| change.removed.contains(&name.id)) {
                     // The bounds could show a deleted key.
@@ -78,12 +91,8 @@ impl Table {
         }
         let list = busy(|| Manifest::encode_list(&snapshot, &self.manifests))?;
         self.put(&snapshot.manifest_list, vec![list.into()]).await?;
-        self.metadata.snapshots.push(snapshot);
+        busy(|| self.metadata.snapshots.extend([snapshot]));
         Ok(())
-    }
-
-    fn manifest_path(&self, name: FileName) -> String {
-        self.folder.path(&format!("{MANIFESTS}/{name}.avro"))
     }
 
     /// Removes and returns the manifests that must be written again.
@@ -113,7 +122,7 @@ impl Table {
     }
 
     async fn put_manifest(&mut self, entries: &[Entry], snapshot: &Snapshot) -> Result<()> {
-        let path = self.manifest_path(self.new_name());
+        let path = self.files_folder.file_path(MANIFESTS, self.new_name());
         let (manifest, bytes) = busy(|| Manifest::encode(path, &self.metadata, snapshot, entries))?;
         self.put(&manifest.path, vec![bytes.into()]).await?;
         let path = Arc::<str>::from(&*manifest.path);
@@ -139,10 +148,10 @@ impl Table {
             }
             counts.insert(format!("{prefix}-files-size"), files.iter().map(|live| live.file.bytes).sum());
         }
-        counts.insert(WRITER_PROPERTY.to_owned(), self.epoch);
+        counts.extend([(WRITER_KEY.to_owned(), self.epoch()), (VERSION_KEY.to_owned(), self.version + 1)]);
         let adds = |content| change.added.iter().any(|live| live.file.content == content);
-        let operation = match (adds(Content::Data), adds(Content::Deletes)) {
-            _ if !change.removed.is_empty() => "replace",
+        let operation = match (adds(Content::Data), adds(Content::Deletes) || !change.removed.is_empty()) {
+            _ if change.is_rewrite => "replace",
             (_, false) => "append",
             (true, true) => "overwrite",
             (false, true) => "delete",

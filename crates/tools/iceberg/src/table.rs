@@ -3,43 +3,53 @@
 //! A commit puts the next version if it is absent. Old versions are deleted, so a writer that was paused could put one of them again.
 //! Therefore a commit counts only once a listing shows it as the highest. After any error, the table must be opened again.
 
-use std::{collections::BTreeMap, mem, sync::Arc};
+mod uploads;
+
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use klamm_env::{Backoff, busy};
 use klamm_iceberg_format::{
-    EncodedFile, FormatError,
-    manifest::{Content, Entry, Manifest, Partition, TableFile},
-    metadata::{Snapshot, TableMetadata},
+    FormatError, Mapping,
+    manifest::{Content, Entry, Manifest, TableFile},
+    metadata::{Snapshot, TableMetadata, WRITER_KEY},
 };
 use klamm_store::{Blobs as _, PutError};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::json;
 
+use self::uploads::Uploads;
 use crate::{
     error::{Error, Result},
     file_name::{FileId, FileName},
-    warehouse::{DATA, TableFolder, metadata_name},
+    folder::{DATA, TableFolder, VERSION_HINT, metadata_name},
 };
 
-pub(crate) const WRITER_PROPERTY: &str = "klamm.writer";
-/// The version of the file names and of the properties `klamm.*`.
-const FORMAT_VERSION: u32 = 1;
+/// The version of the file names and of the properties `klamm.*`. Version 2 needs format level 4: its files may be in other folders, and
+/// be partitioned by any column.
+const FORMAT_VERSION: u32 = 2;
+/// A table with this property has its error table beside its folder, and not in it.
+pub(crate) const ERRORS_BESIDE_PROPERTY: &str = "klamm.errors-beside";
 /// The number of metadata files that stay for readers who have just listed them.
-const VERSIONS_KEPT: usize = 10;
+const VERSIONS_KEPT_MIN: usize = 10;
+/// Up to these limits, a metadata file stays while its snapshot is readable. One request lists that many.
+const VERSIONS_KEPT_MAX: usize = 900;
+const VERSIONS_BYTES_MAX: u64 = 128 << 20;
 const COMMIT_ATTEMPTS_MAX: u32 = 5;
 /// The number of concurrent requests for small files.
 pub(crate) const CONCURRENT_REQUESTS: usize = 16;
 
-/// The value of [`WRITER_PROPERTY`].
+/// The value of the property [`WRITER_KEY`].
 #[derive(Default, Serialize, Deserialize)]
 struct Writer {
     format: u32,
     epoch: u64,
     /// Makes the metadata of two writers with the same epoch differ.
     nonce: u64,
+    /// The version of the metadata file. Another engine copies it unchanged.
+    version: Option<u64>,
 }
 
 /// A data file or a delete file.
@@ -63,19 +73,21 @@ impl LiveFile {
 }
 
 pub(crate) struct Table {
+    /// The folder of the metadata files.
     pub(crate) folder: TableFolder,
+    /// The folder of the manifests and the data files. It is the same, unless an outside catalog has chosen another.
+    pub(crate) files_folder: TableFolder,
     /// The metadata of `version`, with the changes for the next commit.
     pub(crate) metadata: TableMetadata,
     pub(crate) version: u64,
-    pub(crate) epoch: u64,
+    writer: Writer,
     /// The manifests and the files of the current snapshot. The files have no statistics.
     pub(crate) manifests: Vec<Manifest>,
     pub(crate) files: BTreeMap<FileId, LiveFile>,
     pub(crate) snapshot_retention_ms: i64,
     /// True if there may be files that no snapshot has.
     pub(crate) needs_sweep: bool,
-    /// The names of the files that were put, and that no commit can have named yet.
-    uncommitted: Mutex<Vec<String>>,
+    uploads: Mutex<Uploads>,
 }
 
 /// Returns a property in JSON, or None if the table lacks it.
@@ -87,14 +99,6 @@ pub(crate) fn property<T: DeserializeOwned>(metadata: &TableMetadata, name: &str
 }
 
 impl TableFolder {
-    /// Returns the current version and its metadata, or None if the table does not exist.
-    pub(crate) async fn metadata(&self) -> Result<Option<(u64, TableMetadata)>> {
-        let Some((version, bytes)) = self.current().await? else { return Ok(None) };
-        let metadata = busy(|| TableMetadata::decode(&bytes))
-            .map_err(Error::damaged(&self.path(&metadata_name(version))))?;
-        Ok(Some((version, metadata)))
-    }
-
     pub(crate) async fn manifests(&self, snapshot: &Snapshot) -> Result<Vec<Manifest>> {
         let bytes = self.get(&snapshot.manifest_list).await?;
         busy(|| Manifest::decode_list(snapshot, &bytes)).map_err(Error::damaged(&snapshot.manifest_list))
@@ -112,51 +116,79 @@ impl TableFolder {
 }
 
 impl Table {
-    /// Fences earlier writers by a commit after `version`, which is 0 for a new table. The epoch is the next one, unless it is given.
+    /// Fences earlier writers by a commit after `version`, which is 0 for a new table. The epoch is the next one, unless it is given. A table
+    /// that can't be continued gets no commit.
     #[klamm_env::boxed]
     pub(crate) async fn take_over(
         folder: TableFolder,
+        files_folder: TableFolder,
         version: u64,
         metadata: TableMetadata,
         epoch: Option<u64>,
     ) -> Result<Self> {
-        let previous: Writer = property(&metadata, WRITER_PROPERTY)?.unwrap_or_default();
+        let previous: Writer = property(&metadata, WRITER_KEY)?.unwrap_or_default();
         let epoch = epoch.unwrap_or(previous.epoch + 1);
         if previous.format > FORMAT_VERSION {
             return Err(Error::Newer);
+        } else if metadata.is_foreign || previous.version.is_some_and(|own| own != version) {
+            return Err(Error::Foreign(folder.path(&metadata_name(version))));
         } else if metadata.location != folder.location {
             return Err(Error::Moved(metadata.location));
         } else if previous.epoch >= epoch {
             return Err(Error::Fenced);
+        } else if files_folder.location != folder.location {
+            files_folder.check_files(&files_folder.list_files(DATA).await?, metadata.sequence() + 1)?;
         }
-        let writer = Writer { format: FORMAT_VERSION, epoch, nonce: folder.env.entropy.u64() };
-        let (manifests, files, uncommitted) = Default::default();
+        let format = if metadata.properties.contains_key(ERRORS_BESIDE_PROPERTY) {
+            FORMAT_VERSION
+        } else {
+            previous.format.max(1)
+        };
+        let writer = Writer { format, epoch, nonce: folder.env.entropy.u64(), version: None };
+        let (manifests, files, uploads) = Default::default();
+        let snapshot_retention_ms = i64::MAX;
         let mut table = Self {
             folder,
+            files_folder,
             metadata,
             version,
-            epoch,
+            writer,
             manifests,
             files,
-            snapshot_retention_ms: i64::MAX,
+            snapshot_retention_ms,
             needs_sweep: true,
-            uncommitted,
+            uploads,
         };
-        table.metadata.properties.insert(WRITER_PROPERTY.to_owned(), json!(writer).to_string());
-        table.commit().await?;
-        if let Some(snapshot) = table.metadata.snapshots.last() {
-            table.manifests = table.folder.manifests(snapshot).await?;
-        }
-        for manifests in table.manifests.chunks(CONCURRENT_REQUESTS) {
-            for (manifest, entries) in manifests.iter().zip(table.folder.entries(manifests).await?) {
+        table.load_files().await?;
+        table.commit().await.map(|()| table)
+    }
+
+    async fn load_files(&mut self) -> Result<()> {
+        let Some(snapshot) = self.metadata.snapshots.current() else { return Ok(()) };
+        self.manifests = self.files_folder.manifests(snapshot).await?;
+        for manifests in self.manifests.chunks(CONCURRENT_REQUESTS) {
+            for (manifest, entries) in manifests.iter().zip(self.files_folder.entries(manifests).await?) {
                 let manifest = Arc::<str>::from(&*manifest.path);
                 for entry in entries {
                     let live = LiveFile::new(TableFile { stats: Vec::new(), ..entry.file })?;
-                    table.files.insert(live.name.id, LiveFile { manifest: Arc::clone(&manifest), ..live });
+                    self.files.insert(live.name.id, LiveFile { manifest: Arc::clone(&manifest), ..live });
                 }
             }
         }
-        Ok(table)
+        Ok(())
+    }
+
+    /// Keeps releases before format level 4 from writing the table, from the next commit on.
+    pub(crate) fn require_current_format(&mut self) {
+        self.writer.format = FORMAT_VERSION;
+    }
+
+    pub(crate) fn epoch(&self) -> u64 {
+        self.writer.epoch
+    }
+
+    pub(crate) fn mapping(&self) -> Result<Mapping> {
+        self.metadata.mapping().map_err(Error::damaged(&self.folder.location))
     }
 
     /// Returns the time for a commit. Readers refuse a table whose times go backwards.
@@ -172,43 +204,9 @@ impl Table {
     pub(crate) fn new_name(&self) -> FileName {
         FileName {
             sequence: self.metadata.sequence() + 1,
-            epoch: self.epoch,
+            epoch: self.epoch(),
             time_ms: self.now_ms(),
-            id: self.folder.env.entropy.u64(),
-        }
-    }
-
-    pub(crate) async fn put(&self, path: &str, pieces: Vec<Bytes>) -> Result<()> {
-        let name = self.folder.name(path);
-        self.uncommitted.lock().push(name.to_owned());
-        Ok(self.folder.blobs.put(name, pieces).await?)
-    }
-
-    pub(crate) async fn put_file(
-        &self,
-        name: FileName,
-        content: Content,
-        partition: Partition,
-        encoded: EncodedFile,
-    ) -> Result<LiveFile> {
-        let (path, EncodedFile { pieces, rows, stats }) =
-            (self.folder.path(&format!("{DATA}/{name}.parquet")), encoded);
-        let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
-        self.folder.check_space(bytes).await?;
-        self.put(&path, pieces).await?;
-        LiveFile::new(TableFile { path, content, partition, rows: rows as u64, bytes, stats })
-    }
-
-    /// Protects the files so far from [`Self::discard_uncommitted`], because a commit is about to name them.
-    pub(crate) fn keep_uncommitted(&mut self) {
-        self.uncommitted.get_mut().clear();
-    }
-
-    /// Frees the space of a failed round, which the next takeover may need. If this fails, a sweep deletes the files.
-    pub(crate) async fn discard_uncommitted(&mut self) {
-        let names = mem::take(self.uncommitted.get_mut());
-        if !names.is_empty() {
-            let _ = self.folder.blobs.delete(&names).await;
+            id: self.folder.env.entropy.u64().max(1),
         }
     }
 
@@ -219,39 +217,59 @@ impl Table {
         } else {
             i64::MIN
         };
-        self.metadata.expired_snapshots(cutoff_ms)
+        self.metadata.snapshots.expired(cutoff_ms)
     }
 
     /// Stores the metadata as the next version, without the snapshots that have expired.
     #[klamm_env::boxed]
     pub(crate) async fn commit(&mut self) -> Result<()> {
+        self.store_files().await?;
         let expired = self.expired_snapshots();
-        self.metadata.snapshots.drain(..expired);
         self.needs_sweep |= expired > 0;
         self.metadata.last_updated_ms = self.now_ms();
         self.version += 1;
-        self.keep_uncommitted();
-        self.create(&metadata_name(self.version), busy(|| self.metadata.to_json().to_string().into()))
-            .await?;
-        let versions = self.folder.versions().await?;
-        if versions.last() != Some(&self.version) {
+        self.writer.version = Some(self.version);
+        self.metadata.properties.insert(WRITER_KEY.to_owned(), json!(self.writer).to_string());
+        let bytes = busy(|| {
+            self.metadata.snapshots.remove_oldest(expired);
+            self.metadata.encode()
+        });
+        self.create(&metadata_name(self.version), bytes.into()).await?;
+        let (versions, blobs) = (self.folder.versions().await?, self.folder.blobs().await?);
+        if versions.last().map(|(version, _)| *version) != Some(self.version) {
             return Err(Error::Fenced);
         }
-        if versions.len() >= 2 * VERSIONS_KEPT {
-            let old: Vec<_> =
-                versions[..versions.len() - VERSIONS_KEPT].iter().copied().map(metadata_name).collect();
+        blobs.put(VERSION_HINT, vec![self.version.to_string().into()]).await?;
+        let old = self.old_versions(&versions, self.folder.check_space(0).await.is_ok());
+        // A takeover that fails afterwards is repeated, and must not push the earlier versions out.
+        if old.len() >= VERSIONS_KEPT_MIN && self.snapshot_retention_ms != i64::MAX {
             // The next commit retries this, and a sweep reports a store that refuses deletions.
-            let _ = self.folder.blobs.delete(&old).await;
+            let _ =
+                blobs.delete(&Vec::from_iter(old.iter().map(|(version, _)| metadata_name(*version)))).await;
         }
         Ok(())
     }
 
+    /// Returns those of the metadata files that need not stay.
+    fn old_versions<'a>(&self, versions: &'a [(u64, u64)], has_space: bool) -> &'a [(u64, u64)] {
+        let mut total_bytes = 0;
+        let is_kept = |(version, bytes): &&(u64, u64)| {
+            total_bytes += bytes;
+            has_space
+                && *version >= self.metadata.snapshots.oldest_version()
+                && total_bytes <= VERSIONS_BYTES_MAX
+        };
+        let kept =
+            versions.iter().rev().take_while(is_kept).count().clamp(VERSIONS_KEPT_MIN, VERSIONS_KEPT_MAX);
+        &versions[..versions.len().saturating_sub(kept)]
+    }
+
     /// Puts a file if it is absent, and resolves an unknown outcome by reading it.
     async fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
-        let mut attempts = 0;
-        while let Err(error) = self.folder.blobs.create(name, vec![bytes.clone()]).await {
+        let (blobs, mut attempts) = (self.folder.blobs().await?, 0);
+        while let Err(error) = blobs.create(name, vec![bytes.clone()]).await {
             attempts += 1;
-            match self.folder.blobs.get(name).await? {
+            match blobs.get(name).await? {
                 Some(stored) if stored == bytes => break,
                 Some(_) => return Err(Error::Fenced),
                 None if attempts == COMMIT_ATTEMPTS_MAX || matches!(error, PutError::Refused(_)) => {

@@ -2,12 +2,10 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use klamm_client::At;
 use klamm_env::{Backoff, LogLimit, busy};
-use klamm_iceberg_api::{ExportState, Namespace, TableStatus};
-use klamm_iceberg_format::manifest::Content;
-use parking_lot::Mutex;
-use tokio::{sync::Notify, time::timeout};
+use klamm_iceberg_api::{ExportState, ExportWarning, Namespace, ReplayStatus};
+use klamm_iceberg_format::{Mode, manifest::Content};
+use tokio::time::timeout;
 
 use crate::{
     error::{Error, Result},
@@ -15,49 +13,15 @@ use crate::{
     host::{ExportedTopic, Host},
     memory::Memory,
     round::RoundEnd,
+    shared::Shared,
     table::Table,
 };
 
 const REOPEN_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(250), Duration::from_secs(30));
-const LAG_TIMEOUT: Duration = Duration::from_secs(2);
 /// A sweep lists all files of a table. It runs four times in the snapshots' retention, but at least this often while they expire.
 const SWEEP_INTERVAL_MS_MAX: i64 = 600_000;
 /// An empty table checks for records this often, so that a new user sees the first ones at once.
 const FIRST_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The state of an exported topic that its task shares with the broker.
-pub(crate) struct Shared {
-    pub(crate) topic: Mutex<ExportedTopic>,
-    /// Notified when `topic` changes.
-    pub(crate) changed: Notify,
-    pub(crate) status: Mutex<TableStatus>,
-    /// The table's offsets as far as they are known. Empty before the table has been read.
-    pub(crate) offsets: Mutex<Vec<i64>>,
-}
-
-impl Shared {
-    pub(crate) fn topic(&self) -> ExportedTopic {
-        self.topic.lock().clone()
-    }
-
-    /// Measures the lag, and returns the status with it.
-    #[klamm_env::boxed]
-    pub(crate) async fn measure_lag(&self, host: &Host) -> TableStatus {
-        let partitions = self.topic().all_partitions();
-        // A stable offset that is read later can't be below these, unless the partition was truncated.
-        let offsets = self.offsets.lock().clone();
-        let ends = timeout(LAG_TIMEOUT, host.client.offsets(&partitions, At::Latest, true))
-            .await
-            .ok()
-            .and_then(Result::ok);
-        let lag = |(index, end): (usize, i64)| u64::try_from(end - offsets.get(index).unwrap_or(&0)).ok();
-        let mut status = self.status.lock();
-        status.lag = ends
-            .filter(|_| !offsets.is_empty())
-            .and_then(|ends| ends.into_values().enumerate().map(lag).sum());
-        status.clone()
-    }
-}
 
 pub(crate) struct Task {
     host: Arc<Host>,
@@ -66,20 +30,34 @@ pub(crate) struct Task {
     /// The number of consecutive errors after which the tables were opened again.
     failures: u32,
     log_limit: LogLimit,
+    /// By [`Namespace`].
+    upkeep: [Upkeep; 2],
 }
 
 /// When a table was last published and swept.
 #[derive(Default)]
 struct Upkeep {
-    published_version: u64,
+    /// The version, and the topic's settings for its namespace and name.
+    published: Option<(u64, Option<String>, String)>,
     swept_at: Option<Duration>,
+    catalog_warnings: Vec<String>,
 }
 
 impl Task {
     pub(crate) async fn run(host: Arc<Host>, memory: Arc<Memory>, shared: Arc<Shared>) {
-        let mut task = Self { host, memory, shared, failures: 0, log_limit: LogLimit::once_per_minute() };
+        let mut task = Self {
+            host,
+            memory,
+            shared,
+            failures: 0,
+            log_limit: LogLimit::once_per_minute(),
+            upkeep: Default::default(),
+        };
         loop {
-            match Export::open(&task.host, &task.shared.topic()).await {
+            let slot = task.memory.commit_slot().await;
+            let opened = Export::open(&task.host, &task.shared.topic(), task.shared.was_exported).await;
+            drop(slot);
+            match opened {
                 Err(error) => task.report_state(Some(&error)),
                 Ok(mut export) => {
                     let Err(error) = task.serve(&mut export).await;
@@ -90,6 +68,7 @@ impl Task {
                 }
             }
             task.failures += 1;
+            task.shared.settled_offsets.send_modify(|_| {});
             task.shared.measure_lag(&task.host).await;
             task.wait(REOPEN_BACKOFF.delay(task.failures)).await;
         }
@@ -106,108 +85,168 @@ impl Task {
 
     #[klamm_env::boxed]
     async fn serve(&mut self, export: &mut Export) -> Result<Infallible> {
-        let mut upkeep = [Upkeep::default(), Upkeep::default()];
+        self.upkeep = Default::default();
         self.report_figures(export);
         // Garbage may be the reason why the last round did not fit into the store.
-        self.clean_up(export, &mut upkeep).await?;
+        self.clean_up(export).await?;
         loop {
-            let started_ms = export.table.now_ms();
-            let (started_at, lag) = (self.now(), self.shared.measure_lag(&self.host).await.lag);
-            let topic = self.shared.topic();
-            let end = match (self.host.owners.authorize(&topic), lag) {
-                (Err(denial), _) => RoundEnd::Stopped(Error::Denied(denial)),
-                (Ok(()), Some(0)) => {
-                    export.progress.caught_up_ms = started_ms;
-                    RoundEnd::CaughtUp
-                }
-                _ => export.run_round(&self.host, &self.memory, &topic).await?,
-            };
+            let (started_at, topic) = (self.now(), self.shared.topic());
+            let end = self.advance(export, &topic).await?;
             self.report_figures(export);
+            let is_empty = export.table.metadata.sequence() + export.errors.metadata.sequence() == 0;
             let interval = match end {
                 RoundEnd::Backlog => Duration::ZERO,
-                RoundEnd::CaughtUp
-                    if export.table.metadata.sequence() + export.errors.metadata.sequence() == 0 =>
-                {
+                RoundEnd::CaughtUp | RoundEnd::Waiting if is_empty => {
                     topic.commit_interval.min(FIRST_COMMIT_INTERVAL)
                 }
                 _ => topic.commit_interval,
             };
             let round_time = self.now() - started_at;
-            let cleanup_error = self.clean_up(export, &mut upkeep).await?;
+            let cleanup_error = self.clean_up(export).await?;
+            let error = if let RoundEnd::Stopped(error) = end { Some(error) } else { cleanup_error };
+            if error.is_some() {
+                self.report_state(error.as_ref());
+            }
+            self.shared.settled_offsets.send_replace(export.progress.offsets.clone());
             // Compaction gets as much time as the round took, so that it keeps up with any backlog.
             let deadline = (started_at + interval).max(self.now() + round_time);
             while self.compact(export, &topic).await? && self.now() < deadline {}
             self.report_figures(export);
-            self.report_state(if let RoundEnd::Stopped(error) = &end {
-                Some(error)
-            } else {
-                cleanup_error.as_ref()
-            });
+            self.report_state(error.as_ref());
             self.failures = 0;
             self.wait((started_at + interval).saturating_sub(self.now())).await;
         }
     }
 
+    /// Exports the new records, and replays the error table if a user has asked for that.
+    #[klamm_env::boxed]
+    async fn advance(&self, export: &mut Export, topic: &ExportedTopic) -> Result<RoundEnd> {
+        let (host, memory, started_ms) = (&*self.host, &*self.memory, export.table.now_ms());
+        let status = self.shared.measure_lag(host).await;
+        if let Err(denial) = host.owners.authorize(topic) {
+            return Ok(RoundEnd::Stopped(Error::Denied(denial)));
+        } else if host.outside_catalog.is_some()
+            && (export.table.awaits_location(topic) || export.errors.awaits_location(topic))
+        {
+            return Ok(RoundEnd::Waiting);
+        }
+        let replays = status.replay.is_some_and(|replay| replay.is_running);
+        if status.lag.is_none() {
+            export.verified_leaders.clear();
+        }
+        if status.lag != Some(0) || export.verified_leaders.is_empty() || replays {
+            match export.verify(host, memory, topic).await {
+                Err(error) if error.is_of_source() => {
+                    export.verified_leaders.clear();
+                    return Ok(RoundEnd::Stopped(error));
+                }
+                verified => verified?,
+            }
+        }
+        let mut end = RoundEnd::CaughtUp;
+        match status.lag {
+            Some(0) => export.progress.caught_up_ms = started_ms,
+            _ => end = export.run_round(host, memory, topic).await?,
+        }
+        if replays {
+            let before = export.errors.rows();
+            let result = export.replay(host, memory, topic).await;
+            self.report_figures(export);
+            let (rows, error) =
+                (before.saturating_sub(export.errors.rows()), result.as_ref().err().map(Error::to_string));
+            self.shared.status.lock().replay = Some(ReplayStatus { is_running: false, rows, error });
+            result?;
+        }
+        export
+            .deleted_keys
+            .expire((host, topic), &export.table, &export.progress, export.index.as_mut())
+            .await?;
+        Ok(end)
+    }
+
     /// Runs one compaction of each table. Returns false if none was due.
     async fn compact(&self, export: &mut Export, topic: &ExportedTopic) -> Result<bool> {
         let (Export { table, errors, progress, index, .. }, purge_ms) = (export, topic.purge_interval_ms);
-        Ok(table.compact(index.as_mut(), &self.memory, purge_ms, &progress.offsets).await?
-            | errors.compact(None, &self.memory, purge_ms, &progress.offsets).await?)
+        Ok(table.compact(index.as_mut(), &self.memory, (topic.mode, purge_ms), &progress.offsets).await?
+            | errors.compact(None, &self.memory, (Mode::Append, purge_ms), &progress.offsets).await?)
     }
 
     /// Expires snapshots, updates the outside catalog and sweeps. Returns an error of the last two, which leaves the tables usable.
     #[klamm_env::boxed]
-    async fn clean_up(&self, export: &mut Export, upkeep: &mut [Upkeep; 2]) -> Result<Option<Error>> {
+    async fn clean_up(&mut self, export: &mut Export) -> Result<Option<Error>> {
         let topic = self.shared.topic();
-        let interval =
-            Duration::from_millis((topic.snapshot_retention_ms / 4).clamp(0, SWEEP_INTERVAL_MS_MAX) as u64);
-        for (namespace, table) in
-            [(Namespace::Topics, &mut export.table), (Namespace::Errors, &mut export.errors)]
-        {
-            let upkeep = &mut upkeep[namespace as usize];
-            let is_due = upkeep.swept_at.is_none_or(|at| self.now() >= at + interval);
-            table.snapshot_retention_ms = topic.snapshot_retention_ms;
-            if is_due && table.expired_snapshots() > 0 {
-                table.commit().await?;
-            }
-            // Readers of the outside catalog need its snapshots' files until it has the expiry too.
-            let mut result = self.publish(namespace, &topic, table, upkeep).await;
-            if result.is_ok() && is_due && table.needs_sweep {
-                result = table.sweep().await.inspect(|()| upkeep.swept_at = Some(self.now()));
-            }
-            if result.is_err() {
-                return Ok(result.err());
-            }
+        let first = self.clean_up_table(&mut export.table, Namespace::Topics, &topic).await?;
+        export.errors.snapshot_retention_ms = topic.snapshot_retention_ms;
+        match first {
+            Some(error) => Ok(Some(error)),
+            None => self.clean_up_table(&mut export.errors, Namespace::Errors, &topic).await,
         }
-        Ok(None)
     }
 
-    async fn publish(
-        &self,
+    async fn clean_up_table(
+        &mut self,
+        table: &mut Table,
         namespace: Namespace,
         topic: &ExportedTopic,
-        table: &Table,
-        upkeep: &mut Upkeep,
-    ) -> Result<()> {
-        if let Some(catalog) =
-            self.host.outside_catalog.as_ref().filter(|_| upkeep.published_version < table.version)
-        {
-            catalog.publish(namespace, &topic.name, &busy(|| table.metadata.to_json())).await?;
-            upkeep.published_version = table.version;
+    ) -> Result<Option<Error>> {
+        let interval =
+            Duration::from_millis((topic.snapshot_retention_ms / 4).clamp(0, SWEEP_INTERVAL_MS_MAX) as u64);
+        let (now, upkeep) = (self.now(), &mut self.upkeep[namespace as usize]);
+        let is_due = upkeep.swept_at.is_none_or(|at| now >= at + interval);
+        table.snapshot_retention_ms = topic.snapshot_retention_ms;
+        if is_due && table.expired_snapshots() > 0 {
+            let _slot = self.memory.commit_slot().await;
+            table.commit().await?;
         }
-        Ok(())
+        let (sweeps, mut outside) = (is_due && table.needs_sweep, Vec::new());
+        let state = |table: &Table| Some((table.version, topic.namespace.clone(), topic.table.clone()));
+        if let Some(catalog) =
+            self.host.outside_catalog.as_deref().filter(|_| sweeps || upkeep.published != state(table))
+        {
+            let identifier = catalog.identifier(namespace, topic.namespace.as_deref(), &topic.table);
+            let published =
+                match table.publish((&self.host, &self.memory, topic), (catalog, identifier), sweeps).await {
+                    Err(error) if error.is_of_catalog() => return Ok(Some(error)),
+                    published => published?,
+                };
+            // Readers of the outside catalog need the files of all its snapshots.
+            if !published.is_current {
+                return Ok(None);
+            }
+            (upkeep.published, outside) = (state(table), published.other_manifest_lists);
+            if sweeps || upkeep.catalog_warnings.is_empty() {
+                upkeep.catalog_warnings = published.warnings;
+            }
+        }
+        if !sweeps {
+            return Ok(None);
+        }
+        let _slot = self.memory.commit_slot().await;
+        Ok(table.sweep(&outside).await.inspect(|()| upkeep.swept_at = Some(now)).err())
     }
 
     fn report_figures(&self, Export { table, errors, progress, .. }: &Export) {
+        let topic = self.shared.topic();
+        let column = topic.partition_column.as_deref().filter(|_| table.metadata.sequence() > 0);
+        let unusable = column
+            .and_then(|column| table.mapping().ok()?.partition_rule(topic.partitioning, Some(column)).err());
+        let current = self
+            .upkeep
+            .iter()
+            .flat_map(|upkeep| upkeep.catalog_warnings.clone())
+            .chain(unusable.map(|reason| reason.to_string()));
+        let current =
+            current.map(|message| ExportWarning { message, count: 1, partition: None, offset: None });
         let mut status = self.shared.status.lock();
         status.location = Some(table.folder.location.clone());
         (status.rows, status.error_rows) = (table.rows(), errors.rows());
         status.data_files = table.files_with(Content::Data).count() as u64;
         status.delete_files = table.files.len() as u64 - status.data_files;
         status.bytes = table.files.values().map(|live| live.file.bytes).sum();
-        status.snapshots = table.metadata.snapshots.len() as u64;
-        status.last_commit_ms = table.metadata.snapshots.last().map(|snapshot| snapshot.timestamp_ms);
+        status.snapshots = table.metadata.snapshots.count() as u64;
+        status.last_commit_ms = table.metadata.snapshots.current().map(|snapshot| snapshot.timestamp_ms);
         (status.gap_offsets, status.gaps) = (progress.gap_offsets, progress.gaps.clone());
+        status.warnings = progress.warnings.iter().cloned().chain(current).collect();
         self.shared.offsets.lock().clone_from(&progress.offsets);
     }
 

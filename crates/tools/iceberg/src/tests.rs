@@ -1,7 +1,12 @@
 //! The orders of events between writers that tests with real brokers meet only by chance.
 
+use std::{collections::BTreeMap, path::Path};
+
 use klamm_env::Env;
-use klamm_iceberg_format::{Mapping, Partitioning, system_columns::KafkaRecord};
+use klamm_iceberg_format::{
+    Columns, Mapping, Mode, Partitioning,
+    system_columns::{KafkaRecord, places},
+};
 use klamm_store::Blobs as _;
 use klamm_testing::TempDir;
 
@@ -9,10 +14,13 @@ use crate::{
     Warehouse,
     batch::Batch,
     error::Error,
-    export::{Export, Progress, new_metadata},
-    memory::Memory,
-    table::{LiveFile, Table},
-    warehouse::{DATA, MANIFESTS},
+    export::{Export, new_metadata},
+    file_name::RowId,
+    folder::{DATA, MANIFESTS, METADATA},
+    memory::{Limits, Memory},
+    progress::Progress,
+    snapshot::Change,
+    table::Table,
 };
 
 fn memory() -> Memory {
@@ -23,27 +31,33 @@ fn memory() -> Memory {
 async fn open(directory: &TempDir) -> Export {
     let warehouse = Warehouse::folder(&Env::os(), directory.path().into());
     let folder = warehouse.table_folder("t").await.unwrap();
-    let mut new = new_metadata(&folder, &Mapping::for_errors(), Partitioning::Day);
+    let mut new = new_metadata(&folder, &Mapping::for_errors(), None);
     Progress::default().store(&mut new);
     let (version, metadata) = folder.metadata().await.unwrap().unwrap_or((0, new));
-    let table = Table::take_over(folder, version, metadata, None).await.unwrap();
-    Export::recover(table, warehouse.table_folder("t/errors").await.unwrap()).await.unwrap()
+    let table = Table::take_over(folder.clone(), folder, version, metadata, None).await.unwrap();
+    Export::recover(table, warehouse.table_folder("t/errors").await.unwrap(), |folder, _| Ok(folder.clone()))
+        .await
+        .unwrap()
 }
 
-async fn write_row(table: &Table) -> Vec<LiveFile> {
-    let mut batch = Batch::new(table, Mapping::for_errors().layout(), memory().limits);
-    batch.append(None, |columns| KafkaRecord::default().append_rejected("a test", columns));
-    batch.finish().await.unwrap()
+async fn write_row(table: &mut Table) -> Change {
+    let mut batch = Batch::new(table, &Mapping::for_errors().layout(), None, memory().limits, Path::new(""));
+    KafkaRecord::default().append_rejected("a test", &mut batch.buffer);
+    batch.place_last_row();
+    let added = batch.finish().await.unwrap();
+    table.store_files().await.unwrap();
+    Change { added, ..Change::default() }
 }
 
 async fn commit_rows(export: &mut Export, count: usize) {
     for _ in 0..count {
-        export.commit(write_row(&export.table).await, Vec::new()).await.unwrap();
+        let change = write_row(&mut export.table).await;
+        export.commit(change, Change::default()).await.unwrap();
     }
 }
 
 async fn stored_files(table: &Table, folder: &str) -> usize {
-    table.folder.blobs.list(folder).await.unwrap().len()
+    table.folder.list_files(folder).await.unwrap().len()
 }
 
 #[tokio::test]
@@ -51,8 +65,10 @@ async fn old_writer_is_fenced_also_after_its_next_version_was_deleted() {
     for commits in [0, 25] {
         let directory = TempDir::new();
         let (mut old, mut new) = (open(&directory).await, open(&directory).await);
+        new.table.snapshot_retention_ms = -60_000;
         commit_rows(&mut new, commits).await;
-        assert!(matches!(old.commit(write_row(&old.table).await, Vec::new()).await, Err(Error::Fenced)));
+        let change = write_row(&mut old.table).await;
+        assert!(matches!(old.commit(change, Change::default()).await, Err(Error::Fenced)));
         assert_eq!(open(&directory).await.table.rows(), commits as u64);
     }
 }
@@ -62,13 +78,13 @@ async fn sweep_deletes_files_of_old_writers_but_not_of_new_ones() {
     let directory = TempDir::new();
     let mut old = open(&directory).await;
     commit_rows(&mut old, 1).await;
-    write_row(&old.table).await;
+    write_row(&mut old.table).await;
     let mut new = open(&directory).await;
-    let pending = write_row(&new.table).await;
-    old.table.sweep().await.unwrap();
-    new.table.sweep().await.unwrap();
+    let pending = write_row(&mut new.table).await;
+    old.table.sweep(&[]).await.unwrap();
+    new.table.sweep(&[]).await.unwrap();
     assert_eq!(stored_files(&new.table, DATA).await, 2);
-    new.table.folder.get(&pending[0].file.path).await.unwrap();
+    new.table.folder.get(&pending.added[0].file.path).await.unwrap();
 }
 
 #[tokio::test]
@@ -78,8 +94,7 @@ async fn table_without_its_metadata_is_not_taken_for_a_new_one() {
     commit_rows(&mut export, 2).await;
     let folder = &export.table.folder;
     assert!(folder.metadata_for_takeover().await.unwrap().is_some());
-    let versions = folder.blobs.list(crate::warehouse::METADATA).await.unwrap();
-    folder.blobs.delete(&Vec::from_iter(versions.into_iter().map(|blob| blob.name))).await.unwrap();
+    folder.blobs().await.unwrap().delete(&folder.list_files(METADATA).await.unwrap()).await.unwrap();
     assert!(matches!(folder.metadata_for_takeover().await, Err(Error::Missing(_))));
 }
 
@@ -89,14 +104,14 @@ async fn compacted_files_stay_until_their_snapshots_expire() {
     let mut export = open(&directory).await;
     commit_rows(&mut export, 8).await;
     let table = &mut export.table;
-    assert!(table.compact(None, &memory(), 0, &[]).await.unwrap());
-    table.metadata.snapshots.drain(..7);
+    assert!(table.compact(None, &memory(), (Mode::Append, 0), &[]).await.unwrap());
+    table.metadata.snapshots.remove_oldest(7);
     table.commit().await.unwrap();
-    table.sweep().await.unwrap();
+    table.sweep(&[]).await.unwrap();
     assert_eq!((table.rows(), table.files.len(), stored_files(table, DATA).await), (8, 1, 9));
     table.snapshot_retention_ms = -60_000;
     table.commit().await.unwrap();
-    table.sweep().await.unwrap();
+    table.sweep(&[]).await.unwrap();
     assert_eq!((stored_files(table, DATA).await, stored_files(table, MANIFESTS).await), (1, 2));
 }
 
@@ -106,11 +121,41 @@ async fn takeover_completes_the_commit_to_the_error_table_once() {
     let mut export = open(&directory).await;
     // The error table's next version exists, so only the first of the two commits succeeds.
     export.errors.version -= 1;
-    assert!(export.commit(Vec::new(), write_row(&export.errors).await).await.is_err());
+    let errors = write_row(&mut export.errors).await;
+    assert!(export.commit(Change::default(), errors).await.is_err());
     export.errors.discard_uncommitted().await;
     for _ in 0..2 {
         let mut errors = open(&directory).await.errors;
-        errors.sweep().await.unwrap();
+        errors.sweep(&[]).await.unwrap();
         assert_eq!((errors.rows(), errors.metadata.sequence(), stored_files(&errors, DATA).await), (1, 1, 1));
     }
+}
+
+#[tokio::test]
+async fn rows_in_any_order_give_one_file_for_each_partition() {
+    const DAYS: i64 = 300;
+    let directory = TempDir::new();
+    let (mut table, mapping) = (open(&directory).await.table, Mapping::for_errors());
+    let (rule, layout) = (mapping.partition_rule(Partitioning::Day, None).unwrap(), mapping.layout());
+    let limits = Limits { file_bytes: 8 << 20, buffer_bytes: 16 << 10 };
+    let (mut batch, mut expected) =
+        (Batch::new(&table, &layout, rule, limits, directory.path()), BTreeMap::new());
+    for offset in 0..20_000 {
+        // One day has enough rows for several row groups.
+        let timestamp_ms = if offset % 3 == 0 { 0 } else { offset * 7 % DAYS * 86_400_000 };
+        KafkaRecord { offset, timestamp_ms, ..KafkaRecord::default() }
+            .append_rejected("a test", &mut batch.buffer);
+        expected.insert(batch.place_last_row(), (0, offset, timestamp_ms));
+        batch.free_memory().await.unwrap();
+    }
+    let files = batch.finish().await.unwrap();
+    assert_eq!(files.len() as i64, DAYS / 3 * 2 + 1);
+    table.files.extend(files.into_iter().map(|live| (live.name.id, live)));
+    let (ids, mut found) = (Vec::from_iter(table.files.keys().copied()), BTreeMap::new());
+    let mut collect = |first: RowId, columns: &Columns| {
+        found.extend((first.position..).map(|position| RowId { position, ..first }).zip(places(columns)));
+        Ok(())
+    };
+    table.scan(&ids, &layout, &mut collect).await.unwrap();
+    assert!(found == expected);
 }

@@ -1,44 +1,28 @@
-//! The store of all tables, and the folder of one table in it.
-//!
-//! ```text
-//! TOPIC-MODE-ID/metadata/vN.metadata.json   the highest N is current
-//! TOPIC-MODE-ID/manifests/NAME.avro         manifests and manifest lists
-//! TOPIC-MODE-ID/data/NAME.parquet           data files and delete files
-//! TOPIC-MODE-ID/errors/…                    the error table, with the same folders
-//! ```
+//! The store of all tables.
 
 use std::{
     collections::BTreeMap,
-    io,
-    ops::Range,
     path::{Component, PathBuf},
     sync::Arc,
 };
 
-use bytes::Bytes;
 use klamm_env::Env;
-use klamm_iceberg_format::metadata::TableMetadata;
-use klamm_store::{Blobs as _, ConnectError};
+use klamm_store::ConnectError;
 use klamm_store_object::{DirectStoreAccess, ObjectBlobs};
 use tokio::sync::OnceCell;
 use url::Url;
 
 use crate::{
-    disk_space::has_space,
     error::{Error, Result},
-    file_name::FileName,
+    folder::TableFolder,
 };
-
-pub(crate) const METADATA: &str = "metadata";
-pub(crate) const MANIFESTS: &str = "manifests";
-pub(crate) const DATA: &str = "data";
 
 /// The folder or bucket that holds the tables.
 pub struct Warehouse {
     env: Env,
-    url: String,
+    pub(crate) url: String,
+    pub(crate) local_folder: Option<PathBuf>,
     variables: BTreeMap<String, String>,
-    local_folder: Option<PathBuf>,
     /// The URL in the form that readers know.
     location: String,
     /// The settings with which readers reach the store.
@@ -132,103 +116,8 @@ impl Warehouse {
             env: self.env.clone(),
             location: format!("{}/{prefix}", self.location),
             local_folder: self.local_folder.as_ref().map(|folder| folder.join(path)),
-            blobs: ObjectBlobs::new(Arc::clone(&access.store), prefix),
+            subfolder: String::new(),
+            source: Arc::new(Arc::new(ObjectBlobs::new(Arc::clone(&access.store), prefix))),
         })
-    }
-}
-
-/// The folder of a table. A file has a name relative to it, and a path, which is its URL.
-pub(crate) struct TableFolder {
-    pub(crate) env: Env,
-    pub(crate) location: String,
-    pub(crate) blobs: ObjectBlobs,
-    local_folder: Option<PathBuf>,
-}
-
-pub(crate) fn metadata_name(version: u64) -> String {
-    format!("{METADATA}/v{version}.metadata.json")
-}
-
-pub(crate) fn metadata_version(name: &str) -> Option<u64> {
-    name.strip_prefix("metadata/v")?.strip_suffix(".metadata.json")?.parse().ok()
-}
-
-impl TableFolder {
-    pub(crate) fn path(&self, name: &str) -> String {
-        format!("{}/{name}", self.location)
-    }
-
-    pub(crate) fn name<'a>(&self, path: &'a str) -> &'a str {
-        path.strip_prefix(&self.location).unwrap_or(path).trim_start_matches('/')
-    }
-
-    pub(crate) async fn get(&self, path: &str) -> Result<Bytes> {
-        self.blobs.get(self.name(path)).await?.ok_or_else(|| Error::Missing(path.to_owned()))
-    }
-
-    pub(crate) async fn get_range(&self, path: &str, range: Range<u64>) -> Result<Bytes> {
-        self.blobs.get_range(self.name(path), range).await?.ok_or_else(|| Error::Missing(path.to_owned()))
-    }
-
-    /// Returns the versions of the metadata files, in order.
-    pub(crate) async fn versions(&self) -> Result<Vec<u64>> {
-        let mut versions: Vec<_> =
-            self.blobs.list(METADATA).await?.iter().filter_map(|blob| metadata_version(&blob.name)).collect();
-        versions.sort_unstable();
-        Ok(versions)
-    }
-
-    /// Returns the current version and its metadata file, or None if the table does not exist.
-    pub(crate) async fn current(&self) -> Result<Option<(u64, Bytes)>> {
-        let mut missing = None;
-        while let Some(version) = self.versions().await?.pop() {
-            match self.get(&self.path(&metadata_name(version))).await {
-                // The writer has replaced this version since the listing.
-                Err(Error::Missing(_)) if missing.replace(version) != Some(version) => {}
-                result => return result.map(|bytes| Some((version, bytes))),
-            }
-        }
-        Ok(None)
-    }
-
-    /// Like [`Self::metadata`], but fails if the data files show that later versions are missing. A sweep would delete those files.
-    pub(crate) async fn metadata_for_takeover(&self) -> Result<Option<(u64, TableMetadata)>> {
-        // The files are listed first, so those of a running writer are at most one snapshot ahead.
-        let files = self.blobs.list(DATA).await?;
-        let current = self.metadata().await?;
-        let next = current.as_ref().map_or(0, |(_, metadata)| metadata.sequence() + 1);
-        match files.iter().find(|file| FileName::parse(&file.name).is_some_and(|name| name.sequence > next)) {
-            Some(file) => Err(Error::Missing(format!("the metadata of {}", self.path(&file.name)))),
-            None => Ok(current),
-        }
-    }
-
-    /// Removes the files `NAME#N` that interrupted puts leave in a local folder, where `is_abandoned` holds for the name.
-    pub(crate) async fn remove_interrupted_puts(
-        &self,
-        is_abandoned: &(dyn Fn(&str) -> bool + Sync),
-    ) -> Result<()> {
-        let Some(root) = &self.local_folder else { return Ok(()) };
-        let failed = |error| Error::Folder(root.display().to_string(), error);
-        for folder in [METADATA, MANIFESTS, DATA] {
-            let files = match self.env.disk.list(&root.join(folder)).await {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                files => files.map_err(failed)?,
-            };
-            for file in files {
-                if file.split_once('#').is_some_and(|(name, _)| is_abandoned(&format!("{folder}/{name}"))) {
-                    self.env.disk.remove(&root.join(folder).join(file)).await.map_err(failed)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Fails unless a local folder can take `bytes`, and still has space for commits and for the broker's own data.
-    pub(crate) async fn check_space(&self, bytes: u64) -> Result<()> {
-        match &self.local_folder {
-            Some(folder) if !has_space(&self.env, folder, bytes).await => Err(Error::NoSpace(folder.clone())),
-            _ => Ok(()),
-        }
     }
 }

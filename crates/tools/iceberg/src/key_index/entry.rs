@@ -5,7 +5,7 @@ use bytes::{Buf as _, BufMut as _};
 use crate::file_name::RowId;
 
 /// An encoded entry, or [`EMPTY_SLOT`].
-pub(super) type Slot = [u8; 41];
+pub(super) type Slot = [u8; 49];
 
 pub(super) const EMPTY_SLOT: Slot = [0; _];
 
@@ -15,18 +15,34 @@ const TOMBSTONE_TAG: u8 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyState {
     Row(RowId),
-    /// The key is deleted. The tombstone expires when the index starts its next generation.
+    /// The key is deleted. The tombstone expires with its generation of the index.
     Tombstone {
         generation: u64,
     },
 }
 
+/// Where and when a record was written.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    pub(crate) timestamp_ms: i64,
+}
+
+impl From<(i32, i64, i64)> for Place {
+    fn from((partition, offset, timestamp_ms): (i32, i64, i64)) -> Self {
+        Self { partition, offset, timestamp_ms }
+    }
+}
+
+/// The size of an entry without its state, which is also that of a stored deleted key.
+pub(super) const KEY_BYTES: usize = 36;
+
 /// The state that a record gave to its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) hash: u128,
-    pub(super) partition: i32,
-    pub(super) timestamp_ms: i64,
+    pub(super) place: Place,
     pub(super) state: KeyState,
 }
 
@@ -40,19 +56,23 @@ impl Entry {
 
     /// Returns true if this entry replaces one that was read earlier. Within a partition, the later offset always wins.
     pub(super) fn replaces(&self, earlier: &Self) -> bool {
-        self.partition == earlier.partition || self.timestamp_ms >= earlier.timestamp_ms
+        match self.place.partition == earlier.place.partition {
+            true => self.place.offset >= earlier.place.offset,
+            false => self.place.timestamp_ms >= earlier.place.timestamp_ms,
+        }
     }
 
-    pub(super) fn is_expired(&self, current_generation: u64) -> bool {
-        matches!(self.state, KeyState::Tombstone { generation } if generation < current_generation)
+    pub(super) fn is_expired(&self, oldest_generation: u64) -> bool {
+        matches!(self.state, KeyState::Tombstone { generation } if generation < oldest_generation)
     }
 
     pub(super) fn encode(&self) -> Slot {
         let mut slot = EMPTY_SLOT;
         let mut out = &mut slot[..];
         out.put_u128_le(self.hash);
-        out.put_i32_le(self.partition);
-        out.put_i64_le(self.timestamp_ms);
+        out.put_i32_le(self.place.partition);
+        out.put_i64_le(self.place.offset);
+        out.put_i64_le(self.place.timestamp_ms);
         match self.state {
             KeyState::Row(row) => {
                 out.put_u8(ROW_TAG);
@@ -67,13 +87,20 @@ impl Entry {
         slot
     }
 
+    /// Decodes the first [`KEY_BYTES`] of a slot as a tombstone of the first generation.
+    pub(super) fn deleted_key(bytes: &[u8; KEY_BYTES]) -> Self {
+        let mut slot = EMPTY_SLOT;
+        slot[..KEY_BYTES].copy_from_slice(bytes);
+        slot[KEY_BYTES] = TOMBSTONE_TAG;
+        Self::decode(&slot).expect("it has a tag")
+    }
+
     /// Returns None for an empty slot.
     pub(super) fn decode(slot: &Slot) -> Option<Self> {
         let mut input = &slot[..];
         Some(Self {
             hash: input.get_u128_le(),
-            partition: input.get_i32_le(),
-            timestamp_ms: input.get_i64_le(),
+            place: (input.get_i32_le(), input.get_i64_le(), input.get_i64_le()).into(),
             state: match input.get_u8() {
                 ROW_TAG => KeyState::Row(RowId { file: input.get_u64_le(), position: input.get_u32_le() }),
                 TOMBSTONE_TAG => KeyState::Tombstone { generation: input.get_u64_le() },

@@ -2,31 +2,47 @@
 
 use std::collections::BTreeMap;
 
-use klamm_iceberg_format::system_columns::KafkaRecord;
+use klamm_iceberg_format::{KeySettings, RowKey};
 use klamm_testing::TempDir;
 use twox_hash::XxHash3_128;
 
-use super::{KeyIndex, RowId};
+use super::{KeyIndex, Place, Replaced, RowId};
 
 fn row(position: u32) -> RowId {
     RowId { file: u64::MAX - u64::from(position), position }
 }
 
+fn key(bytes: &[u8]) -> RowKey {
+    RowKey { hash: XxHash3_128::oneshot(bytes), is_decoded: true }
+}
+
+fn upsert(index: &mut KeyIndex, bytes: &[u8], place: Place, row: Option<RowId>, replaced: &mut Replaced) {
+    if index.push(key(bytes), place, row) {
+        index.flush(replaced).unwrap();
+    }
+}
+
+fn expire_all(index: &mut KeyIndex) {
+    let generation = index.end_generation();
+    index.expire_tombstones(generation);
+}
+
 /// Writes a row or a tombstone for each key, in one flush. Returns the number of replaced rows.
 fn write(index: &mut KeyIndex, keys: impl IntoIterator<Item = u32>, has_rows: bool) -> usize {
-    for key in keys {
-        index.push(&key.to_le_bytes(), 0, 0, has_rows.then_some(row(key)));
+    for number in keys {
+        index.push(key(&number.to_le_bytes()), Place::default(), has_rows.then_some(row(number)));
     }
-    let mut replaced = Vec::new();
+    let mut replaced = Replaced::default();
     index.flush(&mut replaced).unwrap();
-    replaced.len()
+    replaced.rows.len()
 }
 
 #[test]
 fn key_follows_offsets_within_a_partition_and_timestamps_between_them() {
     for buffer_bytes in [0, 1 << 20] {
         let directory = TempDir::new();
-        let (mut index, mut replaced) = (KeyIndex::new(directory.path(), 0, buffer_bytes), Vec::new());
+        let (mut index, mut replaced) =
+            (KeyIndex::new(directory.path(), KeySettings::default(), buffer_bytes), Replaced::default());
         let records = [
             (0, 50, Some(0)),
             (0, 40, Some(1)),
@@ -35,12 +51,24 @@ fn key_follows_offsets_within_a_partition_and_timestamps_between_them() {
             (0, 55, Some(3)),
             (0, 70, Some(4)),
         ];
-        for (partition, timestamp_ms, position) in records {
-            let record = KafkaRecord { partition, timestamp_ms, key: Some(b"k"), ..KafkaRecord::default() };
-            index.upsert(&record, position.map(row), &mut replaced).unwrap();
+        for (offset, (partition, timestamp_ms, position)) in (10..).zip(records) {
+            upsert(
+                &mut index,
+                b"k",
+                Place { partition, offset, timestamp_ms },
+                position.map(row),
+                &mut replaced,
+            );
         }
+        upsert(
+            &mut index,
+            b"k",
+            Place { partition: 0, offset: 9, timestamp_ms: 99 },
+            Some(row(5)),
+            &mut replaced,
+        );
         index.flush(&mut replaced).unwrap();
-        assert_eq!(replaced, [0, 2, 1, 3].map(row));
+        assert_eq!(replaced.rows, [0, 2, 1, 3, 5].map(row));
     }
 }
 
@@ -53,37 +81,35 @@ fn index_agrees_with_a_map_through_upserts_deletes_and_compactions() {
             XxHash3_128::oneshot_with_seed(seed, &draws.to_le_bytes()) as u32 % bound
         };
         let directory = TempDir::new();
-        let mut index = KeyIndex::new(directory.path(), seed, 32 << 10);
+        let mut index = KeyIndex::new(directory.path(), KeySettings::default(), 32 << 10);
         let mut model = BTreeMap::<[u8; 4], (i32, i64, Option<RowId>)>::new();
         let mut rows = (0..).map(row);
         for round in 0..300 {
-            let (mut replaced, mut expected) = (Vec::new(), Vec::new());
+            let (mut replaced, mut expected) = (Replaced::default(), Vec::new());
             for _ in 0..1 << random(11) {
                 let key = random(keys).to_le_bytes();
                 let (partition, timestamp_ms) = (random(2) as i32, i64::from(random(20)) - 1);
                 let row = rows.next().filter(|_| random(4) > 0);
-                let record =
-                    KafkaRecord { partition, timestamp_ms, key: Some(&key), ..KafkaRecord::default() };
-                index.upsert(&record, row, &mut replaced).unwrap();
+                upsert(&mut index, &key, Place { partition, offset: 0, timestamp_ms }, row, &mut replaced);
                 expected.extend(match model.get(&key) {
                     Some(known) if known.0 != partition && known.1 > timestamp_ms => row,
                     _ => model.insert(key, (partition, timestamp_ms, row)).and_then(|known| known.2),
                 });
             }
             index.flush(&mut replaced).unwrap();
-            replaced.sort();
+            replaced.rows.sort();
             expected.sort();
-            assert_eq!(replaced, expected, "seed {seed}, round {round}");
+            assert_eq!(replaced.rows, expected, "seed {seed}, round {round}");
             match random(6) {
                 0 => {
-                    index.expire_tombstones();
+                    expire_all(&mut index);
                     model.retain(|_, known| known.2.is_some());
                 }
                 1 => {
-                    for (key, (partition, timestamp_ms, row)) in &mut model {
+                    for (bytes, (partition, timestamp_ms, row)) in &mut model {
                         if row.is_some() && random(20) == 0 {
                             *row = rows.next();
-                            index.push(key, *partition, *timestamp_ms, *row);
+                            index.push(key(bytes), (*partition, 0, *timestamp_ms).into(), *row);
                         }
                     }
                     index.flush_rows().unwrap();
@@ -98,7 +124,8 @@ fn index_agrees_with_a_map_through_upserts_deletes_and_compactions() {
 fn small_flushes_rewrite_little_of_a_large_index() {
     const KEYS: u32 = 50_000;
     let directory = TempDir::new();
-    let (mut index, mut written_slots) = (KeyIndex::new(directory.path(), 0, 1 << 20), 0);
+    let (mut index, mut written_slots) =
+        (KeyIndex::new(directory.path(), KeySettings::default(), 1 << 20), 0);
     for first in (0..KEYS).step_by(100) {
         assert_eq!(write(&mut index, first..first + 100, true), 0);
         written_slots += index.runs.last().unwrap().slots;
@@ -111,12 +138,12 @@ fn small_flushes_rewrite_little_of_a_large_index() {
 #[test]
 fn deleted_keys_free_their_space() {
     let directory = TempDir::new();
-    let mut index = KeyIndex::new(directory.path(), 0, 1 << 20);
+    let mut index = KeyIndex::new(directory.path(), KeySettings::default(), 1 << 20);
     write(&mut index, 0..1000, true);
     for first in (0..20_000).step_by(100) {
         write(&mut index, first + 1000..first + 1100, true);
         assert_eq!(write(&mut index, first..first + 100, false), 100);
-        index.expire_tombstones();
+        expire_all(&mut index);
         assert!(index.runs.iter().map(|run| run.slots).sum::<u64>() < 3000);
     }
 }

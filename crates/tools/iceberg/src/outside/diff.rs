@@ -1,4 +1,4 @@
-//! Computes the commit that brings a catalog's table (`published`) up to Klamm's metadata (`source`).
+//! Computes the commits that bring a catalog's table (`published`) up to Klamm's metadata (`source`), and undo nobody else's change.
 //!
 //! Field ids, partition spec ids and snapshot ids are the same on both sides, because files refer to them. Schema ids can differ, because
 //! catalogs merge equal schemas. They also merge equal partition specs, so the source's specs must be distinct.
@@ -8,61 +8,109 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_iceberg_format::metadata::WRITER_KEY;
 use serde_json::{Value, json};
 
-/// The summary key that marks Klamm's snapshots.
-const WRITER_KEY: &str = "klamm.writer";
-/// The property that makes a catalog delete its own old metadata files.
-const DELETE_OLD_METADATA: &str = "write.metadata.delete-after-commit.enabled";
-const REMEDY: &str = "rename it there, or drop it without purging, and Klamm creates it again";
+/// The number of columns with which every table starts.
+const FIRST_COLUMNS: usize = 5;
+/// Catalogs refuse a snapshot that is a minute older than their last update.
+const SNAPSHOT_AGE_MAX_MS: i64 = 30_000;
+const REMEDY: &str =
+    "undo that change there, or drop the table without purging it, and Klamm creates it again";
 
 /// Why the catalog's table must not be changed. Each message continues a sentence that names the table.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Conflict {
-    #[error("has another UUID or location, as after a topic was recreated or its mode changed; {}", REMEDY)]
+    #[error(
+        "has another UUID, as after a topic was recreated or its mode changed; rename or drop it there, or set klamm.iceberg.table"
+    )]
     OtherTable,
-    #[error("has a current snapshot that Klamm did not write; {}", REMEDY)]
+    #[error(
+        "has a current snapshot that Klamm did not write, such as that of the catalog's own compaction; {}",
+        REMEDY
+    )]
     ForeignSnapshot,
+    #[error("was rolled back to an earlier snapshot; {}", REMEDY)]
+    RolledBack,
+    #[error("has a schema that Klamm did not write; {}", REMEDY)]
+    ForeignSchema,
     #[error("has a partition spec that Klamm did not write; {}", REMEDY)]
     ForeignSpec,
-    #[error("has later commits than this broker, as during a failover; if that persists, {}", REMEDY)]
+    #[error(
+        "has later commits than this broker, as during a failover; if that persists, drop it without purging it"
+    )]
     Ahead,
 }
 
-/// The content of an `updateTable` request. There are no updates if the table is current.
+/// The content of an `updateTable` request. There are no updates if there is nothing to do.
+#[derive(PartialEq)]
 pub(super) struct Commit {
     pub(super) requirements: Vec<Value>,
     pub(super) updates: Vec<Value>,
 }
 
-/// Compares two table metadata documents. `published` is null if the catalog lacks the table.
-pub(super) fn diff(published: &Value, source: &Value) -> Result<Commit, Conflict> {
-    let is_new = published.is_null();
+/// Returns the schema with which a table is created. Catalogs number its fields again, in various orders, and all give these the same ids.
+pub(super) fn first_schema(source: &Value) -> Value {
+    let fields = list(&source["schemas"][0], "fields").iter().take(FIRST_COLUMNS);
+    json!({"type": "struct", "schema-id": 0, "fields": Vec::from_iter(fields)})
+}
+
+/// Returns the next commit. It adds at most one snapshot, because some catalogs take no more.
+pub(super) fn next_commit(published: &Value, source: &Value) -> Result<Commit, Conflict> {
     let mut updates = Vec::new();
-    if is_new {
-        updates.push(json!({"action": "assign-uuid", "uuid": source["table-uuid"]}));
-        updates.push(json!({"action": "upgrade-format-version", "format-version": 2}));
-        updates.push(json!({"action": "set-location", "location": source["location"]}));
-    } else if published["table-uuid"] != source["table-uuid"] || location(published) != location(source) {
-        return Err(Conflict::OtherTable);
-    }
-    let schema_ids = update_schemas(published, source, &mut updates);
+    let next = next_snapshot(published, source)?;
+    let schema_ids = update_schemas(published, source, &mut updates)?;
     update_specs(published, source, &mut updates)?;
-    if is_new {
-        // Catalogs bind a sort order to the current schema, so it comes after the schemas.
-        updates.push(json!({"action": "add-sort-order", "sort-order": {"order-id": 0, "fields": []}}));
-        updates.push(json!({"action": "set-default-sort-order", "sort-order-id": -1}));
+    if let Some(mut snapshot) = next.cloned() {
+        snapshot["schema-id"] = json!(schema_ids.get(&number(&snapshot, "schema-id")));
+        if number(&snapshot, "timestamp-ms") + SNAPSHOT_AGE_MAX_MS < number(published, "last-updated-ms") {
+            snapshot["timestamp-ms"] = published["last-updated-ms"].clone();
+        }
+        let id = snapshot["snapshot-id"].clone();
+        // A user may have given the branch a retention.
+        let mut main = published["refs"]["main"].as_object().cloned().unwrap_or_default();
+        main.extend(
+            [
+                ("action", json!("set-snapshot-ref")),
+                ("ref-name", json!("main")),
+                ("type", json!("branch")),
+                ("snapshot-id", id),
+            ]
+            .map(|(key, value)| (key.to_owned(), value)),
+        );
+        updates.extend([json!({"action": "add-snapshot", "snapshot": snapshot}), main.into()]);
     }
-    update_snapshots(published, source, &schema_ids, &mut updates)?;
-    update_properties(published, source, &mut updates);
     Ok(Commit { requirements: requirements(published), updates })
+}
+
+/// Returns true if both have the same current snapshot.
+pub(super) fn is_current(published: &Value, source: &Value) -> bool {
+    current_snapshot_id(published) == current_snapshot_id(source)
+}
+
+/// Returns the commit that removes Klamm's expired snapshots, except those that a tag or a branch names.
+pub(super) fn expiry(published: &Value, source: &Value) -> Commit {
+    let refs = published["refs"].as_object().into_iter().flatten();
+    let named: BTreeSet<_> = refs.map(|(_, reference)| number(reference, "snapshot-id")).collect();
+    let expired = other_snapshots(published, source)
+        .filter(|snapshot| is_ours(snapshot) && !named.contains(&number(snapshot, "snapshot-id")));
+    // Older Java catalogs accept only one id in each update.
+    let updates = expired
+        .map(|snapshot| json!({"action": "remove-snapshots", "snapshot-ids": [snapshot["snapshot-id"]]}));
+    Commit { requirements: requirements(published), updates: updates.collect() }
+}
+
+/// Iterates over the snapshots that only the catalog has.
+pub(super) fn other_snapshots<'a>(published: &'a Value, source: &Value) -> impl Iterator<Item = &'a Value> {
+    let own: BTreeSet<_> =
+        list(source, "snapshots").iter().map(|snapshot| number(snapshot, "snapshot-id")).collect();
+    list(published, "snapshots")
+        .iter()
+        .filter(move |snapshot| !own.contains(&number(snapshot, "snapshot-id")))
 }
 
 /// Returns the requirements that make a delayed or repeated commit fail.
 fn requirements(published: &Value) -> Vec<Value> {
-    if published.is_null() {
-        return vec![json!({"type": "assert-create"})];
-    }
     vec![
         json!({"type": "assert-table-uuid", "uuid": published["table-uuid"]}),
         json!({"type": "assert-ref-snapshot-id", "ref": "main", "snapshot-id": current_snapshot_id(published)}),
@@ -73,11 +121,29 @@ fn requirements(published: &Value) -> Vec<Value> {
 }
 
 /// Adds the missing schemas, and returns the catalog's id for each schema id of the source.
-fn update_schemas(published: &Value, source: &Value, updates: &mut Vec<Value>) -> BTreeMap<i64, i64> {
-    let mut known: Vec<(i64, Value)> = list(published, "schemas")
+fn update_schemas(
+    published: &Value,
+    source: &Value,
+    updates: &mut Vec<Value>,
+) -> Result<BTreeMap<i64, i64>, Conflict> {
+    let schemas = list(published, "schemas");
+    let current = schemas
         .iter()
+        .find(|schema| schema["schema-id"] == published["current-schema-id"])
+        .unwrap_or(&Value::Null);
+    // The current one comes first, so that it wins over an equal one without a user's comments.
+    let mut known: Vec<_> = [current]
+        .into_iter()
+        .chain(schemas)
         .map(|schema| (number(schema, "schema-id"), canonical_type(schema)))
         .collect();
+    if !list(source, "schemas")
+        .iter()
+        .chain([&first_schema(source)])
+        .any(|schema| canonical_type(schema) == known[0].1)
+    {
+        return Err(Conflict::ForeignSchema);
+    }
     let last_column_id = number(source, "last-column-id").max(number(published, "last-column-id"));
     let mut ids = BTreeMap::new();
     for schema in list(source, "schemas") {
@@ -89,6 +155,7 @@ fn update_schemas(published: &Value, source: &Value, updates: &mut Vec<Value>) -
             known.push((id, canonical));
             let mut added = schema.clone();
             added["schema-id"] = json!(id);
+            copy_comments(current, &mut added);
             updates.push(json!({"action": "add-schema", "schema": added, "last-column-id": last_column_id}));
             id
         };
@@ -98,13 +165,32 @@ fn update_schemas(published: &Value, source: &Value, updates: &mut Vec<Value>) -
     if published["current-schema-id"].as_i64() != current {
         updates.push(json!({"action": "set-current-schema", "schema-id": current}));
     }
-    ids
+    Ok(ids)
 }
 
-/// Returns a form of a type that does not depend on how a catalog serializes it.
+/// Copies what users add to a type in the catalog: the comments of its fields, and its identifier fields.
+fn copy_comments(from: &Value, to: &mut Value) {
+    let Some(members) = to.as_object_mut() else { return };
+    for key in ["doc", "identifier-field-ids"].into_iter().filter(|key| !from[key].is_null()) {
+        members.insert(key.to_owned(), from[key].clone());
+    }
+    for (key, inner) in members {
+        match inner.as_array_mut() {
+            Some(fields) if key == "fields" => fields.iter_mut().for_each(|field| {
+                copy_comments(
+                    list(from, "fields").iter().find(|old| old["id"] == field["id"]).unwrap_or(&Value::Null),
+                    field,
+                );
+            }),
+            _ => copy_comments(&from[key], inner),
+        }
+    }
+}
+
+/// Returns a form of a type that does not depend on how a catalog serializes it, nor on comments.
 fn canonical_type(of: &Value) -> Value {
     let field = |field: &Value| {
-        json!([field["id"], field["name"], field["required"], field["doc"], canonical_type(&field["type"])])
+        json!([field["id"], field["name"], field["required"], canonical_type(&field["type"])])
     };
     match of["type"].as_str() {
         Some("struct") => list(of, "fields").iter().map(field).collect(),
@@ -118,10 +204,15 @@ fn canonical_type(of: &Value) -> Value {
 }
 
 fn update_specs(published: &Value, source: &Value, updates: &mut Vec<Value>) -> Result<(), Conflict> {
+    if !list(source, "partition-specs").iter().any(|spec| spec["spec-id"] == published["default-spec-id"]) {
+        return Err(Conflict::ForeignSpec);
+    }
     for spec in list(source, "partition-specs") {
         match list(published, "partition-specs").iter().find(|other| other["spec-id"] == spec["spec-id"]) {
             None => updates.push(json!({"action": "add-spec", "spec": spec})),
-            Some(other) if other["fields"] != spec["fields"] => return Err(Conflict::ForeignSpec),
+            Some(other) if list(other, "fields") != list(spec, "fields") => {
+                return Err(Conflict::ForeignSpec);
+            }
             Some(_) => {}
         }
     }
@@ -131,77 +222,35 @@ fn update_specs(published: &Value, source: &Value, updates: &mut Vec<Value>) -> 
     Ok(())
 }
 
-fn update_snapshots(
-    published: &Value,
-    source: &Value,
-    schema_ids: &BTreeMap<i64, i64>,
-    updates: &mut Vec<Value>,
-) -> Result<(), Conflict> {
-    let source_sequence = number(source, "last-sequence-number");
-    let published_sequence = number(published, "last-sequence-number");
-    if current_snapshot(published).is_some_and(|snapshot| !is_ours(snapshot)) {
-        return Err(Conflict::ForeignSnapshot);
-    }
-    if published_sequence > source_sequence {
-        return Err(Conflict::Ahead);
-    }
-    // Selecting by sequence number skips the snapshots that the catalog has expired itself.
-    for snapshot in list(source, "snapshots") {
-        if number(snapshot, "sequence-number") > published_sequence {
-            let mut added = snapshot.clone();
-            if let Some(id) = snapshot["schema-id"].as_i64().and_then(|id| schema_ids.get(&id)) {
-                added["schema-id"] = json!(id);
-            }
-            updates.push(json!({"action": "add-snapshot", "snapshot": added}));
-        }
-    }
-    if let Some(id) = current_snapshot_id(source)
-        && current_snapshot_id(published) != Some(id)
+/// Returns the first snapshot that the catalog can take. It takes none at or below the sequence number of a commit to a user's branch.
+fn next_snapshot<'a>(published: &Value, source: &'a Value) -> Result<Option<&'a Value>, Conflict> {
+    let sequence = |snapshot: &Value| number(snapshot, "sequence-number");
+    let snapshots = list(published, "snapshots");
+    if let Some(current) =
+        snapshots.iter().find(|snapshot| snapshot["snapshot-id"].as_i64() == current_snapshot_id(published))
     {
-        updates.push(
-            json!({"action": "set-snapshot-ref", "ref-name": "main", "type": "branch", "snapshot-id": id}),
-        );
-    }
-    let retained: BTreeSet<i64> =
-        list(source, "snapshots").iter().map(|snapshot| number(snapshot, "snapshot-id")).collect();
-    for snapshot in list(published, "snapshots") {
-        let id = number(snapshot, "snapshot-id");
-        if is_ours(snapshot) && !retained.contains(&id) {
-            // Older Java catalogs accept only one id in each update.
-            updates.push(json!({"action": "remove-snapshots", "snapshot-ids": [id]}));
+        if !is_ours(current) {
+            return Err(Conflict::ForeignSnapshot);
+        } else if sequence(current) > number(source, "last-sequence-number") {
+            return Err(Conflict::Ahead);
+        } else if snapshots.iter().any(|snapshot| is_ours(snapshot) && sequence(snapshot) > sequence(current))
+        {
+            return Err(Conflict::RolledBack);
         }
     }
-    Ok(())
-}
-
-/// Sets the source's properties. Those that only the catalog has stay.
-fn update_properties(published: &Value, source: &Value, updates: &mut Vec<Value>) {
-    let mut changed = source["properties"].as_object().cloned().unwrap_or_default();
-    changed
-        .retain(|key, value| !key.starts_with("klamm.") && published["properties"][key.as_str()] != *value);
-    if published.is_null() {
-        changed.insert(DELETE_OLD_METADATA.to_owned(), json!("true"));
-    }
-    if !changed.is_empty() {
-        updates.push(json!({"action": "set-properties", "updates": changed}));
-    }
+    Ok(list(source, "snapshots")
+        .iter()
+        .find(|snapshot| sequence(snapshot) > number(published, "last-sequence-number")))
 }
 
 fn current_snapshot_id(metadata: &Value) -> Option<i64> {
-    metadata["refs"]["main"]["snapshot-id"].as_i64()
-}
-
-fn current_snapshot(metadata: &Value) -> Option<&Value> {
-    let id = current_snapshot_id(metadata)?;
-    list(metadata, "snapshots").iter().find(|snapshot| number(snapshot, "snapshot-id") == id)
+    metadata["refs"]["main"]["snapshot-id"]
+        .as_i64()
+        .or(metadata["current-snapshot-id"].as_i64().filter(|id| *id >= 0))
 }
 
 fn is_ours(snapshot: &Value) -> bool {
     snapshot["summary"][WRITER_KEY].is_string()
-}
-
-fn location(metadata: &Value) -> &str {
-    metadata["location"].as_str().unwrap_or_default().trim_end_matches('/')
 }
 
 fn list<'a>(object: &'a Value, key: &str) -> &'a [Value] {

@@ -1,4 +1,4 @@
-//! Bearer tokens for an outside catalog: a fixed one, or those of OAuth's client credentials grant (RFC 6749, section 4.4).
+//! Logins to an outside catalog: a fixed bearer token, those of OAuth's client credentials grant (RFC 6749, section 4.4), or AWS's SigV4.
 //!
 //! Invariant: no error quotes the token endpoint's response, which may repeat the secret.
 
@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use klamm_env::Env;
 use klamm_http_client::{Client, Request, StatusCode, header};
+use klamm_store_object::{AwsIdentity, AwsIdentityError};
 use serde_json::Value;
 use tokio::sync::Mutex;
 use url::{Position, Url, form_urlencoded};
@@ -22,21 +23,46 @@ pub(crate) enum LoginError {
         "the token endpoint responded with {0} and no token; check iceberg.catalog.credential, .scope and .token.url"
     )]
     NoToken(StatusCode),
+    #[error("the token is not valid in an HTTP header")]
+    InvalidToken,
+    #[error(transparent)]
+    Aws(#[from] AwsIdentityError),
 }
 
 pub(super) enum Login {
     Anonymous,
     Token(String),
     OAuth(Box<ClientCredentials>),
+    Aws { identity: Box<AwsIdentity>, service: String, region: String },
 }
 
 impl Login {
-    pub(super) async fn token(&self, client: &Client) -> Result<Option<String>, LoginError> {
-        match self {
-            Self::Anonymous => Ok(None),
-            Self::Token(token) => Ok(Some(token.clone())),
-            Self::OAuth(credentials) => credentials.token(client).await.map(Some),
-        }
+    /// Adds the login's headers to a request for `server`. Returns the secret among them, which a response may repeat.
+    pub(super) async fn authorize(
+        &self,
+        client: &Client,
+        server: &Url,
+        request: &mut Request<Bytes>,
+    ) -> Result<Option<String>, LoginError> {
+        let token = match self {
+            Self::Anonymous => return Ok(None),
+            Self::Token(token) => token.clone(),
+            Self::OAuth(credentials) => credentials.token(client).await?,
+            Self::Aws { identity, service, region } => {
+                identity.sign(&server[..Position::BeforePath], request, service, region).await?;
+                return Ok(request
+                    .headers()
+                    .get("x-amz-security-token")
+                    .and_then(|token| Some(token.to_str().ok()?.to_owned())));
+            }
+        };
+        let value = format!("Bearer {token}").parse().map_err(|_| LoginError::InvalidToken)?;
+        request.headers_mut().insert(header::AUTHORIZATION, value);
+        Ok(Some(token))
+    }
+
+    pub(super) fn signs_for(&self, name: &str) -> bool {
+        matches!(self, Self::Aws { service, .. } if service == name)
     }
 
     /// Discards the cached token, after the catalog has refused it.

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Conflict, diff};
+use super::{Conflict, expiry, is_current, next_commit};
 
 /// Returns metadata with a schema for each column name, and these snapshots.
 fn table(columns: &[&str], snapshot_ids: &[i64]) -> Value {
@@ -30,20 +30,10 @@ fn table(columns: &[&str], snapshot_ids: &[i64]) -> Value {
 
 #[track_caller]
 fn check(published: &Value, source: &Value, expected: &str) -> Vec<Value> {
-    let updates = diff(published, source).unwrap().updates;
+    let updates = next_commit(published, source).unwrap().updates;
     let actions: Vec<&str> = updates.iter().map(|update| update["action"].as_str().unwrap()).collect();
     assert_eq!(actions.join(" "), expected);
     updates
-}
-
-#[test]
-fn creates_missing_table() {
-    let source = table(&["a"], &[]);
-    let expected = "assign-uuid upgrade-format-version set-location add-schema set-current-schema add-spec \
-                    set-default-spec add-sort-order set-default-sort-order set-properties";
-    let updates = check(&Value::Null, &source, expected);
-    assert!(updates[9]["updates"]["klamm.private"].is_null());
-    assert_eq!(diff(&Value::Null, &source).unwrap().requirements, [json!({"type": "assert-create"})]);
 }
 
 #[test]
@@ -55,12 +45,50 @@ fn applied_commit_is_not_repeated() {
 }
 
 #[test]
-fn catches_up_past_expired_snapshots() {
-    let (published, source) = (table(&["a"], &[1]), table(&["a"], &[4, 5]));
-    let updates = check(&published, &source, "add-snapshot add-snapshot set-snapshot-ref remove-snapshots");
-    assert_eq!(updates[2]["snapshot-id"], 5);
-    assert_eq!(updates[3]["snapshot-ids"], json!([1]));
-    assert_eq!(diff(&published, &source).unwrap().requirements[1]["snapshot-id"], 1);
+fn catches_up_one_snapshot_at_a_time_and_with_a_recent_timestamp() {
+    let (mut published, source) = (table(&["a"], &[1]), table(&["a"], &[4, 5]));
+    published["last-updated-ms"] = json!(100_000);
+    let updates = check(&published, &source, "add-snapshot set-snapshot-ref");
+    assert_eq!(
+        (&updates[0]["snapshot"]["timestamp-ms"], &updates[1]["snapshot-id"]),
+        (&json!(100_000), &json!(4))
+    );
+    assert_eq!(next_commit(&published, &source).unwrap().requirements[1]["snapshot-id"], 1);
+}
+
+#[test]
+fn expiry_leaves_named_and_foreign_snapshots() {
+    let (mut published, source) = (table(&["a"], &[1, 2, 3, 4]), table(&["a"], &[4]));
+    published["refs"]["audit"] = json!({"snapshot-id": 1, "type": "tag"});
+    published["snapshots"][1]["summary"] = json!({});
+    assert_eq!(
+        expiry(&published, &source).updates,
+        [json!({"action": "remove-snapshots", "snapshot-ids": [3]})]
+    );
+}
+
+#[test]
+fn sequence_number_of_a_branch_is_skipped() {
+    let mut published = table(&["a"], &[1]);
+    published["last-sequence-number"] = json!(2);
+    check(&published, &table(&["a"], &[1, 2]), "");
+    assert!(!is_current(&published, &table(&["a"], &[1, 2])));
+    assert_eq!(
+        check(&published, &table(&["a"], &[1, 2, 3]), "add-snapshot set-snapshot-ref")[1]["snapshot-id"],
+        3
+    );
+}
+
+#[test]
+fn comments_survive_a_new_schema() {
+    let mut published = table(&["a", "a"], &[]);
+    published["schemas"][1]["fields"][0]["doc"] = json!("a comment");
+    check(&published, &table(&["a"], &[]), "");
+    assert_eq!(
+        check(&published, &table(&["a", "b"], &[]), "add-schema set-current-schema")[0]["schema"]["fields"]
+            [0]["doc"],
+        "a comment"
+    );
 }
 
 #[test]
@@ -77,16 +105,17 @@ fn equal_schemas_share_an_id() {
 
 #[test]
 fn refuses_tables_changed_by_others() {
-    let source = table(&["a"], &[1]);
+    let source = table(&["a"], &[1, 2]);
     for (pointer, value, conflict) in [
-        ("/table-uuid", json!("other"), Conflict::OtherTable),
-        ("/location", json!("file:///other"), Conflict::OtherTable),
-        ("/snapshots/0/summary", json!({}), Conflict::ForeignSnapshot),
+        ("/snapshots/1/summary", json!({}), Conflict::ForeignSnapshot),
+        ("/refs/main/snapshot-id", json!(1), Conflict::RolledBack),
+        ("/schemas/0/fields/0/name", json!("renamed"), Conflict::ForeignSchema),
         ("/partition-specs/0/fields", json!([{"transform": "day"}]), Conflict::ForeignSpec),
-        ("/last-sequence-number", json!(2), Conflict::Ahead),
+        ("/default-spec-id", json!(1), Conflict::ForeignSpec),
+        ("/snapshots/1/sequence-number", json!(3), Conflict::Ahead),
     ] {
         let mut published = source.clone();
         *published.pointer_mut(pointer).unwrap() = value;
-        assert_eq!(diff(&published, &source).err(), Some(conflict));
+        assert_eq!(next_commit(&published, &source).err(), Some(conflict));
     }
 }
