@@ -33,6 +33,12 @@ function Status({ table }: { table: TableStatus }): VNode {
     <Card title="Iceberg table" actions={<><Badge>{table.mode}</Badge><Badge tone={tone}>{table.state}</Badge></>}>
       <div class="stack topic-stats">
         {table.message && <Notice tone={table.state === "failing" ? "bad" : "warning"}>{visible(sentence(table.message))}</Notice>}
+        {table.warnings.map(({ message, count, partition, offset }) => (
+          <Notice key={message} tone="warning">
+            {visible(sentence(message))}
+            {partition !== null && ` Count: ${count}, first at offset ${offset} of partition ${partition}.`}
+          </Notice>
+        ))}
         <Stats
           stats={[
             ["Lag", count(table.lag)],

@@ -82,6 +82,8 @@ impl FormatLevel {
     pub const TEAM_CAPS: Self = Self(4);
     /// The owners of exports, forks and mirrors, and the last revocation of a view's owner (`docs/adr/0089`).
     pub const OWNERS: Self = Self(4);
+    /// The names, generations and partition columns of Iceberg tables, and their files outside their folders (`docs/adr/0075`).
+    pub const ICEBERG_CHOICES: Self = Self(4);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///

@@ -1,8 +1,10 @@
-//! `klamm iceberg`: shows the exports of topics to Iceberg tables. Only the brokers need the feature `iceberg`.
+//! `klamm iceberg`: shows the exports of topics to Iceberg tables, and replays their errors. Only the brokers need the feature `iceberg`.
+
+use std::time::Duration;
 
 use clap::Subcommand;
 use klamm_client::{Client, ConfigOwner};
-use klamm_iceberg_api::{IcebergClient, TableDetails, TableStatus};
+use klamm_iceberg_api::{ExportState, IcebergClient, ReplayStatus, TableDetails, TableStatus};
 use serde_json::json;
 
 use super::{
@@ -10,6 +12,10 @@ use super::{
     listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
     say::print_stderr,
 };
+
+const REPLAY_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A replay that has not started counts as failed once the export has been stalled for this many polls.
+const STALLED_POLLS_MAX: u32 = 150;
 
 /// The subcommands of `klamm iceberg`.
 #[derive(Debug, Subcommand)]
@@ -30,12 +36,66 @@ The topic setting klamm.iceberg.mode=append starts an export.")]
         #[command(flatten)]
         list: OutputArgs,
     },
+    /// Convert the rows of a topic's error table again, and move those that now fit to its table
+    #[command(after_help = "\
+Examples:
+  klamm iceberg replay orders    after you have registered the missing schema, or changed a setting")]
+    Replay {
+        /// The exported topic
+        topic: String,
+        #[command(flatten)]
+        list: OutputArgs,
+    },
 }
 
 /// Runs `klamm iceberg`.
 pub(super) async fn run(command: IcebergCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
-    let IcebergCommand::Status { topic, catalog_url, list } = command;
     let client = remote.client().await?;
+    match command {
+        IcebergCommand::Status { topic, catalog_url, list } => {
+            status(client, topic, catalog_url, &list).await
+        }
+        IcebergCommand::Replay { topic, list } => replay(&IcebergClient::of(&client), &topic, &list).await,
+    }
+}
+
+async fn replay(iceberg: &IcebergClient, topic: &str, list: &OutputArgs) -> Result<(), CliError> {
+    iceberg.replay(topic).await.map_err(CliError::failed)?;
+    let failed = |reason: &str| {
+        CliError::failed(format!("the replay has not finished: {}", reason.replace(char::is_control, " ")))
+    };
+    let mut stalled_polls = 0;
+    let (rows, left) = loop {
+        let status = iceberg.status(topic).await.map_err(CliError::failed)?;
+        stalled_polls = if matches!(status.state, ExportState::Failing | ExportState::Paused) {
+            stalled_polls + 1
+        } else {
+            0
+        };
+        match status.replay {
+            None => return Err(failed("the export has restarted; run the command again")),
+            Some(ReplayStatus { error: Some(reason), .. }) => return Err(failed(&reason)),
+            Some(ReplayStatus { is_running: false, rows, .. }) => break (rows, status.error_rows),
+            _ if stalled_polls > STALLED_POLLS_MAX => {
+                return Err(failed(&status.message.unwrap_or_default()));
+            }
+            _ => tokio::time::sleep(REPLAY_POLL_INTERVAL).await,
+        }
+    };
+    match list.output {
+        OutputFormat::Json => print_json(&json!({"topic": topic, "replayed_rows": rows, "error_rows": left})),
+        OutputFormat::Table => {
+            print(&format!("replayed rows: {rows}; rows left in the error table: {left}\n"))
+        }
+    }
+}
+
+async fn status(
+    client: Client,
+    topic: Option<String>,
+    catalog_url: Option<String>,
+    list: &OutputArgs,
+) -> Result<(), CliError> {
     let (iceberg, is_json) = (IcebergClient::of(&client), list.output == OutputFormat::Json);
     let Some(topic) = topic else {
         let tables = iceberg.statuses().await.map_err(CliError::failed)?;
@@ -98,10 +158,20 @@ fn print_tables(client: &Client, tables: &[TableStatus]) -> Result<(), CliError>
         ]);
     }
     print(&listing.table())?;
-    for TableStatus { topic, message, gap_offsets, .. } in tables {
+    for TableStatus { topic, message, gap_offsets, warnings, .. } in tables {
         if let Some(message) = message {
             // The message can quote a field's name, which a producer chose.
             print(&format!("{topic}: {}\n", message.replace(char::is_control, " ")))?;
+        }
+        for warning in warnings {
+            let first = warning.partition.zip(warning.offset).map(|(partition, offset)| {
+                format!(" (count: {}, first at offset {offset} of partition {partition})", warning.count)
+            });
+            print(&format!(
+                "{topic}: warning: {}{}\n",
+                warning.message.replace(char::is_control, " "),
+                first.unwrap_or_default()
+            ))?;
         }
         if *gap_offsets > 0 {
             print(&format!("{topic}: offsets that were deleted before their export: {gap_offsets}\n"))?;

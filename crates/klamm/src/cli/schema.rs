@@ -2,6 +2,7 @@
 
 mod file;
 mod import;
+mod infer;
 mod settings;
 mod show;
 
@@ -34,6 +35,8 @@ enum SchemaCommand {
     List(show::ListSchemasArgs),
     /// Print a schema
     Show(show::ShowArgs),
+    /// Print a JSON Schema that describes a topic's records
+    Infer(infer::InferArgs),
     /// Register a schema as a subject's next version, unless the subject has it
     #[command(after_help = "\
 Examples:
@@ -99,6 +102,7 @@ pub(super) async fn run(args: SchemaArgs, remote: &ConnectionArgs) -> Result<(),
     match args.command {
         SchemaCommand::List(args) => show::list(args, api).await,
         SchemaCommand::Show(args) => show::show(args, api).await,
+        SchemaCommand::Infer(args) => infer::run(args, remote.client().await?).await,
         SchemaCommand::Register { file, normalize, list } => {
             register(&file, normalize, &list, &registry).await
         }

@@ -20,7 +20,7 @@ const LEVELS_SEPARATOR: &str = "+levels.";
 const BLOCKERS_LISTED_MAX: usize = 20;
 /// Topic configurations with the format level that each needs. A controller of a lower level would reject such a configuration, and every
 /// later change of a topic that has it.
-const TOPIC_CONFIG_LEVELS: [(&str, FormatLevel); 20] = [
+const TOPIC_CONFIG_LEVELS: [(&str, FormatLevel); 24] = [
     (topic_config::EXPORT_OWNER, FormatLevel::OWNERS),
     (topic_config::FORK_OWNER, FormatLevel::OWNERS),
     (topic_config::FORK_ROOT, FormatLevel::OWNERS),
@@ -31,6 +31,10 @@ const TOPIC_CONFIG_LEVELS: [(&str, FormatLevel); 20] = [
     ("klamm.iceberg.purge.interval.ms", FormatLevel::ICEBERG),
     ("klamm.iceberg.retention.wait.ms", FormatLevel::ICEBERG),
     ("klamm.iceberg.snapshot.retention.ms", FormatLevel::ICEBERG),
+    ("klamm.iceberg.generation", FormatLevel::ICEBERG_CHOICES),
+    ("klamm.iceberg.namespace", FormatLevel::ICEBERG_CHOICES),
+    ("klamm.iceberg.partition.column", FormatLevel::ICEBERG_CHOICES),
+    ("klamm.iceberg.table", FormatLevel::ICEBERG_CHOICES),
     ("klamm.replication.factor", FormatLevel::REPLICATION_FACTORS),
     ("klamm.validate.compressed", FormatLevel::VALIDATE_COMPRESSED),
     ("klamm.key.schema.validation", FormatLevel::SCHEMA_REGISTRY),

@@ -11,7 +11,7 @@ use klamm_cluster::{
     Topic,
     topic_config::{self, Configs, ICEBERG_MODE},
 };
-use klamm_model::{Offset, PartitionId};
+use klamm_model::{Offset, PartitionId, TopicName};
 use klamm_protocol::ErrorCode;
 use serde_json::json;
 
@@ -28,6 +28,12 @@ pub const CLIENT_ID: &str = klamm_protocol::PrivateApiKey::Iceberg.client_name()
 /// The client id with which the broker reads the exported topics. Quotas do not apply to it.
 pub const EXPORT_CLIENT_ID: &str = "iceberg";
 
+/// The topic configuration with the name of the Iceberg table.
+pub const TABLE: &str = "klamm.iceberg.table";
+/// The topic configuration with the namespace of the Iceberg table.
+pub const NAMESPACE: &str = "klamm.iceberg.namespace";
+const DEFAULT_NAMESPACE: &str = "topics";
+
 const NOT_BUILT: &str =
     "this build of Klamm has no Iceberg export; install a package, or build with `--features iceberg`";
 
@@ -39,6 +45,9 @@ pub trait Service: Send + Sync {
 
     /// Returns the reason why this broker can't export any topic, if there is one.
     fn unavailable_reason(&self) -> Option<String>;
+
+    /// Waits until a topic's table has its committed records. Returns the reason if it does not get them.
+    async fn flush(&self, topic: &str) -> Option<String>;
 
     /// Returns an offset below which the table has the partition's records. It may be outdated: if it is below `wanted`, the service
     /// refreshes it in the background.
@@ -67,7 +76,77 @@ pub fn is_exported(configs: &Configs) -> bool {
     configs.get(ICEBERG_MODE).is_some_and(|mode| mode != "off")
 }
 
+/// Returns the value of a topic configuration, unless it is empty.
+pub fn setting<'a>(configs: &'a Configs, name: &str) -> Option<&'a str> {
+    configs.get(name).map(String::as_str).filter(|value| !value.is_empty())
+}
+
+/// Returns the namespace and the name of a topic's table.
+fn table_name<'a>(topic: &'a str, configs: &'a Configs) -> (&'a str, &'a str) {
+    (setting(configs, NAMESPACE).unwrap_or(DEFAULT_NAMESPACE), setting(configs, TABLE).unwrap_or(topic))
+}
+
+fn wait_ms(configs: &Configs) -> u64 {
+    topic_config::value_or_default(configs, "klamm.iceberg.retention.wait.ms").parse().unwrap_or(0)
+}
+
 impl MetadataService {
+    /// Refuses a table name that readers can't use, or that another topic's table has.
+    pub(crate) fn require_free_table_name(
+        &self,
+        topic: &str,
+        configs: &Configs,
+    ) -> Result<(), (ErrorCode, String)> {
+        let (wanted @ (namespace, table), refuse) =
+            (table_name(topic, configs), |reason| Err((ErrorCode::INVALID_CONFIG, reason)));
+        let is_word = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+        let starts_with_letter = namespace.starts_with(|first: char| first.is_ascii_lowercase());
+        if namespace.len() > 200
+            || !namespace.bytes().all(is_word)
+            || !starts_with_letter
+            || namespace == "errors"
+            || namespace.ends_with("_errors")
+        {
+            return refuse(format!(
+                "{NAMESPACE} takes up to 200 small letters, digits and underscores, starts with a letter, and can't end with the word errors"
+            ));
+        } else if TopicName::parse(table).is_err() {
+            return refuse(format!("{TABLE} takes up to 249 letters, digits, dots, hyphens and underscores"));
+        }
+        let has_name = |other: &Arc<Topic>| {
+            is_exported(&other.configs)
+                && other.name.as_str() != topic
+                && table_name(other.name.as_str(), &other.configs) == wanted
+        };
+        if is_exported(configs) && self.local_shards.image.load().topics().any(has_name) {
+            return refuse(format!(
+                "another topic has the Iceberg table {namespace}.{table}; set {TABLE} to another name"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Waits until a topic's table has its records, and refuses the topic's deletion if it does not get them.
+    pub(crate) async fn finish_export(&self, topic: &Topic) -> Result<(), (ErrorCode, String)> {
+        let Some(service) = self.process.exports().filter(|_| is_exported(&topic.configs)) else {
+            return Ok(());
+        };
+        let Some(why) = service.flush(topic.name.as_str()).await else { return Ok(()) };
+        if wait_ms(&topic.configs) == 0 {
+            tracing::warn!(topic = %topic.name, why, "a topic is deleted although its Iceberg table lacks records");
+            return Ok(());
+        }
+        let message = format!(
+            "The topic's Iceberg table lacks records: {why}. To delete the topic without them, set {ICEBERG_MODE}=off first."
+        );
+        Err((ErrorCode::POLICY_VIOLATION, message))
+    }
+
+    /// Returns true if a topic has this name.
+    pub fn has_topic(&self, name: &str) -> bool {
+        self.local_shards.image.load().topic_named(name).is_some()
+    }
+
     /// Returns true if this broker runs the topic's export, which the leader of its first partition does.
     pub fn runs_export_of(&self, topic: &Arc<Topic>) -> bool {
         self.locate(Arc::clone(topic), 0).is_ok_and(|located| located.view(-1).is_ok())
@@ -100,9 +179,8 @@ impl MaintenanceService {
         }
         let partition = PartitionId { topic: topic.id, index };
         let exported = self.process.exports().map_or(0, |service| service.exported_offset(partition, wanted));
-        let wait_ms = topic_config::value_or_default(&topic.configs, "klamm.iceberg.retention.wait.ms");
         // On a full disk, producers depend on the cleanup, and so may the export itself.
-        let wait_ms = wait_ms.parse().ok().filter(|_| !self.metadata.is_disk_full()).unwrap_or(0);
+        let wait_ms = if self.metadata.is_disk_full() { 0 } else { wait_ms(&topic.configs) };
         let (now, wait) = (self.env.clock.monotonic(), Duration::from_millis(wait_ms));
         let limit = self.cleanup_waits.lock().limit((partition, cleanup), exported..wanted, now, wait);
         if limit.has_timed_out {

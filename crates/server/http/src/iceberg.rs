@@ -5,6 +5,8 @@
 pub(crate) mod metrics;
 mod tokens;
 
+use std::collections::BTreeSet;
+
 use axum::{
     Json, Router,
     body::Bytes,
@@ -14,7 +16,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::any,
 };
-use klamm_iceberg_api::{Error, Failure, IcebergClient, Namespace};
+use klamm_iceberg_api::{Error, Failure, IcebergClient, Namespace, TableName};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -63,38 +65,46 @@ async fn respond(
     _body: Bytes,
 ) -> Result<Response, CatalogError> {
     let segments: Vec<&str> = path.trim_end_matches('/').split('/').collect();
-    let (client, broker) = (IcebergClient::of(&caller.client()), caller.app.broker.id());
+    if let (["namespaces", _, "tables", _, "metrics"], &Method::POST) = (&segments[..], &method) {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    } else if !method.is_safe() {
+        return Err(Problem::new(StatusCode::FORBIDDEN, READ_ONLY).into());
+    }
+    let (client, broker) = (IcebergClient::of(&caller.client()), &caller.app.broker);
+    let catalog = client.catalog(broker.id()).await?;
+    let tables_in = |name| tables_in(&catalog.tables, name);
     let response = match segments[..] {
-        ["namespaces", _, "tables", _, "metrics"] if method == Method::POST => {
-            StatusCode::NO_CONTENT.into_response()
-        }
-        _ if !method.is_safe() => return Err(Problem::new(StatusCode::FORBIDDEN, READ_ONLY).into()),
-        ["config"] => Json(json!({"defaults": {}, "overrides": {}, "endpoints": ENDPOINTS})).into_response(),
+        // A table's own settings would override those of the reader, who may reach the store at another address.
+        ["config"] => Json(json!({"defaults": catalog.defaults, "overrides": {}, "endpoints": ENDPOINTS}))
+            .into_response(),
         ["namespaces"] if parent.is_empty() => {
-            let names = Namespace::ALL.map(|namespace| [namespace.name()]);
+            let used =
+                catalog.tables.iter().flat_map(|table| Namespace::ALL.map(|kind| [table.namespace_of(kind)]));
+            let names: BTreeSet<_> =
+                used.chain(Namespace::ALL.map(|kind| [kind.name().to_owned()])).collect();
             Json(json!({"namespaces": names})).into_response()
         }
         ["namespaces"] => {
-            namespace(&parent)?;
+            tables_in(&parent)?;
             Json(json!({"namespaces": []})).into_response()
         }
         ["namespaces", name] => {
-            namespace(name)?;
+            tables_in(name)?;
             Json(json!({"namespace": [name], "properties": {}})).into_response()
         }
         ["namespaces", name, kind @ ("tables" | "views")] => {
-            namespace(name)?;
-            let topics = if kind == "tables" { client.list(broker).await? } else { Vec::new() };
+            let names: BTreeSet<_> =
+                tables_in(name)?.iter().filter(|_| kind == "tables").map(|(_, table)| &table.table).collect();
             let tables: Vec<_> =
-                topics.iter().map(|topic| json!({"namespace": [name], "name": topic})).collect();
+                names.iter().map(|table| json!({"namespace": [name], "name": table})).collect();
             Json(json!({"identifiers": tables})).into_response()
         }
         ["namespaces", name, "tables", table] => {
             // Spark first looks up `topics.orders.snapshots` as a table, and finds the metadata table only after this kind of error.
-            let namespace = namespace(name)
-                .map_err(|error| CatalogError::not_found("NoSuchTableException", error.message))?;
-            let topics = client.list(broker).await?;
-            Json(client.load(broker, namespace, resolve_topic(&topics, table)).await?).into_response()
+            let tables = tables_in(name).map_err(|error| CatalogError::no_table(error.message))?;
+            let is_topic = broker.metadata.has_topic(table);
+            let (kind, found) = resolve(&tables, table, is_topic)?;
+            Json(client.load(broker.id(), kind, &found.topic).await?).into_response()
         }
         ["namespaces", _, "views", _] => {
             return Err(CatalogError::not_found(
@@ -107,19 +117,40 @@ async fn respond(
     Ok(if method == Method::HEAD { StatusCode::NO_CONTENT.into_response() } else { response })
 }
 
-fn namespace(name: &str) -> Result<Namespace, CatalogError> {
-    Namespace::ALL.into_iter().find(|namespace| namespace.name() == name).ok_or_else(|| {
-        let message = format!("there is no namespace {name:.255}; the namespaces are topics and errors");
-        CatalogError::not_found("NoSuchNamespaceException", message)
-    })
+/// Returns the tables of a namespace, each with its topic's names. The default namespaces exist even if they are empty.
+fn tables_in<'a>(
+    all: &'a [TableName],
+    namespace: &str,
+) -> Result<Vec<(Namespace, &'a TableName)>, CatalogError> {
+    let both = all.iter().flat_map(|table| Namespace::ALL.map(|kind| (kind, table)));
+    let tables: Vec<_> = both.filter(|(kind, table)| table.namespace_of(*kind) == namespace).collect();
+    if tables.is_empty() && !Namespace::ALL.iter().any(|kind| kind.name() == namespace) {
+        let message = format!(
+            "there is no namespace {namespace:.255}; by default, the namespaces are topics and errors"
+        );
+        return Err(CatalogError::not_found("NoSuchNamespaceException", message));
+    }
+    Ok(tables)
 }
 
-/// Returns the only topic that matches a table's name in any case, or else that name. Trino sends names in lower case.
-fn resolve_topic<'a>(topics: &'a [String], table: &'a str) -> &'a str {
-    let mut matches = topics.iter().filter(|topic| topic.eq_ignore_ascii_case(table));
-    match (matches.next(), matches.next()) {
-        (Some(topic), None) => topic.as_str(),
-        _ => table,
+/// Finds a table by its name. Trino sends names in lower case, so such a name matches in any case, unless it `is_topic` itself.
+fn resolve<'a>(
+    tables: &[(Namespace, &'a TableName)],
+    name: &str,
+    is_topic: bool,
+) -> Result<(Namespace, &'a TableName), CatalogError> {
+    let has_exact = tables.iter().any(|(_, table)| table.table == name);
+    let matches = |table: &TableName| {
+        if has_exact || is_topic { table.table == name } else { table.table.to_ascii_lowercase() == name }
+    };
+    match Vec::from_iter(tables.iter().filter(|(_, table)| matches(table)))[..] {
+        [only] => Ok(*only),
+        [] => Err(CatalogError::no_table(format!(
+            "there is no table {name:.255} that you may see; klamm.iceberg.mode exports a topic"
+        ))),
+        _ => Err(CatalogError::no_table(format!(
+            "several topics have a table named {name:.255}; set their klamm.iceberg.table"
+        ))),
     }
 }
 
@@ -131,6 +162,10 @@ struct CatalogError {
 }
 
 impl CatalogError {
+    fn no_table(message: String) -> Self {
+        Self::not_found("NoSuchTableException", message)
+    }
+
     fn not_found(exception: &'static str, message: String) -> Self {
         Self { status: StatusCode::NOT_FOUND, exception, message }
     }
@@ -154,7 +189,7 @@ impl From<Problem> for CatalogError {
 impl From<Error> for CatalogError {
     fn from(error: Error) -> Self {
         match error {
-            Error::Refused(Failure::NotFound(message)) => Self::not_found("NoSuchTableException", message),
+            Error::Refused(Failure::NotFound(message)) => Self::no_table(message),
             // Readers would report a 404 as a missing table, without its message.
             Error::Refused(Failure::Unsupported(message)) => Problem::bad_request(message).into(),
             error => Problem::from(error).into(),
@@ -176,8 +211,16 @@ impl IntoResponse for CatalogError {
 
 #[cfg(test)]
 #[test]
-fn table_names_ignore_case_only_if_unique() {
-    let topics = ["Orders", "Bills", "BILLS"].map(str::to_owned);
-    let resolved = ["orders", "bills", "BILLS"].map(|table| resolve_topic(&topics, table));
-    assert_eq!(resolved, ["Orders", "bills", "BILLS"]);
+fn only_a_lower_case_name_that_is_no_topic_matches_in_any_case() {
+    let table = |name: &str| TableName {
+        topic: name.to_owned(),
+        namespace: "topics".to_owned(),
+        table: name.to_owned(),
+    };
+    let all = ["Orders", "Bills", "BILLS", "pk"].map(table);
+    let tables = Vec::from_iter(all.iter().map(|table| (Namespace::Topics, table)));
+    let names = [("orders", false), ("orders", true), ("bills", false), ("BILLS", true), ("PK", false)];
+    let resolved =
+        names.map(|(name, is_topic)| resolve(&tables, name, is_topic).ok().map(|(_, table)| &*table.topic));
+    assert_eq!(resolved, [Some("Orders"), None, None, Some("BILLS"), None]);
 }

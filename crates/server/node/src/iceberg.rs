@@ -13,7 +13,7 @@ use std::{
 use async_trait::async_trait;
 use klamm_broker::{
     Broker, IN_PROCESS_ADDRESS, LocalShards, Operation, Owner, Principal, Resource,
-    iceberg::{EXPORT_CLIENT_ID, Service, is_exported},
+    iceberg::{EXPORT_CLIENT_ID, NAMESPACE, Service, TABLE, is_exported, setting},
 };
 use klamm_client::{Client, Options};
 use klamm_cluster::{
@@ -23,8 +23,8 @@ use klamm_cluster::{
 use klamm_env::Env;
 use klamm_http::IcebergMetrics;
 use klamm_iceberg::{Denial, ExportedTopic, Exports, Host, Mode, OnIncompatible, Owners, Partitioning};
-use klamm_iceberg_api::{Failure, Request};
-use klamm_model::{Offset, PartitionId};
+use klamm_iceberg_api::{Catalog, Error as ApiError, Failure, IcebergClient, Request, TableName};
+use klamm_model::{FormatLevel, Offset, PartitionId};
 use klamm_registry_client::RegistryClient;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -34,14 +34,24 @@ use tokio::{
 };
 
 pub(crate) use self::location::TemporaryFolder;
-use crate::{Config, config::ConfigError, process::NodeProcess, stores::Stores};
+use crate::{
+    Config,
+    config::ConfigError,
+    process::NodeProcess,
+    stores::{Stores, environment},
+};
 
 /// How often the leadership of exported topics is checked. A shard starts and stops serving without a metadata change.
 const LEADERSHIP_INTERVAL: Duration = Duration::from_millis(500);
 /// Metadata changes within this time share one scan of the topics.
 const COALESCING_DELAY: Duration = Duration::from_millis(100);
+/// A topic's deletion waits this long for a broker to run its export.
+const FAILOVER_TIME_MAX: Duration = Duration::from_secs(5);
+const PARTITIONING: &str = "klamm.iceberg.partitioning";
 
 struct IcebergService {
+    /// A client with all rights.
+    client: Client,
     broker: Arc<Broker>,
     shards: LocalShards,
     exports: Arc<Exports>,
@@ -90,7 +100,8 @@ pub(crate) fn start(
         broker: broker.id(),
         cluster_id,
         registry: external_registry.unwrap_or_else(|| RegistryClient::of_cluster(client.clone())),
-        client,
+        client: client.clone(),
+        store_variables: environment(),
         owners: Box::new(ExportOwners(Arc::clone(broker))),
         warehouse: match location::configured_warehouse(config, env)? {
             Some(warehouse) => Ok(warehouse),
@@ -99,12 +110,13 @@ pub(crate) fn start(
         scratch_folder: stores.plan.folder().unwrap_or_else(std::env::temp_dir),
         memory_bytes: stores.memory.iceberg_bytes,
         peak_memory_bytes: stores.memory.iceberg_peak_bytes,
-        outside_catalog: location::outside_catalog(config, env)?,
+        outside_catalog: location::outside_catalog(config, env)?.map(Arc::new),
     });
     let weak_exports = Arc::downgrade(&exports);
     let metrics: IcebergMetrics =
         Arc::new(move || weak_exports.upgrade().map(|exports| exports.cached_status()).unwrap_or_default());
     let service = Arc::new(IcebergService {
+        client,
         broker: Arc::clone(broker),
         shards: shards.clone(),
         exports,
@@ -149,35 +161,53 @@ impl IcebergService {
 
     fn exported_topic(&self, topic: &Arc<Topic>) -> Option<ExportedTopic> {
         let value = |name: &str| value_or_default(&topic.configs, name);
+        let (image, mode) = (self.shards.image.load(), Mode::parse(value(ICEBERG_MODE))?);
+        let partition_column = setting(&topic.configs, "klamm.iceberg.partition.column").map(str::to_owned);
+        // An upsert moves its row to the day of the change, so days would prune little, and each would cost a delete file.
+        let is_partitioned =
+            mode == Mode::Append || partition_column.is_some() || topic.configs.contains_key(PARTITIONING);
+        let tunables = self.broker.configs.tunables();
+        let log = tunables.log.with(&topic.configs);
         Some(ExportedTopic {
             name: topic.name.to_string(),
             id: topic.id.0,
             partitions: topic.partitions.len(),
             owner: topic.configs.get(EXPORT_OWNER).cloned(),
             is_local: self.broker.metadata.runs_export_of(topic),
-            is_mirrored: self.shards.image.load().mirror_of(topic).is_some(),
-            mode: Mode::parse(value(ICEBERG_MODE))?,
-            partitioning: Partitioning::parse(value("klamm.iceberg.partitioning"))?,
+            is_mirrored: image.mirror_of(topic).is_some(),
+            is_compacted: log.cleanup_compact,
+            has_free_locations: image.format_level() >= FormatLevel::ICEBERG_CHOICES,
+            namespace: setting(&topic.configs, NAMESPACE).map(str::to_owned),
+            table: setting(&topic.configs, TABLE).unwrap_or(topic.name.as_str()).to_owned(),
+            generation: value("klamm.iceberg.generation").parse().ok()?,
+            partition_column,
+            mode,
+            partitioning: Partitioning::parse(if is_partitioned { value(PARTITIONING) } else { "none" })?,
             on_incompatible: OnIncompatible::parse(value("klamm.iceberg.incompatible.schema"))?,
             commit_interval: Duration::from_millis(value("klamm.iceberg.commit.interval.ms").parse().ok()?),
             snapshot_retention_ms: value("klamm.iceberg.snapshot.retention.ms").parse().ok()?,
             purge_interval_ms: value("klamm.iceberg.purge.interval.ms").parse().ok()?,
-            delete_retention_ms: topic
-                .configs
-                .get("delete.retention.ms")
-                .and_then(|ms| ms.trim().parse().ok())
-                .unwrap_or_else(|| self.broker.configs.tunables().log.delete_retention_ms),
+            delete_retention_ms: log.delete_retention_ms,
             has_record_subjects: ["klamm.key.subject.strategy", "klamm.value.subject.strategy"]
                 .map(|name| value(name) != "topic"),
         })
     }
 
-    fn describable_topics(&self, principal: &Principal, address: SocketAddr) -> Vec<String> {
-        let mut topics = self.exports.topics();
-        topics.retain(|topic| {
-            self.broker.access.may(principal, address.ip(), Operation::Describe, Resource::Topic(topic))
+    fn describable_tables(&self, principal: &Principal, address: SocketAddr) -> Vec<TableName> {
+        let mut tables = self.exports.tables();
+        tables.retain(|table| {
+            self.broker.access.may(
+                principal,
+                address.ip(),
+                Operation::Describe,
+                Resource::Topic(&table.topic),
+            )
         });
-        topics
+        tables
+    }
+
+    fn describable_topics(&self, principal: &Principal, address: SocketAddr) -> Vec<String> {
+        self.describable_tables(principal, address).into_iter().map(|table| table.topic).collect()
     }
 
     /// Handles a call. A named topic is authorized before it is looked up, so a refusal does not reveal whether it exists.
@@ -211,6 +241,19 @@ impl IcebergService {
                 require(Operation::Describe, "describe", &topic)?;
                 Ok(encode(Ok(self.exports.status(&[topic]).await)))
             }
+            Request::Catalog => Ok(encode(Ok(Catalog {
+                tables: self.describable_tables(principal, address),
+                defaults: self.exports.reader_config(),
+            }))),
+            Request::Flush { topic } => {
+                require(Operation::Delete, "delete", &topic)?;
+                Ok(encode(self.exports.flush(&topic).await))
+            }
+            Request::Replay { topic } => {
+                require(Operation::Read, "read", &topic)?;
+                require(Operation::AlterConfigs, "configure", &topic)?;
+                Ok(encode(self.exports.replay(&topic)))
+            }
             Request::Load { namespace, topic } => {
                 require(Operation::Read, "read", &topic)?;
                 Ok(encode(self.exports.load(namespace, &topic).await))
@@ -227,6 +270,21 @@ fn encode<T: Serialize>(response: Result<T, Failure>) -> Vec<u8> {
 impl Service for IcebergService {
     async fn respond(&self, principal: &Principal, address: SocketAddr, request: &[u8]) -> Vec<u8> {
         self.handle(principal, address, request).await.unwrap_or_else(|failure| encode::<()>(Err(failure)))
+    }
+
+    async fn flush(&self, topic: &str) -> Option<String> {
+        // A connection handles one request at a time, and the exports share those of the client.
+        let (client, clock) = (IcebergClient::of(&self.client.apart()), &self.client.env().clock);
+        let deadline = clock.monotonic() + FAILOVER_TIME_MAX;
+        loop {
+            match client.flush(topic).await {
+                Ok(reason) => return reason,
+                // A broker of an earlier release runs the export.
+                Err(ApiError::Refused(Failure::Unsupported(_)) | ApiError::NotServed) => return None,
+                Err(error) if clock.monotonic() > deadline => return Some(error.to_string()),
+                Err(_) => sleep(COALESCING_DELAY).await,
+            }
+        }
     }
 
     fn unavailable_reason(&self) -> Option<String> {

@@ -99,11 +99,17 @@ configs! {
     "index.interval.bytes" = "4096", Int(0), Some("log.index.interval.bytes");
     /// How often new records are committed to the topic's Iceberg table, in milliseconds.
     "klamm.iceberg.commit.interval.ms" = "10000", IntRange(100, 3_600_000), None;
+    /// A higher number starts a new Iceberg table from the topic's records. The earlier table stays in its folder.
+    "klamm.iceberg.generation" = "0", Int(0), None;
     /// What happens if a field no longer fits its Iceberg column: pause the export, add-column beside the old one, or reject the records.
     "klamm.iceberg.incompatible.schema" = "pause", OneOf(&["pause", "add-column", "reject"]), None;
     /// Exports the topic as an Iceberg table: append gives a row for each record, and upsert the latest row of each key.
     "klamm.iceberg.mode" = "off", OneOf(&["off", "append", "upsert"]), None;
-    /// The unit of the records' timestamps by which new files of the Iceberg table are partitioned.
+    /// The namespace of the Iceberg table. Empty: topics, or iceberg.catalog.namespace in an outside catalog.
+    "klamm.iceberg.namespace" = "", Text, None;
+    /// The column by which new files of the Iceberg table are partitioned. Empty: the records' timestamps.
+    "klamm.iceberg.partition.column" = "", Text, None;
+    /// The unit of time by which new Iceberg files are partitioned. Upserts have none unless this or a column is set.
     "klamm.iceberg.partitioning" = "day", OneOf(&["none", "hour", "day", "month", "year"]), None;
     /// How long a replaced or deleted row may stay in the Iceberg table's current files, in milliseconds.
     "klamm.iceberg.purge.interval.ms" = "86400000", Long(0), None;
@@ -111,6 +117,8 @@ configs! {
     "klamm.iceberg.retention.wait.ms" = "86400000", Long(0), None;
     /// How long a replaced snapshot of the Iceberg table stays readable, in milliseconds.
     "klamm.iceberg.snapshot.retention.ms" = "3600000", Long(0), None;
+    /// The name of the Iceberg table. Empty: the topic's name.
+    "klamm.iceberg.table" = "", Text, None;
     /// Schema validation of record keys: id checks that a key names a schema of its subject; payload also checks that it matches the
     /// schema.
     "klamm.key.schema.validation" = "off", SCHEMA_VALIDATION_TYPE, None;

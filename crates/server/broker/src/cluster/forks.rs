@@ -66,7 +66,9 @@ impl Fork {
         let source = source.map_err(|code| (code, format!("can't fork topic '{name}': {}", code.text())))?;
         offsets_topic::require_stored_topic(source.id, "forked")?;
         // A fork copies no records, but its table would.
-        let is_inherited = |name: &str| name != ICEBERG_MODE && !INTERNAL_KEYS.contains(&name);
+        let is_inherited = |name: &str| {
+            ![ICEBERG_MODE, crate::iceberg::TABLE].contains(&name) && !INTERNAL_KEYS.contains(&name)
+        };
         for (name, value) in source.configs.iter().filter(|(name, _)| is_inherited(name)) {
             configs.entry(name.clone()).or_insert_with(|| value.clone());
         }

@@ -318,6 +318,7 @@ fn admit_topic_change(
     if !crate::iceberg::is_exported(&topic.configs) {
         service.metadata.require_export_support(&after)?;
     }
+    service.metadata.require_free_table_name(topic.name.as_str(), &after)?;
     service
         .limits
         .admit_topic_configs(topic, &after, class)

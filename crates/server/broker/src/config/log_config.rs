@@ -131,7 +131,7 @@ impl LogConfig {
     }
 
     /// Returns this configuration with a topic's overrides applied.
-    pub(crate) fn with(&self, overrides: &Configs) -> Cow<'_, Self> {
+    pub fn with(&self, overrides: &Configs) -> Cow<'_, Self> {
         if overrides.is_empty() {
             return Cow::Borrowed(self);
         }

@@ -86,6 +86,7 @@ async fn create(
     let class = fork.as_ref().map_or(service.config.storage_class, Fork::class);
     let mut plan = service.controller.plan_topic(&topic.name, partitions, configs.clone(), class)?;
     service.metadata.require_export_support(&plan.configs)?;
+    service.metadata.require_free_table_name(&topic.name, &plan.configs)?;
     let owner = export_owner::after_change(incoming, &topic.name, &Configs::new(), &plan.configs, true)?;
     plan.configs.extend(owner.map(|owner| (EXPORT_OWNER.to_owned(), owner)));
     let assigned = topic.assignments.first().map(|assignment| assignment.broker_ids.len());

@@ -135,6 +135,7 @@ async fn delete<'a>(
     }
     let deleted = async {
         incoming.check_mutation_quota()?;
+        service.metadata.finish_export(&topic).await?;
         service.controller.delete_topic(topic.id).await
     };
     if let Err((error_code, message)) = deleted.await {

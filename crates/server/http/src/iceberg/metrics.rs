@@ -20,6 +20,11 @@ pub(crate) fn encode(out: &mut DescriptorEncoder<'_>, tables: &[TableStatus]) ->
     family("klamm_iceberg_gap_offsets", "Offsets that were deleted before their export", |table| {
         Some(table.gap_offsets)
     })?;
+    family(
+        "klamm_iceberg_warnings",
+        "Kinds of differences between the Iceberg table and its source",
+        |table| Some(table.warnings.len() as u64),
+    )?;
     family("klamm_iceberg_bytes", "Size of the current snapshot's files", |table| Some(table.bytes))?;
     family("klamm_iceberg_files", "Data and delete files of the current snapshot", |table| {
         Some(table.data_files + table.delete_files)

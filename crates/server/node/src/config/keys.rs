@@ -261,6 +261,10 @@ keys! {
     iceberg_catalog_scope: String, "iceberg.catalog.scope" = "", Kind::Text;
     /// The OAuth token endpoint for iceberg.catalog.credential. Empty: the outside catalog's own.
     iceberg_catalog_token_url: String, "iceberg.catalog.token.url" = "", Kind::Text;
+    /// The AWS service for which requests to the outside catalog are signed: glue or s3tables. Empty: none.
+    iceberg_catalog_sigv4_service: String, "iceberg.catalog.sigv4.service" = "", Kind::Text;
+    /// The AWS region of those signatures. Empty: the region in iceberg.catalog.url.
+    iceberg_catalog_sigv4_region: String, "iceberg.catalog.sigv4.region" = "", Kind::Text;
     /// Whether HTTP, gRPC and PostgreSQL's protocol use TLS, with the broker's certificate.
     http_ssl: bool, "http.ssl" = "false", Kind::Bool;
     /// The data directory.

@@ -117,6 +117,9 @@ pub(super) fn outside_catalog(config: &Config, env: &Env) -> Result<Option<Outsi
         credential: config.iceberg_catalog_credential.clone(),
         scope: config.iceberg_catalog_scope.clone(),
         token_url: config.iceberg_catalog_token_url.clone(),
+        sigv4_service: config.iceberg_catalog_sigv4_service.clone(),
+        sigv4_region: config.iceberg_catalog_sigv4_region.clone(),
+        variables: environment(),
     };
     OutsideCatalog::new(env, settings).map(Some).map_err(|error| {
         let expected = format!("a REST catalog with valid iceberg.catalog.* keys ({error})");

@@ -1,0 +1,277 @@
+//! `klamm schema infer`: derives a JSON Schema from a topic's records, for the user to review and register.
+
+use std::{collections::BTreeMap, fmt};
+
+use chrono::{DateTime, NaiveDate};
+use clap::{Args, value_parser};
+use klamm_client::{At, Client, Fetcher, Isolation};
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    de::{MapAccess, Visitor},
+    ser::SerializeMap as _,
+};
+use serde_json::value::RawValue;
+
+use crate::cli::{CliError, listing::print, say::print_stderr};
+
+/// Deeper values are left untyped.
+const DEPTH_MAX: usize = 16;
+/// An object with more distinct names has data as its names, and is left untyped.
+const PROPERTIES_MAX: usize = 500;
+/// The limit on the properties of all objects.
+const TOTAL_PROPERTIES_MAX: usize = 20_000;
+/// The number of significant digits that identify any double.
+const DOUBLE_DIGITS_MAX: usize = 17;
+
+/// The arguments of `klamm schema infer`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  klamm schema infer orders > orders.json    review the file, and register it as orders-value
+
+An Iceberg table then has a column for each property. Records need no schema id.")]
+pub(super) struct InferArgs {
+    /// The topic, whose records are plain JSON
+    topic: String,
+    /// Describe the keys instead of the values
+    #[arg(long)]
+    key: bool,
+    /// Read at most about this many of the newest records
+    #[arg(long, value_name = "COUNT", default_value_t = 100_000, value_parser = value_parser!(i64).range(1..))]
+    records: i64,
+}
+
+pub(super) async fn run(args: InferArgs, client: Client) -> Result<(), CliError> {
+    let (topic, part) = (&args.topic, if args.key { "key" } else { "value" });
+    let partitions = client.partitions(topic, None).await?;
+    let mut ends = client.offsets(&partitions, At::Latest, true).await?;
+    let starts = client.tail(&partitions, (args.records - 1) / partitions.len().max(1) as i64 + 1).await?;
+    ends.retain(|of, end| starts[of] < *end);
+    let mut fetcher = Fetcher::new(client, Isolation::ReadCommitted, starts).at_once();
+    let (mut root, mut budget, mut used, mut skipped) = (Observed::default(), TOTAL_PROPERTIES_MAX, 0, 0);
+    while !ends.is_empty() {
+        for fetched in fetcher.poll().await? {
+            for bytes in fetched
+                .records
+                .iter()
+                .filter_map(|record| if args.key { record.key.as_ref() } else { record.value.as_ref() })
+            {
+                match serde_json::from_slice::<&RawValue>(
+                    bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes),
+                ) {
+                    Ok(json) if json.get().starts_with('{') => {
+                        root.add(json.get(), 0, &mut budget);
+                        used += 1;
+                    }
+                    _ => skipped += 1,
+                }
+            }
+            if ends.get(&fetched.of).is_none_or(|end| fetched.next >= *end) {
+                ends.remove(&fetched.of);
+                fetcher.pause([&fetched.of]);
+            }
+        }
+    }
+    if used == 0 {
+        return Err(CliError::failed(format!(
+            "topic {topic} has no recent record whose {part} is a JSON object without a schema id"
+        )));
+    } else if root.properties.is_empty() {
+        return Err(CliError::failed(format!(
+            "the objects have no properties, or more than {PROPERTIES_MAX}; write the schema by hand"
+        )));
+    } else if skipped > 0 {
+        print_stderr(format_args!(
+            "warning: records whose {part} is no JSON object were left out: {skipped}"
+        ));
+    }
+    print(&format!("{}\n", serde_json::to_string_pretty(&root).expect("a schema is JSON")))?;
+    print_stderr(format_args!(
+        "records read: {used}; review the schema, then run: klamm schema register {topic}-{part} FILE --type json"
+    ));
+    Ok(())
+}
+
+/// A JSON type.
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Boolean,
+    /// It is true if a double holds each value exactly.
+    Integer(bool),
+    Number,
+    /// The format that all values have.
+    String(Option<&'static str>),
+    Array,
+    Object,
+    /// No column type holds all values.
+    Mixed,
+}
+
+impl Kind {
+    fn of(json: &str) -> Self {
+        match json.as_bytes() {
+            [b'{', ..] => Self::Object,
+            [b'[', ..] => Self::Array,
+            [b't' | b'f', ..] => Self::Boolean,
+            [b'"', ..] => Self::String(match json.trim_matches('"') {
+                text if text.contains('T') && DateTime::parse_from_rfc3339(text).is_ok() => Some("date-time"),
+                text if text.len() == 10 && text.parse::<NaiveDate>().is_ok() => Some("date"),
+                _ => None,
+            }),
+            _ if let Ok(number) = json.parse::<i64>() => {
+                Self::Integer(number.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS)
+            }
+            _ => {
+                let digits = json.split(['e', 'E']).next().unwrap_or(json).replace(['-', '.'], "");
+                let is_double =
+                    json.contains(['.', 'e', 'E']) && digits.trim_matches('0').len() <= DOUBLE_DIGITS_MAX;
+                if is_double && json.parse().is_ok_and(f64::is_finite) { Self::Number } else { Self::Mixed }
+            }
+        }
+    }
+
+    fn merge(self, other: Self) -> Self {
+        match (self, other) {
+            _ if self == other => self,
+            (Self::Integer(_), Self::Integer(_)) => Self::Integer(false),
+            (Self::Integer(true), Self::Number) | (Self::Number, Self::Integer(true)) => Self::Number,
+            (Self::String(_), Self::String(_)) => Self::String(None),
+            _ => Self::Mixed,
+        }
+    }
+}
+
+/// The values at one place in the records.
+#[derive(Default)]
+struct Observed {
+    /// None while all values are null.
+    kind: Option<Kind>,
+    has_null: bool,
+    items: Option<Box<Self>>,
+    /// Each property with the position at which it first appeared.
+    properties: BTreeMap<String, (usize, Self)>,
+}
+
+impl Observed {
+    /// Adds a well-formed value. `budget` is the number of further properties that may be tracked.
+    fn add(&mut self, json: &str, depth: usize, budget: &mut usize) {
+        if json == "null" {
+            self.has_null = true;
+            return;
+        }
+        let kind = if depth > DEPTH_MAX { Kind::Mixed } else { Kind::of(json) };
+        match self.kind.insert(self.kind.map_or(kind, |known| known.merge(kind))) {
+            Kind::Array => {
+                for item in serde_json::from_str::<Vec<&RawValue>>(json).unwrap_or_default() {
+                    self.items.get_or_insert_default().add(item.get(), depth + 1, budget);
+                }
+            }
+            Kind::Object => {
+                for (name, value) in serde_json::from_str::<Members<'_>>(json).unwrap_or_default().0 {
+                    let position = self.properties.len();
+                    if !self.properties.contains_key(&name) {
+                        if position == PROPERTIES_MAX || *budget == 0 {
+                            *self = Self { kind: Some(Kind::Mixed), ..Self::default() };
+                            return;
+                        }
+                        *budget -= 1;
+                    }
+                    self.properties.entry(name).or_insert((position, Self::default())).1.add(
+                        value.get(),
+                        depth + 1,
+                        budget,
+                    );
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Objects are closed, because a registry's default compatibility lets only those gain properties.
+impl Serialize for Observed {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        struct Properties<'a>(&'a Observed);
+        impl Serialize for Properties<'_> {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                let mut properties = Vec::from_iter(&self.0.properties);
+                properties.sort_by_key(|(_, (position, _))| position);
+                serializer.collect_map(properties.into_iter().map(|(name, (_, observed))| (name, observed)))
+            }
+        }
+        let mut map = serializer.serialize_map(None)?;
+        let name = match self.kind {
+            None | Some(Kind::Mixed) => return map.end(),
+            Some(Kind::Boolean) => "boolean",
+            Some(Kind::Integer(_)) => "integer",
+            Some(Kind::Number) => "number",
+            Some(Kind::String(_)) => "string",
+            Some(Kind::Array) => "array",
+            Some(Kind::Object) => "object",
+        };
+        if self.has_null {
+            map.serialize_entry("type", &[name, "null"])
+        } else {
+            map.serialize_entry("type", name)
+        }?;
+        match (self.kind, &self.items) {
+            (Some(Kind::String(Some(format))), _) => map.serialize_entry("format", format)?,
+            (Some(Kind::Array), Some(items)) => map.serialize_entry("items", items)?,
+            (Some(Kind::Object), _) if !self.properties.is_empty() => {
+                map.serialize_entry("properties", &Properties(self))?;
+                map.serialize_entry("additionalProperties", &false)?;
+            }
+            _ => {}
+        }
+        map.end()
+    }
+}
+
+/// The members of a JSON object, in their order.
+#[derive(Default)]
+struct Members<'a>(Vec<(String, &'a RawValue)>);
+
+impl<'a> Deserialize<'a> for Members<'a> {
+    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'a> Visitor<'a> for Members<'a> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'a>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(member) = map.next_entry()? {
+            self.0.push(member);
+        }
+        Ok(self)
+    }
+}
+
+#[test]
+fn type_holds_every_value_exactly() {
+    for (values, expected) in [
+        (&["1", "null"][..], r#"{"type":["integer","null"]}"#),
+        (&["1", "0.5"], r#"{"type":"number"}"#),
+        (&["9007199254740993", "0.5"], "{}"),
+        (&["18446744073709551615"], "{}"),
+        (&["0.12345678901234567890123"], "{}"),
+        (&["1", r#""1""#], "{}"),
+        (&["null"], "{}"),
+        (&[r#""2026-01-31T10:00:00+01:00""#], r#"{"type":"string","format":"date-time"}"#),
+        (&[r#""2026-01-31""#, r#""soon""#], r#"{"type":"string"}"#),
+        (&["[]", "[true]"], r#"{"type":"array","items":{"type":"boolean"}}"#),
+        (
+            &[r#"{"b": {}}"#, r#"{"a": null}"#],
+            r#"{"type":"object","properties":{"b":{"type":"object"},"a":{}},"additionalProperties":false}"#,
+        ),
+    ] {
+        let mut observed = Observed::default();
+        values.iter().for_each(|json| observed.add(json, 0, &mut 10));
+        assert_eq!(serde_json::to_string(&observed).unwrap(), expected, "{values:?}");
+    }
+}
