@@ -1,9 +1,10 @@
 """Brokers that export topics, with their catalog and the tables' store."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cached_property
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlparse
 
@@ -11,6 +12,10 @@ import requests
 from cluster import NEWEST_LEVEL, Backend, Cluster
 from klamm_harness import DEADLINE_S, KLAMM, PASSWORD, PORTS
 from readers import Access, DuckDb, PyIceberg, Reader
+
+
+def local(url: str) -> Path:
+    return Path(urlparse(url).path)
 
 
 class Lake(Cluster):
@@ -46,10 +51,11 @@ class Lake(Cluster):
         top = urlparse(location).path
         return {f"{location}{folder.removeprefix(top)}/{name}" for folder, _, names in os.walk(top) for name in names}
 
-    def crash(self, broker: int) -> None:
+    def crash(self, broker: int, meanwhile: Callable[[], object] = lambda: None) -> None:
         """Kills a broker, and starts it again."""
         self.brokers[broker - 1].kill()
         self.session.close()
+        meanwhile()
         self.brokers[broker - 1].start()
 
 

@@ -1,12 +1,13 @@
-"""Snippets, logins, ACLs and quotas."""
+"""Snippets, table names, logins, ACLs and quotas."""
 
 import sys
 
 import pytest
 from cluster import Backend
+from confluent_kafka import KafkaException
 from klamm_harness import PASSWORD, S3, run
 from lake import running
-from readers import connect_duckdb
+from readers import Access, PyIceberg, connect_duckdb
 from topic import Topic, record
 
 
@@ -27,6 +28,60 @@ def test_snippets_run_as_printed(lake, topic):
     assert topic.name in lake.klamm("iceberg", "status")
     assert "apples" in str(connect_duckdb().execute(snippets["duckdb"]).fetchall())
     assert "apples" in run(sys.executable, "-c", snippets["pyiceberg"])
+
+
+def test_table_name_and_namespace(lake, topic):
+    def values(namespace, table):
+        return [[row["value"] for row in reader.rows(namespace, table, "true")] for reader in lake.readers]
+
+    catalog = lake.pyiceberg.catalog
+    location = topic.create("upsert", namespace="sales", table="orders").commit([{"key": "k", "value": "row"}, b"no key"])["location"]
+    assert (values("sales", "orders"), values("sales_errors", "orders")) == ([[b"row"]] * 2, [[b"no key"]] * 2)
+    assert {("sales",), ("sales_errors",)} < set(catalog.list_namespaces())
+    assert not catalog.table_exists(("topics", topic.name))
+
+    other = Topic(lake, f"{topic.name}_other")
+    with pytest.raises(KafkaException, match="another topic has the Iceberg table sales.orders"):
+        other.create(namespace="sales", table="orders")
+    other.create(table="orders")
+    for settings, reason in [
+        ({"namespace": "sales"}, "another topic"),
+        ({"namespace": "Sales"}, "small letters"),
+        ({"namespace": "sales_errors"}, "can't end with"),
+        ({"table": "a/b"}, "letters, digits"),
+    ]:
+        with pytest.raises(KafkaException, match=reason):
+            other.configure(**settings)
+
+    topic.configure(table="old_orders")
+    other.configure(namespace="sales")
+    other.commit([b"other"])
+    assert sorted(catalog.list_tables("sales")) == [("sales", "old_orders"), ("sales", "orders")]
+    assert (values("sales", "old_orders"), values("sales", "orders")) == ([[b"row"]] * 2, [[b"other"]] * 2)
+    assert topic.status()["location"] == location
+    other.delete()
+
+
+@pytest.mark.parametrize(("exported", "other"), [("pk", "PK"), ("PK", "pk")])
+def test_topic_never_gets_the_table_of_a_name_in_another_case(lake, exported, other):
+    first, second = Topic(lake, exported).create(), Topic(lake, other)
+    first.commit([b"first"])
+    # Trino sends names in lower case.
+    assert lake.pyiceberg.catalog.table_exists(("topics", "pk"))
+    second.create("off")
+    assert lake.call("GET", f"/iceberg/v1/namespaces/topics/tables/{other}").status_code == 404
+    second.configure(commit_interval_ms=200, mode="append")
+    second.commit([b"second"])
+    assert [each.table().scan().to_arrow()["value"].to_pylist() for each in (first, second)] == [[b"first"], [b"second"]]
+    first.delete()
+    second.delete()
+
+
+def test_reader_keeps_its_own_address_of_the_store(secured):
+    Topic(secured, "addressed").create().commit([b"value"])
+    address = secured.server.address.replace("127.0.0.1", "localhost")
+    table = PyIceberg(Access(secured.access().url, secured.user, address)).catalog.load_table(("topics", "addressed"))
+    assert table.io.properties["s3.endpoint"] == f"http://{address}"
 
 
 def test_logins_and_acls(secured):
@@ -52,8 +107,9 @@ def test_logins_and_acls(secured):
                 assert [each["name"] for each in secured.call("GET", path, auth=login).json()["identifiers"]] == names
                 loaded = secured.call("GET", f"{path}/private", auth=login)
                 assert loaded.status_code in codes
-    assert loaded.json()["config"]["s3.endpoint"].rstrip("/") == f"http://{secured.server.address}"
-    assert PASSWORD not in loaded.text + str(topic.status())
+    config = secured.call("GET", "/iceberg/v1/config")
+    assert config.json()["defaults"]["s3.endpoint"].rstrip("/") == f"http://{secured.server.address}"
+    assert PASSWORD not in loaded.text + config.text + str(topic.status())
     assert not secured.call("DELETE", tables.format("topics") + "/private").ok
 
 

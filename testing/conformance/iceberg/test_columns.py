@@ -4,28 +4,16 @@ import json
 import math
 import runpy
 import uuid
-from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 
 import pytest
 from klamm_harness import CACHE, run
-from topic import EPOCH, record, reject
+from topic import EPOCH, Text, Topic, record, reject
 
 from clients import BEGIN_MS
 
 pytestmark = pytest.mark.engines
-
-
-@dataclass(eq=False)
-class Text:
-    """Equals every string that parses to the value."""
-
-    value: object
-    parse: object = json.loads
-
-    def __eq__(self, text):
-        return isinstance(text, str) and self.parse(text) == self.value
 
 
 def array(items):
@@ -152,6 +140,15 @@ def test_protobuf_types_and_rename(topic, tmp_path):
     assert_types(topic, a_uint32="long", a_uint64="decimal(20, 0)", at="timestamptz")
 
 
+def test_unknown_protobuf_field_is_left_out(topic):
+    schema = 'syntax = "proto3"; message Order { int32 amount = 1; State state = 2; } enum State { NEW = 0; PAID = 1; }'
+    prefix = topic.register("PROTOBUF", schema, reject) + b"\0"
+    # The last two have the unknown field 3, and the unknown enum number 5.
+    values = [("a", b"\x08\x01"), ("b", b"\x08\x01"), ("a", b"\x08\x02\x18\x01"), ("b", b"\x08\x03\x10\x05")]
+    topic.create("upsert").send({"key": key, "value": prefix + value} for key, value in values)
+    topic.expect([{"amount": 2, "state": "NEW"}, {"amount": 3, "state": "5"}], warnings=["Protobuf field 3"])
+
+
 def test_json_schema_types(topic):
     line = {"type": "object", "properties": {"sizes": array({"type": ["integer", "null"]})}}
     properties = {kind: {"type": kind} for kind in ("boolean", "integer", "number", "string")}
@@ -192,6 +189,44 @@ def test_error_table(topic):
     topic.check(errors=8)
     topic.wait_for_metric("error_rows", 8)
     topic.wait_for_metric("rows", 2)
+
+
+def test_broken_value_keeps_the_row_in_a_table_that_began_without_a_schema(topic):
+    topic.create("upsert").commit([{"key": "test", "value": "hello"}, {"key": "test"}])
+    value = topic.avro(record(city="string"))({"city": "north"})
+    topic.send({"key": "1", "value": each} for each in [value, value[:-2], b"text", b"\0\x7f\0\0\0unknown id"])
+    topic.expect([{"key": b"1", "city": "north"}], errors=[3, 4, 5])
+
+
+def test_schema_of_another_subject_changes_nothing(lake, topic):
+    order, other = topic.avro(record(id="long", total="int")), Topic(lake, f"{topic.name}_other")
+    invoice = other.avro(record("Invoice", gross=("int", "total"), iban="string"))({"gross": 9, "iban": "x"})
+    click = other.avro(record("Click", id="string"))({"id": "x"})
+    topic.create().send([click, order({"id": 1, "total": 5}), invoice, click, order({"id": 2, "total": 6})])
+    topic.check(errors=3)
+    assert [name for name in topic.table().schema().column_names if not name.startswith("kafka_")] == ["id", "total"]
+
+
+def test_reused_name_gets_a_new_column(topic):
+    first = topic.avro(record(id="int", price="int"), lambda value: {"id": value["id"], "net_price": value["price"]})
+    later = [record(id="int", net_price=("int", "price")), record(id="int"), record(id="int", price="int", tax="int")]
+    topic.create()
+    for number, encode in enumerate([first, *map(topic.avro, later), first]):
+        topic.commit([encode({"id": number, "price": 119, "net_price": 100, "tax": 19})])
+    topic.check()
+
+
+def test_text_and_json_never_share_a_column(topic):
+    def json_schema(**properties):
+        prefix = topic.register("JSON", json.dumps({"type": "object", "properties": properties}), reject)
+        return prefix + b'{"was_text": "1", "was_json": "1"}'
+
+    text = {"type": "string"}
+    topic.create().commit([json_schema(was_text=text, was_json={}), json_schema(was_text=text, was_json=text)])
+    topic.send([json_schema(was_text={}, was_json=text)])
+    assert "was_text" in topic.wait(state="paused")["message"]
+    topic.configure(incompatible_schema="add-column")
+    topic.expect([{"was_text": "1", "was_json": '"1"'}] * 2 + [{"was_text_2": '"1"', "was_json": '"1"'}])
 
 
 def test_evolution_then_compaction(topic):

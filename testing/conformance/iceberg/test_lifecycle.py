@@ -1,23 +1,18 @@
 """Maintenance, the topic's retention, and the start and end of an export."""
 
 import shutil
-from pathlib import Path
-from urllib.parse import urlparse
 
 import fastavro
 import pyarrow.parquet
 import pytest
 from cluster import Backend
+from confluent_kafka import KafkaException
 from klamm_harness import DEADLINE_S, wait_for
-from lake import running
+from lake import local, running
 from pyiceberg.table import StaticTable
 from topic import Topic, record
 
-from clients import delete_records, new_producer, send, set_topic_config
-
-
-def local(url):
-    return Path(urlparse(url).path)
+from clients import delete_records, new_producer, results, send, set_topic_config
 
 
 def switch_off(topic):
@@ -146,6 +141,35 @@ def test_mode_changes(topic):
     topic.check()
 
 
+def test_higher_generation_rebuilds_the_table(lake, topic):
+    location = topic.create().commit([b"deleted", b"kept"])["location"]
+    delete_records(lake, topic.name, 0, 1)
+    topic.configure(generation=1)
+    assert len(topic.check(warnings=["had deleted its first records"])) == 1
+    assert topic.status()["location"] != location
+    assert StaticTable.from_metadata(location).scan().to_arrow().num_rows == 2
+
+
+def test_deleted_topic_leaves_all_records_in_its_table(lake, topic):
+    location = topic.create(partitions=2, commit_interval_ms=3_600_000).commit([b"first"])["location"]
+    for partition in range(2):
+        topic.send([b"later"] * 500, partition)
+    results(lake.admin.delete_topics([topic.name]))
+    assert StaticTable.from_metadata(location).scan().to_arrow().num_rows == 1001
+
+
+@pytest.mark.parametrize("remedy", [{"mode": "off"}, {"retention_wait_ms": 0}], ids=["off", "no_wait"])
+def test_paused_export_refuses_the_deletion_of_its_topic(lake, topic, remedy):
+    pause(topic)
+    with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
+        results(lake.admin.delete_topics([topic.name]))
+    with pytest.raises(RuntimeError, match="lacks records.*amount"):  # librdkafka's request version has no message
+        lake.klamm("topic", "delete", topic.name)
+    assert len(topic.messages()) == 5
+    topic.configure(**remedy)
+    results(lake.admin.delete_topics([topic.name]))
+
+
 def test_recreated_topic_gets_a_new_table(topic):
     location = topic.create().commit([b"old"] * 3)["location"]
     metadata = topic.table().metadata_location
@@ -184,3 +208,50 @@ def test_broker_in_memory_removes_its_tables_at_shutdown():
         assert folder.exists()
         lake.stop()
         assert not folder.exists()
+
+
+def test_another_store_gives_a_gap(tmp_path):
+    with running(Backend(settings={"iceberg.store": str(tmp_path / "old")})) as lake:
+        topic = Topic(lake, "moved").create()
+        topic.commit([b"value"] * 5)
+        delete_records(lake, topic.name, 0, 3)
+        lake.brokers[0].configs["iceberg.store"] = str(tmp_path / "new")
+        lake.crash(1)
+        topic.wait(gap_offsets=3, gaps=[{"partition": 0, "from": 0, "to": 3}])
+        assert len(topic.check(warnings=["had deleted its first records"])) == 2
+
+
+def test_restored_disk_pauses_the_export_until_a_rebuild(tmp_path):
+    with running(Backend(settings={"iceberg.store": str(tmp_path / "tables")})) as lake:
+        topic, disk = Topic(lake, "restored").create(), lake.folder / "disks"
+        topic.commit([b"early"] * 10)
+        lake.crash(1, lambda: shutil.copytree(disk, tmp_path / "copy"))
+        topic.commit([b"lost"] * 100)
+        del topic.producer
+        lake.crash(1, lambda: (shutil.rmtree(disk), shutil.move(tmp_path / "copy", disk)))
+        topic.wait(state="paused")
+        # The partition is now longer than the table, and the restart makes the export decide again.
+        topic.send([b"new"] * 150)
+        lake.crash(1)
+        assert "klamm.iceberg.generation" in topic.wait(state="paused", rows=110)["message"]
+        topic.configure(generation=1)
+        assert len(topic.check()) == 160
+
+
+def test_commit_of_another_engine_pauses_the_export_and_loses_no_file(lake, topic):
+    location = topic.create(partitioning="none").commit([b"first"])["location"]
+    table = topic.table()
+    change, own = table.transaction(), local(table.metadata_location)
+    change.append(pyarrow.Table.from_pylist([{"kafka_partition": 0, "kafka_offset": 99}], table.schema().as_arrow()))
+    foreign = own.with_name(f"v{int(own.name[1:].split('.')[0]) + 1}.metadata.json")
+    foreign.write_text(change.table_metadata.model_dump_json())
+    files = lake.files(location)
+    topic.send([b"second"])
+    assert foreign.name in topic.wait(state="paused")["message"]
+    for retention_ms in range(25):  # each change of a setting causes a retry
+        topic.configure(snapshot_retention_ms=retention_ms)
+    assert lake.files(location) >= files
+    assert lake.files(f"{location}/metadata") <= files
+    foreign.unlink()
+    topic.configure(snapshot_retention_ms=3_600_000)
+    assert len(topic.check()) == 2

@@ -1,6 +1,5 @@
 """Which records become rows, and which files a filter reads."""
 
-import json
 import random
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -9,7 +8,7 @@ from operator import eq, ge, le
 import pytest
 from confluent_kafka.admin import NewPartitions
 from klamm_harness import DEADLINE_S, wait_for
-from topic import record, reject
+from topic import record
 
 from clients import BEGIN_MS, new_producer, results, send, unstable
 
@@ -79,29 +78,6 @@ def test_later_timestamp_wins_after_added_partitions(lake, topic):
     assert {row["key"]: row["value"] for row in topic.check()} == {b"a": b"later", b"b": b"first"}
 
 
-CHANGES = [
-    (key, {"before": None, "after": name and {"name": name}, "source": {"table": "users"}, "op": op})
-    for key, op, name in [("1", "r", "Ada"), ("2", "c", "Bo"), ("3", "c", "Cy"), ("1", "u", "Ava"), ("2", "d", None), ("3", "t", None)]
-]
-
-
-def test_debezium(topic):
-    envelope = record(before=["null", record("User", name="string")], after=["null", "User"], source=record("Source", table="string"))
-    envelope["fields"].append({"name": "op", "type": "string"})
-    encode = topic.avro(envelope, lambda value: reject(value) if value["op"] == "t" else value["after"])
-    topic.create("upsert")
-    for changes in (CHANGES[:3], CHANGES[3:]):
-        topic.commit({"key": key, "value": encode(value)} for key, value in changes)
-    assert {row["name"] for row in topic.check(errors=1)} == {"Ava", "Cy"}
-
-
-def test_debezium_without_schema(lake, topic):
-    assert topic.create("upsert").commit({"key": key, "value": json.dumps(value)} for key, value in CHANGES)["error_rows"] == 1
-    for reader in lake.readers:
-        rows = sorted((row["key"], json.loads(row["value"])) for row in reader.rows("topics", topic.name, "true"))
-        assert rows == [(b"1", {"name": "Ava"}), (b"3", {"name": "Cy"})]
-
-
 def test_column_bounds(topic):
     price = {"type": "bytes", "logicalType": "decimal", "precision": 20, "scale": 2}
     day = {"type": "int", "logicalType": "date"}
@@ -157,3 +133,40 @@ def test_each_partitioning_in_turn(topic):
         where = f"kafka_timestamp {sign} TIMESTAMP '{at}'"
         topic.compare([row for row in rows if holds(row["kafka_timestamp"], at)], where)
         assert len(topic.data_files(where)) < len(files), where
+
+
+# By column: its Avro type, two values, their partitions, the transform, and a filter for the second value.
+PARTITION_COLUMNS = {
+    "paid": ({"type": "long", "logicalType": "timestamp-micros"}, [-1, MOMENTS[4]], [-1, 649], "month", f"> TIMESTAMP '{MOMENTS[2]}'"),
+    "born": ({"type": "int", "logicalType": "date"}, [date(1969, 12, 31), date(1970, 2, 1)], [-1, 31], "day", None),
+    "city": ("string", ["", "Köln/Süd 50%"], ["", "Köln/Süd 50%"], "identity", "= 'Köln/Süd 50%'"),
+    "shop": ("int", [0, -7], [0, -7], "identity", "= -7"),
+    "account": ("long", [1, 2**40], [1, 2**40], "identity", f"= {2**40}"),
+    "is_new": ("boolean", [False, True], [False, True], "identity", "= true"),
+}
+
+
+@pytest.mark.parametrize("column", PARTITION_COLUMNS)
+def test_partition_column(topic, column):
+    kind, values, partitions, transform, condition = PARTITION_COLUMNS[column]
+    encode = topic.avro(record(**{column: ["null", kind]}))
+    topic.create("upsert", partition_column=column, **({"partitioning": "month"} if transform == "month" else {}))
+    topic.commit({"key": str(key), "value": encode({column: [None, *values][key % 3]})} for key in range(15))
+    topic.send([{"key": "1", "value": encode({column: values[1]})}])  # moves the row to another partition
+    rows, table = topic.check(), topic.table()
+    assert [(field.source_id, str(field.transform)) for field in table.spec().fields] == [
+        (table.schema().find_field(column).field_id, transform)
+    ]
+    assert {task.file.partition[0] for task in table.scan().plan_files()} == {None, *partitions}
+    where = f"{column} {condition or 'IS NULL'}"
+    topic.compare([row for row in rows if row[column] == (values[1] if condition else None)], where)
+    assert topic.data_files(where) < topic.data_files()
+
+
+def test_unusable_partition_column_gives_a_warning(topic):
+    topic.create(partition_column="shop").send([topic.avro(record(ratio="double"))({"ratio": 0.5})])
+    topic.check(warnings=["has no column shop"])
+    topic.configure(partition_column="ratio")
+    topic.send([topic.avro(record(ratio="double", shop="int"))({"ratio": 1.5, "shop": 1})])
+    topic.check(warnings=["the column ratio is double"])
+    assert topic.table().spec().is_unpartitioned()

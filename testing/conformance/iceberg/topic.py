@@ -5,7 +5,8 @@ import json
 import math
 import re
 import struct
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from typing import Any
@@ -24,6 +25,17 @@ Encoder = Callable[[Any], bytes]
 
 class Rejected(Exception):
     """The record belongs in the error table."""
+
+
+@dataclass(eq=False)
+class Text:
+    """Equals all strings and bytes that parse to the value."""
+
+    value: object
+    parse: Callable[[Any], object] = json.loads
+
+    def __eq__(self, text: object) -> bool:
+        return isinstance(text, str | bytes) and self.parse(text) == self.value
 
 
 def reject(value: object) -> Row:
@@ -92,8 +104,11 @@ class Topic:
         self.status()  # a broker applies the settings before it responds
 
     def delete(self) -> None:
+        """Deletes the topic if it exists, even if its table lacks records."""
         self.__dict__.pop("producer", None)
-        results(self.lake.admin.delete_topics([self.name]))
+        if self.name in topics(self.lake):
+            set_topic_config(self.lake, self.name, "klamm.iceberg.mode", "off")
+            results(self.lake.admin.delete_topics([self.name]))
 
     def register(self, kind: str, schema: str, decode: Callable[[bytes], Row | None], part: str = "value") -> bytes:
         """Returns the prefix of the schema's records."""
@@ -197,7 +212,27 @@ class Topic:
             actual, wanted = without_empty_fields([actual, expected]) if isinstance(reader, PyIceberg) else (actual, expected)
             assert_same_rows(actual, wanted, f"{type(reader).__name__} on {namespace}.{self.name} where {where}")
 
-    def check(self, messages: list[Any] | None = None, errors: int | None = 0) -> list[Row]:
+    def expect(self, rows: list[Row], errors: Sequence[int] = (), warnings: Sequence[str] = ()) -> None:
+        """Compares the table with literal rows, in the order of partition and offset. Of the `kafka_` columns, only those they name count.
+
+        `errors` are the offsets in the error table, and `warnings` a part of each warning.
+        """
+        status, named = self.caught_up(), {name for row in rows for name in row}
+        found = self.lake.pyiceberg.rows("errors", self.name, "true") if status["error_rows"] else []
+        assert sorted(row["kafka_offset"] for row in found) == list(errors), [row["error"] for row in found]
+        for reader in self.lake.readers:
+            ordered = sorted(reader.rows("topics", self.name, "true"), key=position)
+            actual = [{name: row[name] for name in row if name in named or not name.startswith("kafka_")} for row in ordered]
+            actual, wanted = without_empty_fields([actual, rows]) if isinstance(reader, PyIceberg) else (actual, rows)
+            assert normalized(actual) == normalized(wanted), type(reader).__name__
+        assert (status["rows"], status["error_rows"]) == (len(rows), len(errors))
+        self.check_warnings(warnings)
+
+    def check_warnings(self, parts: Sequence[str]) -> None:
+        messages = [warning["message"] for warning in self.status()["warnings"]]
+        assert len(messages) == len(parts) and all(part in message for part, message in zip(parts, messages, strict=True)), messages
+
+    def check(self, messages: list[Any] | None = None, errors: int | None = 0, warnings: Sequence[str] = ()) -> list[Row]:
         """Compares both tables with the messages, by default the topic's current ones, and returns the rows."""
         rows, error_rows = self.expected(self.messages() if messages is None else messages)
         assert errors in (None, len(error_rows))
@@ -208,6 +243,7 @@ class Topic:
         if error_rows:
             self.compare(error_rows, namespace="errors")
         self.wait(rows=len(rows), error_rows=len(error_rows))
+        self.check_warnings(warnings)
         return rows
 
     def file_problems(self) -> list[str]:
@@ -224,7 +260,8 @@ class Topic:
                         referenced.update(entry.data_file.file_path for entry in manifest.fetch_manifest_entry(table.io))
                 except OSError as error:  # the snapshot may have expired since the table was loaded
                     return [str(error)]
-        stored = self.lake.files(tables[0].location())
+            referenced.add(f"{table.location()}/metadata/version-hint.text")
+        stored = {url for table in tables for url in self.lake.files(table.location())}
         versions = {url for url in stored if re.search(r"/metadata/v\d+\.metadata\.json$", url)}
         problems = [f"{len(versions)} metadata files"] if len(versions) > 30 * len(tables) else []
         return problems + [f"{'leaked' if url in stored else 'missing'} {url}" for url in (stored - versions) ^ referenced]

@@ -1,0 +1,99 @@
+"""JSON without a schema id, the inference of its schema, and the replay of the error table."""
+
+import json
+from datetime import UTC, date, datetime
+
+import pytest
+from topic import Text, reject
+
+from clients import delete_records
+
+
+def register(topic, **types):
+    properties = {name: {"type": kind} for name, kind in types.items()}
+    topic.register("JSON", json.dumps({"type": "object", "properties": properties}), reject)
+
+
+def encoded(*values):
+    return [json.dumps(value).encode() for value in values]
+
+
+def replay(topic):
+    """Returns the numbers of rows that have left the error table, and that are left in it."""
+    result = json.loads(topic.lake.klamm("iceberg", "replay", topic.name, "-o", "json"))
+    return result["replayed_rows"], result["error_rows"]
+
+
+def test_each_record_gets_the_latest_version_that_fits(topic):
+    register(topic, page="string", agent="string")
+    register(topic, page="string", ms="integer")
+    rows = [{"page": "home", "ms": 12}, {"page": "cart", "agent": "curl"}, {"page": "Grüße"}]
+    bad = [*encoded({"ms": 1, "agent": "both"}, {"ms": "slow"}, [1]), b'{"page": "cut', b"text"]
+    topic.create().send([*encoded(*rows), *bad, b'\xef\xbb\xbf \n{"ms": 3}\n'])
+    topic.expect([*rows, {"ms": 3}], errors=range(3, 8))
+
+
+def test_inferred_schema_fits_all_records(lake, topic, tmp_path):
+    def register_inferred():
+        (tmp_path / "schema.json").write_text(lake.klamm("schema", "infer", topic.name))
+        lake.klamm("schema", "register", f"{topic.name}-value", str(tmp_path / "schema.json"), "--type", "json")
+
+    first = {"id": 2**60, "ratio": 1, "ok": True, "mixed": 1, "huge": 2**64, "at": "2024-02-29T02:00:00+01:00", "day": "2024-02-29"}
+    second = {"id": 2, "ratio": 0.5, "ok": None, "mixed": "1", "user": {"name": "Ada", "tags": ["a", None]}}
+    topic.create("off", 2).send(encoded(first))
+    topic.send([*encoded(second), b"no JSON"], 1)
+    register_inferred()
+    topic.configure(mode="append")
+    converted = {"mixed": Text(1), "huge": Text(2**64), "at": datetime(2024, 2, 29, 1, tzinfo=UTC), "at_nanos": 0, "day": date(2024, 2, 29)}
+    rows = [first | converted, second | {"mixed": Text("1")}]
+    topic.expect(rows, errors=[1])
+
+    # The registry's default compatibility must accept the version with a new property.
+    topic.send(encoded({"id": 3, "coupon": "new"}), 1)
+    topic.expect(rows, errors=[1, 2])
+    register_inferred()
+    assert replay(topic) == (1, 1)
+    topic.expect([*rows, {"id": 3, "coupon": "new"}], errors=[1])
+
+
+def test_inference_needs_json_objects(lake, topic):
+    topic.create("off").send([{"key": '{"id": 1}', "value": "[1]"}])
+    assert json.loads(lake.klamm("schema", "infer", topic.name, "--key"))["properties"] == {"id": {"type": "integer"}}
+    with pytest.raises(RuntimeError, match="no recent record whose value is a JSON object"):
+        lake.klamm("schema", "infer", topic.name)
+
+
+def test_replay_moves_each_record_once(topic):
+    register(topic, id="integer")
+    topic.decoders[b'{"id"'] = lambda rest: json.loads(b'{"id"' + rest)
+    topic.create()
+    for number in range(2):
+        values = [*encoded({"id": number}, {"id": number, "note": "new"}), b"never valid"]
+        topic.commit({"key": "k", "value": value, "headers": [("a", b"b"), ("a", None)]} for value in values)
+    assert replay(topic) == (0, 4)
+    register(topic, id="integer", note="string")
+    assert (replay(topic), replay(topic)) == ((2, 2), (0, 2))
+    topic.check(errors=2)
+    topic.check_files()
+
+
+def test_replay_keeps_later_updates_and_deletions(lake, topic):
+    def commit(keys, value):
+        topic.commit({"key": key, "value": value and json.dumps(value)} for key in keys.split())
+
+    register(topic, version="integer")
+    topic.create("upsert")
+    commit("trimmed", {"version": 2, "note": "new"})
+    commit("old updated deleted", {"version": 1})
+    commit("old new updated deleted never_stored", {"version": 2, "note": "new"})
+    commit("updated", {"version": 3})
+    commit("deleted never_stored", None)
+    delete_records(lake, topic.name, 0, 1)
+    register(topic, version="integer", note="string")
+    assert replay(topic) == (5, 1)
+    rows = [{"kafka_key": key, "version": 2, "note": "new"} for key in (b"old", b"new")]
+    topic.expect([*rows, {"kafka_key": b"updated", "version": 3}], errors=[0])
+    assert "rebuild" in lake.pyiceberg.rows("errors", topic.name, "true")[0]["error"]
+    commit("old", None)
+    commit("new", {"version": 4})
+    topic.expect([{"kafka_key": b"updated", "version": 3}, {"kafka_key": b"new", "version": 4}], errors=[0])
