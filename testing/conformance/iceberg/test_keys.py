@@ -42,6 +42,12 @@ def test_json_key_is_equal_by_its_members(topic):
     topic.expect([{"key": key.encode(), "value": b"v"} for key in equal[-1:] + distinct])
 
 
+def test_nested_json_key_ignores_white_space_and_order(topic):
+    keys = ['{"k":{"a":[1,2],"b":"x"}}', ' {"k": {"b": "\\u0078", "c": null, "a": [1, 2]}}', '{"k":{"a":[2,1],"b":"x"}}']
+    topic.create("upsert").send({"key": key, "value": "row"} for key in keys)
+    topic.expect([{"key": key.encode(), "value": b"row"} for key in keys[1:]])
+
+
 @pytest.mark.parametrize("fields", [{"id": "int", "zone": "string"}, {"zone": "string"}, {"id": "string"}], ids=["added", "other", "type"])
 def test_key_with_other_fields_is_incompatible(topic, fields):
     value, old = topic.avro(record(version="int")), topic.avro(record(id="int"), part="key")

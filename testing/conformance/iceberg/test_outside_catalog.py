@@ -185,6 +185,20 @@ def test_reference_keeps_its_files_until_it_is_dropped(catalog, topic, kind):
         wait_until_deleted(named)
 
 
+def test_table_that_a_user_renames_keeps_its_files(catalog, topic):
+    topic.create("upsert").send([{"key": "balance", "value": "closing"}])
+    rows = check(catalog, topic)
+    catalog.tables["kafka", "archive"] = catalog.tables.pop(("kafka", topic.name))
+    topic.commit([{"key": "balance", "value": "later"}])
+    wait_for("a warning", lambda: "renamed or dropped" in str(topic.status()["warnings"]))
+    topic.commit([{"key": "balance", "value": "still later"}])
+    unnamed = topic.table().current_snapshot()
+    topic.commit([{"key": "balance", "value": "last"}])
+    topic.configure(snapshot_retention_ms=0)
+    wait_until_deleted(unnamed)
+    assert_same_rows(catalog.rows("kafka", "archive"), rows, "the renamed table")
+
+
 def test_comments_and_properties_stay(catalog, topic):
     topic.create().send([topic.avro(record(a="int"))({"a": 1})])
     check(catalog, topic)

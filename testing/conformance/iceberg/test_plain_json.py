@@ -8,6 +8,8 @@ from topic import Text, reject
 
 from clients import delete_records
 
+UNAVAILABLE = "__debezium_unavailable_value"
+
 
 def register(topic, **types):
     properties = {name: {"type": kind} for name, kind in types.items()}
@@ -97,3 +99,57 @@ def test_replay_keeps_later_updates_and_deletions(lake, topic):
     commit("old", None)
     commit("new", {"version": 4})
     topic.expect([{"kafka_key": b"updated", "version": 3}, {"kafka_key": b"new", "version": 4}], errors=[0])
+
+
+def test_inference_refuses_records_with_their_own_schema(lake, topic):
+    topic.create("off").send(encoded({"schema": {"type": "int32", "optional": False}, "payload": 1}))
+    with pytest.raises(RuntimeError, match="carry Kafka Connect's schema"):
+        lake.klamm("schema", "infer", topic.name)
+
+
+def keyed(*values):
+    return [{"key": str(value["id"]), "value": json.dumps(value)} for value in values]
+
+
+def test_placeholder_in_an_untyped_property(topic):
+    topic.register("JSON", json.dumps({"type": "object", "properties": {"id": {"type": "integer"}, "body": {}}}), reject)
+    topic.create("upsert").send(keyed({"id": 1, "body": "text"}, {"id": 1, "body": UNAVAILABLE}))
+    topic.expect([{"id": 1, "body": Text("text")}])
+
+
+@pytest.mark.parametrize("is_rejected", [False, True])
+def test_placeholder_after_a_replayed_value(topic, is_rejected):
+    register(topic, id="integer", body="string")
+    last = {"id": 1, "body": UNAVAILABLE} | ({"views": 2} if is_rejected else {})
+    topic.create("upsert").commit(keyed({"id": 1, "body": "old"}, {"id": 1, "body": "new", "views": 1}, last))
+    register(topic, id="integer", body="string", views="integer")
+    assert replay(topic) == (1 + is_rejected, 0)
+    if is_rejected:
+        topic.expect([last | {"body": "new"}])
+    else:
+        topic.check_warnings(["outdated large value"])
+
+
+def test_placeholder_after_a_row_without_a_schema(topic):
+    topic.create("upsert").commit(keyed({"id": 1, "body": "text"}))
+    register(topic, id="integer", body="string")
+    topic.commit(keyed({"id": 1, "body": UNAVAILABLE}))
+    topic.check_warnings(["before the topic got its schema"])
+
+
+def event(op, id=None, table="orders", **values):
+    after = {"id": id} | values if op in "cu" else None
+    value = {"before": None, "after": after, "source": {"table": table}, "op": op}
+    return {"key": id and str(id), "value": json.dumps(value)}
+
+
+def test_envelope_with_an_untyped_row(topic):
+    properties = {"before": {}, "after": {}, "source": {}, "op": {"type": "string"}}
+    topic.register("JSON", json.dumps({"type": "object", "properties": properties}), reject)
+    topic.create("upsert").send([event("c", 1, body="text"), event("c", 2), event("u", 1, body=UNAVAILABLE), event("d", 2)])
+    topic.expect([{"after": Text({"id": 1, "body": "text"}), "source": Text({"table": "orders"}), "op": "u"}])
+
+
+def test_truncation_of_one_of_several_source_tables_deletes_nothing(topic):
+    topic.create("upsert").send([event("c", 1, "east"), event("c", 2, "west"), event("t", table="east")])
+    topic.expect([{"key": str(id).encode(), "value": Text({"id": id})} for id in (1, 2)], errors=[2])

@@ -137,6 +137,7 @@ const FIXTURES: &[Fixture] = &[
     ("produce", "", EMPTY, SCHEMA),
     ("consume", "--decode", EMPTY, ENCODED),
     ("schema delete", "", EMPTY, SCHEMA),
+    ("schema infer", "", EMPTY, r#"echo '{"item":"lamp"}' | klamm produce orders"#),
     ("schema", "", Servers::Dev("-c http=$HTTP"), SCHEMA),
     ("consume", "", ORDERS, ""),
     ("sql", "", Servers::Orders("-c http=$HTTP -c sql.priority=normal"), ""),

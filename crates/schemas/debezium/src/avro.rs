@@ -64,6 +64,8 @@ impl<'a> Translator<'a> {
         // Avro's decimals are decoded with the scale of their logical type, so that one takes precedence.
         let scale = schema["scale"].as_i64().map(|scale| scale.to_string());
         let scale = scale.as_deref().or(schema["connect.parameters"]["scale"].as_str()).unwrap_or("0");
+        // The converter gives a decimal without a declared precision 64 digits in Avro, so only Connect's parameter counts.
+        let precision = &schema["connect.parameters"]["connect.decimal.precision"];
         let name = schema["connect.name"].as_str().or_else(|| connect_name(schema["logicalType"].as_str()?));
         let items = schema.get("items").map(|items| self.translate(items, namespace, depth + 1));
         let values = schema.get("values").map(|values| self.translate(values, namespace, depth + 1));
@@ -78,7 +80,7 @@ impl<'a> Translator<'a> {
         });
         let fields = Vec::from_iter(fields);
         json!({
-            "type": kind, "name": name, "parameters": {"scale": scale},
+            "type": kind, "name": name, "parameters": {"scale": scale, "connect.decimal.precision": precision},
             "items": items, "keys": {"type": "string"}, "values": values, "fields": fields,
         })
     }

@@ -7,12 +7,13 @@ use klamm_debezium::SourcePosition;
 use klamm_schema::{Datum, Mismatch, SchemaId, Side};
 
 use crate::{
+    change::Change,
     columns::{Cell, Columns},
-    decoder::{Change, Decoder, SchemaName},
+    decoder::Decoder,
     keys::{self, KeyHasher, KeySettings, RowKey},
     layout::Layout,
     mapping::{Incompatible, Mapping, OnIncompatible, Writer},
-    rejection::Rejection,
+    rejection::{Rejection, SchemaName},
     schemaless,
     schemas::{Lookup, Schemas, Undecoded},
     shred::Plan,
@@ -116,6 +117,7 @@ struct Conversion<'a> {
     is_deletion: bool,
     /// The position of a change event in its database.
     position: Option<SourcePosition>,
+    source_table: Option<u32>,
     unchanged: Unchanged,
     warnings: Vec<Warning>,
 }
@@ -170,7 +172,15 @@ impl Converter {
         columns: &mut Columns,
     ) -> Result<Outcome, Interruption> {
         let (unchanged, warnings) = Default::default();
-        let mut row = Conversion { record, columns, is_deletion: false, position: None, unchanged, warnings };
+        let mut row = Conversion {
+            record,
+            columns,
+            is_deletion: false,
+            position: None,
+            source_table: None,
+            unchanged,
+            warnings,
+        };
         let result = self.write_row(&mut row);
         if matches!(result, Ok(Outcome::Row | Outcome::Upsert(..))) {
             row.columns.finish_row();
@@ -207,6 +217,9 @@ impl Converter {
             Err(Undecoded::NoSchema(mismatch)) if self.is_upsert() && self.hasher.compares_fields() => {
                 Err(Rejection::Undecodable(Side::Key, mismatch))?;
             }
+            Err(_) if self.is_upsert() && self.hasher.has_converted_fields => {
+                self.warnings.push(Warning::KeyForm)
+            }
             Err(_) if row.position.is_some() => self.warnings.extend(self.mapping.note_json_key(key)),
             // The row has the bytes of a key that can't be decoded.
             _ => {}
@@ -227,10 +240,19 @@ impl Converter {
         let Conversion {
             record: &KafkaRecord { partition, offset, timestamp_ms, key, .. }, position, ..
         } = *row;
-        let truncations = self.settings.truncations.iter();
+        let mut is_of_first_table = true;
+        if let Some(table) = row.source_table {
+            let (first, has_others) = self.mapping.origins.source_table.get_or_insert((table, false));
+            is_of_first_table = *first == table;
+            *has_others |= !is_of_first_table;
+        }
+        let truncations = self.settings.truncations.iter().filter(|_| is_of_first_table);
         let order = truncations.map(|truncation| truncation.order_of(partition, offset, position)).min();
         match (change, position) {
             _ if order == Some(Ordering::Less) => Err(Stop::Done(Outcome::Truncated)),
+            (Change::Truncate, _) if matches!(self.mapping.origins.source_table, Some((_, true))) => {
+                Err(Rejection::SharedTruncation.into())
+            }
             (Change::Truncate, Some(position)) => {
                 Err(Stop::Done(Outcome::Truncate(Truncation { partition, offset, timestamp_ms, position })))
             }
@@ -277,8 +299,9 @@ impl Converter {
         if event.is_none() && self.mapping.origins.has_raw_events {
             return Err(Rejection::NoEvent.into());
         }
-        let (change, position) = event.unzip();
-        row.position = position;
+        let (change, source) = event.unzip();
+        let (position, source_table) = source.unzip();
+        (row.position, row.source_table) = (position, source_table.flatten());
         let Some(value) = self.accept(change.unwrap_or(Change::Row(value)), row)? else { return Ok(()) };
         let Some(id) = column else {
             self.mapping.add_raw_columns();
@@ -349,6 +372,7 @@ impl Converter {
                     );
                 }
                 row.position = decoder.position(datums, row.record.timestamp_ns());
+                row.source_table = row.position.and_then(|_| decoder.source_table(datums));
                 let Some(fields) = self.accept(decoder.change(datums)?, row)? else { return Ok(()) };
                 fields
             }
@@ -363,6 +387,13 @@ impl Converter {
                 row.unchanged
                     .leaves
                     .extend(placeholders.iter().flat_map(|(position, _)| plan.all_leaves(*position)));
+                if let Some((position, _)) =
+                    decoder.document(datums).filter(|(_, json)| schemaless::has_placeholders(json))
+                {
+                    row.unchanged.json_leaf = plan.all_leaves(position).next();
+                }
+                let raw_value = self.mapping.origins.raw_value.filter(|_| !row.unchanged.is_empty());
+                row.unchanged.raw_leaf = raw_value.map(|id| self.layout.fields[&id].leaves.start);
                 let appended = plan.append(fields, &placeholders, row.columns, &mut row.warnings);
                 appended.map_err(|mismatch| Rejection::Unfit { side, mismatch }.into())
             }

@@ -1,36 +1,24 @@
 //! Decodes a key or value with one schema, and finds the table's row in it, also inside Debezium's envelope.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
-use klamm_debezium::{Operation, SourcePosition, Type as ConnectType, is_envelope, placeholder};
+use klamm_debezium::{SourcePosition, Type as ConnectType, is_envelope, placeholder};
 use klamm_schema::{
     Datum, Field, FieldIdentity, InvalidSchema, Mismatch, Schema, SchemaId, SchemaType, Shape, Side,
 };
 use serde_json::Value;
 
 use crate::{
+    change::Change,
     json,
-    rejection::Rejection,
+    rejection::{Rejection, SchemaName},
+    schemaless,
     source::{SourceField, SourceType, Translator, json_shape},
+    truncation,
 };
 
-/// The schema that a record was written with.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SchemaName {
-    /// A schema in the registry.
-    Registered(SchemaId),
-    /// A schema that Kafka Connect's `JsonConverter` has sent with the record.
-    Embedded,
-}
-
-impl fmt::Display for SchemaName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Registered(id) => write!(f, "schema {id}"),
-            Self::Embedded => f.write_str("the record's own schema"),
-        }
-    }
-}
+/// The longest form of the placeholder, an array of its bytes as floats, is shorter.
+const JSON_PLACEHOLDER_BYTES_MAX: usize = 512;
 
 pub(crate) struct Decoder {
     /// It differs from that of all other decoders of a converter.
@@ -55,29 +43,8 @@ enum Form {
     Record,
     /// The value is an envelope, whose field `after` has them.
     Envelope,
-    /// The value is an envelope of MongoDB, whose `after` is a string. Its own fields are the table's.
+    /// The value is an envelope whose `after` is JSON, as in MongoDB's events. Its own fields are the table's.
     Document,
-}
-
-/// What a record asks of its table. `R` is the row.
-pub(crate) enum Change<R> {
-    Row(R),
-    Delete,
-    Truncate,
-}
-
-impl<R> Change<R> {
-    /// Returns the change of an event with these fields `op` and `after`.
-    pub(crate) fn of_event(operation: &[u8], after: Option<R>) -> Result<Self, Rejection> {
-        match (Operation::parse(operation), after) {
-            (Some(Operation::Delete), _) => Ok(Self::Delete),
-            (Some(Operation::Truncate), _) => Ok(Self::Truncate),
-            (_, Some(row)) => Ok(Self::Row(row)),
-            (_, None) => {
-                Err(Rejection::MissingRow { operation: String::from_utf8_lossy(operation).into_owned() })
-            }
-        }
-    }
 }
 
 /// The use of a new decoder.
@@ -137,10 +104,8 @@ impl Decoder {
                 match find("after").filter(|_| unwraps_envelopes && is_envelope(|name| find(name).is_some()))
                 {
                     Some(SourceField { kind: SourceType::Struct(row), .. }) => (row.clone(), Form::Envelope),
-                    Some(_) if find("updateDescription").or(find("patch")).is_some() => {
-                        (fields, Form::Document)
-                    }
-                    _ => (fields, Form::Record),
+                    Some(_) => (fields, Form::Document),
+                    None => (fields, Form::Record),
                 }
             }
             (_, (kind, fallback)) => {
@@ -209,10 +174,20 @@ impl Decoder {
         Some(SourcePosition::read(|name| number(envelope, name), |name| number(source?, name), record_ns))
     }
 
+    /// Returns the [`truncation::source_table`] of a change event.
+    pub(crate) fn source_table(&self, datums: &[Datum<'_>]) -> Option<u32> {
+        let source = member((datums, &self.shape), "source")?;
+        truncation::source_table(|name| match &member(source, name)?.0[0] {
+            Datum::Bytes(text) => Some(text),
+            _ => None,
+        })
+        .or_else(|| if let Datum::Bytes(json) = &source.0[0] { schemaless::source_table(json) } else { None })
+    }
+
     /// Returns the top-level fields of a row that have Debezium's placeholder: each position, with the number of its values.
     pub(crate) fn placeholders(&self, row: &[Datum<'_>]) -> Vec<(usize, usize)> {
         let may_start = |datum: &Datum<'_>| match datum {
-            Datum::Bytes(bytes) => placeholder::is_text(bytes),
+            Datum::Bytes(bytes) => placeholder::is_text(bytes) || is_json_placeholder(bytes),
             datum => *datum == Datum::Entries(placeholder::TEXT.len()),
         };
         let shape = match (self.form, &self.shape) {
@@ -229,10 +204,27 @@ impl Decoder {
         for (position, field) in fields.iter().enumerate() {
             let value;
             (value, rest) = rest.split_at(rest.len() - skip(rest, &field.shape).len());
-            found.extend(is_placeholder(value).then_some((position, value.len())));
+            let is_unchanged = match (value, &field.shape) {
+                ([Datum::Bytes(json)], Shape::Json) => is_json_placeholder(json),
+                _ => is_placeholder(value),
+            };
+            found.extend(is_unchanged.then_some((position, value.len())));
         }
         found
     }
+
+    /// Returns the position and the JSON of the field `after`, if the schema gives it no fields.
+    pub(crate) fn document<'a>(&'a self, datums: &'a [Datum<'a>]) -> Option<(usize, &'a [u8])> {
+        let (Form::Document, Shape::Record(fields)) = (self.form, &self.shape) else { return None };
+        let Datum::Bytes(json) = &member((datums, &self.shape), "after")?.0[0] else { return None };
+        Some((fields.iter().position(|field| field.name == "after")?, json))
+    }
+}
+
+fn is_json_placeholder(bytes: &[u8]) -> bool {
+    matches!(bytes, [b'"' | b'[' | b'{', ..])
+        && bytes.len() <= JSON_PLACEHOLDER_BYTES_MAX
+        && str::from_utf8(bytes).is_ok_and(placeholder::is_json)
 }
 
 fn is_placeholder(value: &[Datum<'_>]) -> bool {

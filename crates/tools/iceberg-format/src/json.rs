@@ -122,7 +122,9 @@ fn scalar(json: &str, shape: &Shape) -> Result<Datum<'static>, &'static str> {
             .and_then(|text| Some(Datum::Bytes(BASE64_STANDARD.decode(&*text).ok()?.into())))
             .ok_or("Base64"),
         Shape::Date => {
-            let date = text().and_then(|text| text.parse::<NaiveDate>().ok());
+            let date = text()
+                .filter(|text| text.len() >= "2026-01-31".len())
+                .and_then(|text| text.parse::<NaiveDate>().ok());
             date.map(|date| Datum::Integer(date.to_epoch_days().into())).ok_or("a date such as 2026-01-31")
         }
         Shape::Timestamp(_) => {
@@ -174,8 +176,14 @@ fn float(json: &str, is_single: bool) -> Option<f64> {
     let number: f64 = if is_single { json.parse::<f32>().ok()?.into() } else { json.parse().ok()? };
     let written = significant_digits(json).filter(|(digits, _)| digits.len() < 1000)?;
     let digits_max = if is_single { 9 } else { DOUBLE_DIGITS_MAX };
-    let is_short_fraction =
-        (written.1 < 0 || json.contains(['e', 'E'])) && written.0.len() <= digits_max && number.is_normal();
+    // No printer uses one digit less, unless those digits are the shortest or the nearest ones.
+    let is_printed = is_single
+        || written.0.len() != digits_max - 1
+        || significant_digits(&format!("{number:e}")).as_ref() == Some(&written);
+    let is_short_fraction = (written.1 < 0 || json.contains(['e', 'E']))
+        && written.0.len() <= digits_max
+        && number.is_normal()
+        && is_printed;
     let prints_alike =
         || significant_digits(&format!("{number:.*e}", written.0.len() - 1)).as_ref() == Some(&written);
     (is_short_fraction || prints_alike()).then_some(number)
@@ -197,9 +205,15 @@ fn numbers_are_exact_or_rejected() {
     for json in ["0.1", "0.10000000000000001", "9007199254740992", "-0.0", "5e-324", "1e23"] {
         assert_eq!(float(json, false), json.parse().ok());
     }
-    for json in
-        ["9007199254740993", "9007199254740993.0", "1e400", "1.5e-400", "0.12345678901234567890123", "true"]
-    {
+    for json in [
+        "9007199254740993",
+        "9007199254740993.0",
+        "90071992547409.93",
+        "1e400",
+        "1.5e-400",
+        "0.12345678901234567890123",
+        "true",
+    ] {
         assert_eq!(float(json, false), None, "{json}");
     }
 }

@@ -7,6 +7,7 @@ use std::io::Write as _;
 
 use klamm_debezium::{RawObject, split_schema_and_payload};
 use klamm_schema::{FramedPayload, Side};
+use serde_json::{Value, value::RawValue};
 use twox_hash::XxHash3_128;
 
 use crate::{
@@ -22,6 +23,8 @@ use crate::{
 
 /// The number of forms of keys that a table remembers.
 const KEY_FORMS_MAX: usize = 100;
+/// Deeper values of a key are compared as they are written.
+const JSON_DEPTH_MAX: usize = 16;
 const TEXT_TAG: u8 = b's';
 const NUMBER_TAG: u8 = b'n';
 
@@ -50,16 +53,23 @@ pub struct KeyHasher {
     /// The key's leaves, each after its path of first names, and sorted by that.
     leaves: Vec<(String, usize)>,
     is_protobuf: bool,
+    /// True if some field has another value in its column than in JSON without a schema.
+    pub(crate) has_converted_fields: bool,
 }
 
 impl KeyHasher {
     /// Creates a hasher for a layout that has at least the columns of [`Mapping::key_layout`].
     pub fn new(mapping: &Mapping, layout: &Layout, settings: KeySettings) -> Self {
-        let mut hasher = Self { seed: settings.seed, leaves: Vec::new(), is_protobuf: false };
+        let mut hasher =
+            Self { seed: settings.seed, leaves: Vec::new(), is_protobuf: false, has_converted_fields: false };
         for field in mapping.columns_of(Side::Key).filter(|_| !settings.has_several_types) {
             hasher.add_leaves(field, String::new(), mapping, layout);
         }
         hasher.leaves.sort();
+        hasher.has_converted_fields = hasher.leaves.iter().any(|(_, leaf)| {
+            use Primitive::{Boolean, Date, Int, Long, String};
+            !matches!(layout.leaves[*leaf].primitive, Boolean | Int | Long | Date | String)
+        });
         hasher
     }
 
@@ -178,9 +188,10 @@ fn message_indexes(key: &[u8]) -> Vec<u8> {
 fn json_parts(key: &[u8]) -> Option<Vec<(String, u8, String)>> {
     let part = |path: String, json: &str| match serde_json::from_str(json) {
         Ok(text) => Some((path, TEXT_TAG, text)),
-        Err(_) => (json != "null").then(|| (path, NUMBER_TAG, json.to_owned())),
+        Err(_) => (json != "null").then(|| (path, NUMBER_TAG, canonical(json, 0))),
     };
-    let mut object: RawObject<'_> = key.starts_with(b"{").then(|| serde_json::from_slice(key).ok())??;
+    let mut object: RawObject<'_> =
+        key.trim_ascii_start().starts_with(b"{").then(|| serde_json::from_slice(key).ok())??;
     if let Some((_, payload)) =
         split_schema_and_payload(&object).filter(|(schema, _)| schema.contains("\"optional\""))
     {
@@ -192,6 +203,26 @@ fn json_parts(key: &[u8]) -> Option<Vec<(String, u8, String)>> {
     let parts: Vec<_> =
         object.iter().filter_map(|(name, json)| part(format!(".{name}"), json.get())).collect();
     Some(parts).filter(|parts| !parts.is_empty())
+}
+
+/// Returns a value without white space, and with its objects' members in order. Those that are null are left out.
+fn canonical(json: &str, depth: usize) -> String {
+    let join = |parts: Vec<String>| parts.join(",");
+    let nested = match json.as_bytes() {
+        _ if depth > JSON_DEPTH_MAX => None,
+        [b'"', ..] => serde_json::from_str::<Value>(json).ok().map(|text| text.to_string()),
+        [b'[', ..] => serde_json::from_str::<Vec<&RawValue>>(json).ok().map(|items| {
+            format!("[{}]", join(items.iter().map(|item| canonical(item.get(), depth + 1)).collect()))
+        }),
+        [b'{', ..] => serde_json::from_str::<RawObject<'_>>(json).ok().map(|object| {
+            let members = object.iter().filter(|(_, value)| value.get() != "null");
+            let members =
+                members.map(|(name, value)| format!("{name:?}:{}", canonical(value.get(), depth + 1)));
+            format!("{{{}}}", join(members.collect()))
+        }),
+        _ => None,
+    };
+    nested.unwrap_or_else(|| json.to_owned())
 }
 
 /// Checks that a newly bound key can equal the earlier ones, and records its form in `after`.

@@ -4,6 +4,7 @@
 //! to [`Columns`]. For upserts, `keys` identifies the row, and `truncation` and `unchanged` follow Debezium's events. A [`FileWriter`] encodes
 //! columns as Parquet. [`manifest`] and [`metadata`] have the files that describe a table. The readers accept only files that this crate wrote.
 
+mod change;
 mod chunk;
 mod columns;
 mod conversion;
@@ -38,14 +39,13 @@ mod tests;
 
 pub use columns::Columns;
 pub use convert::{Converter, Interruption, Mode, Outcome, Settings};
-pub use decoder::SchemaName;
 pub use file_reader::Footer;
 pub use file_writer::{EncodedFile, FileWriter};
 pub use keys::{KeyHasher, KeySettings, RowKey};
 pub use layout::Layout;
 pub use mapping::{Incompatible, Mapping, OnIncompatible};
 pub use partitioning::{InvalidPartitionColumn, PartitionRule, PartitionValue, Partitioning};
-pub use rejection::Rejection;
+pub use rejection::{Rejection, SchemaName};
 pub use rows::RowIndex;
 pub use schemas::{Lookup, Schemas};
 pub use truncation::Truncation;

@@ -100,6 +100,9 @@ pub(crate) struct Origins {
     /// True if that column has had the rows of change events.
     #[serde(default)]
     pub(crate) has_raw_events: bool,
+    /// The hash of the source table of the first change event, and whether later events had another.
+    #[serde(default)]
+    pub(crate) source_table: Option<(u32, bool)>,
     /// The id of the column with the positions of change events.
     #[serde(default)]
     pub(crate) position: Option<i32>,

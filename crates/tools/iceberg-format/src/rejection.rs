@@ -1,8 +1,28 @@
 //! The reasons why a record goes to the error table. Their messages fill its column `error`.
 
-use klamm_schema::{Mismatch, Side};
+use std::fmt;
 
-use crate::{decoder::SchemaName, mapping::Incompatible};
+use klamm_schema::{Mismatch, SchemaId, Side};
+
+use crate::mapping::Incompatible;
+
+/// The schema that a record was written with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SchemaName {
+    /// A schema in the registry.
+    Registered(SchemaId),
+    /// A schema that Kafka Connect's `JsonConverter` has sent with the record.
+    Embedded,
+}
+
+impl fmt::Display for SchemaName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Registered(id) => write!(f, "schema {id}"),
+            Self::Embedded => f.write_str("the record's own schema"),
+        }
+    }
+}
 
 /// The reason why a record does not fit its table.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,6 +47,9 @@ pub enum Rejection {
     /// A table of change events without a schema gets another value.
     #[error("the value is no change event, as the table's other records are")]
     NoEvent,
+    /// The rows don't say which source table they are from.
+    #[error("the event truncates one of several source tables in this topic, so their rows stay")]
+    SharedTruncation,
     /// A column would change a decoded value.
     #[error("the {side} does not fit the table: {mismatch}", side = .side.name())]
     Unfit {

@@ -96,6 +96,11 @@ impl Columns {
     pub(crate) fn move_last_row(&mut self, to: &mut Self) {
         self.columns.iter().enumerate().for_each(|(leaf, column)| to.push_cells(leaf, column.last_row()));
         to.finish_row();
+        self.remove_last_row();
+    }
+
+    /// Removes the row that was finished last.
+    pub fn remove_last_row(&mut self) {
         self.rows -= 1;
         self.discard_row();
     }

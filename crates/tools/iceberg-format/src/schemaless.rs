@@ -5,11 +5,12 @@ use std::borrow::Cow;
 use klamm_debezium::{RawObject, SourcePosition, is_envelope, placeholder, split_schema_and_payload};
 use serde_json::Value;
 
-use crate::{decoder::Change, json::Members, rejection::Rejection};
+use crate::{change::Change, json::Members, rejection::Rejection, truncation};
 
-type Event<'a> = (Change<&'a [u8]>, SourcePosition);
+/// A change, its position, and its source table.
+type Event<'a> = (Change<&'a [u8]>, (SourcePosition, Option<u32>));
 
-/// Returns the change and its position if `value` is a change event.
+/// Returns the event, if `value` is one.
 pub(crate) fn event(value: &[u8], record_ns: i64) -> Result<Option<Event<'_>>, Rejection> {
     let Some(Ok(object)) = value.starts_with(b"{").then(|| serde_json::from_slice::<RawObject<'_>>(value))
     else {
@@ -22,7 +23,14 @@ pub(crate) fn event(value: &[u8], record_ns: i64) -> Result<Option<Event<'_>>, R
     }
     let (operation, after) = (envelope["op"].get().trim_matches('"'), envelope["after"].get());
     let change = Change::of_event(operation.as_bytes(), (after != "null").then_some(after.as_bytes()))?;
-    Ok(Some((change, SourcePosition::from_json(&envelope, record_ns))))
+    let table = source_table(envelope["source"].get().as_bytes());
+    Ok(Some((change, (SourcePosition::from_json(&envelope, record_ns), table))))
+}
+
+/// Returns the [`truncation::source_table`] of the JSON of a field `source`.
+pub(crate) fn source_table(source: &[u8]) -> Option<u32> {
+    let source = members(source)?;
+    truncation::source_table(|name| source.get(name)?.strip_prefix('"')?.strip_suffix('"').map(str::as_bytes))
 }
 
 fn members(row: &[u8]) -> Option<Members<'_>> {

@@ -144,7 +144,11 @@ impl Schemas {
             let (decoders, are_all) = self.json_versions[side as usize].clone().ok_or(lookup(false))?;
             if !decoders.is_empty() {
                 let more = (is_structured && !are_all).then_some(lookup(true));
-                return Ok(Ok(Candidates { decoders, body: json.into(), more }));
+                // A schema of Kafka Connect's wrapper would hide the change event in it.
+                let is_wrapped = self.unwraps_envelopes && json.starts_with(br#"{"schema""#);
+                let payload = if is_wrapped { self.embedded(side, json) } else { None };
+                let body = payload.map_or(json.into(), |found| found.body);
+                return Ok(Ok(Candidates { decoders, body, more }));
             }
         }
         if takes_embedded != Some(false)

@@ -28,7 +28,8 @@ fn settings(mode: Mode, policy: OnIncompatible) -> Settings {
 fn export(kind: SchemaType, policy: OnIncompatible, records: &[(&str, &str)]) -> Vec<String> {
     let mut table = TableMetadata::new(String::new(), String::new(), &Mapping::for_topic(), None);
     let mut files = Vec::new();
-    for (id, (text, json)) in (1..).zip(records) {
+    for (text, json) in records {
+        let id = records.iter().position(|(first, _)| first == text).unwrap() as i32 + 1;
         let schema = Arc::new(Schema::parse(kind, text, Vec::new()).unwrap());
         let value = frame(id, &schema.encode(json, None).unwrap());
         let mut converter = Converter::new(table.mapping().unwrap(), settings(Mode::Append, policy));

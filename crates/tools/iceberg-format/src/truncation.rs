@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 
 use klamm_debezium::SourcePosition;
 use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_128;
 
 use crate::{
     columns::{Cell, Columns},
@@ -52,6 +53,12 @@ impl Truncation {
             };
         places(columns).map(order).collect()
     }
+}
+
+/// Returns a hash of the table that an event's field `source` names. Debezium can route several tables to one topic.
+pub(crate) fn source_table<'a>(source: impl Fn(&str) -> Option<&'a [u8]>) -> Option<u32> {
+    let names = [source("db").unwrap_or_default(), source("schema").unwrap_or_default(), source("table")?];
+    Some(names.iter().fold(0, |seed, name| XxHash3_128::oneshot_with_seed(seed, name) as u64) as u32)
 }
 
 pub(crate) fn write_position(position: SourcePosition, first_leaf: usize, columns: &mut Columns) {

@@ -7,6 +7,7 @@ use crate::{
     layout::Layout,
     rows::RowIndex,
     schemaless,
+    warning::Warning,
 };
 
 /// The values of a row that its event has left out.
@@ -15,6 +16,8 @@ pub struct Unchanged {
     pub(crate) leaves: Vec<usize>,
     /// The leaf with the JSON of a row without a schema, if some of its members are placeholders.
     pub(crate) json_leaf: Option<usize>,
+    /// The leaf in which earlier rows without a schema have all their values, if this row has a schema.
+    pub(crate) raw_leaf: Option<usize>,
 }
 
 impl Unchanged {
@@ -48,15 +51,15 @@ impl PartialRows {
     }
 
     /// Appends the first row of `chain` to `out`. Each further row of it is the one that the previous has replaced, and `stored` precedes
-    /// them all. `own` is the index of [`Self::columns`]. Returns false if a value was not found, and is null.
+    /// them all. `own` is the index of [`Self::columns`]. Returns a warning if a value was not found, and is null.
     pub fn complete(
         &self,
         own: &RowIndex<'_>,
         chain: &[usize],
         stored: Option<(&RowIndex<'_>, usize)>,
         out: &mut Columns,
-    ) -> bool {
-        let mut is_complete = true;
+    ) -> Option<Warning> {
+        let (unchanged, mut warning) = (&self.unchanged[chain[0]], None);
         for leaf in 0..out.layout.width() {
             let mut rows = chain
                 .iter()
@@ -64,19 +67,22 @@ impl PartialRows {
                 .map(|row| (own, *row))
                 .chain(stored);
             let Some((index, row)) = rows.next() else {
-                is_complete = false;
+                warning = Some(Warning::MissingValue);
                 continue;
             };
-            if self.unchanged[chain[0]].json_leaf == Some(leaf) {
+            if unchanged.raw_leaf.is_some_and(|raw| !index.bytes(raw, row).is_empty()) {
+                warning = Some(Warning::UndecodedValue);
+            }
+            if unchanged.json_leaf == Some(leaf) {
                 let earlier = rows.map(|(index, row)| index.bytes(leaf, row));
                 let (json, has_all) = schemaless::fill_placeholders(index.bytes(leaf, row), earlier);
                 out.push(leaf, 0, Cell::Bytes(json.as_bytes()));
-                is_complete &= has_all;
+                warning = warning.or((!has_all).then_some(Warning::MissingValue));
             } else {
                 out.push_cells(leaf, index.cells(leaf, row));
             }
         }
         out.finish_row();
-        is_complete
+        warning
     }
 }

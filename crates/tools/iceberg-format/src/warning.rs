@@ -16,6 +16,16 @@ pub enum Warning {
         "rows have null for a large value that no earlier event of their key has; set REPLICA IDENTITY FULL, and take a snapshot"
     )]
     MissingValue,
+    /// An event has a placeholder, and its key's earlier row had no schema.
+    #[error(
+        "rows have null for a large value that their key had before the topic got its schema; rebuild the table"
+    )]
+    UndecodedValue,
+    /// An event has a placeholder, and an earlier event of its key was in the error table.
+    #[error(
+        "rows may have an outdated large value, because the latest one was in the error table; rebuild the table"
+    )]
+    OutdatedValue,
     /// The source database has added the named column with a default.
     #[error(
         "the source has a default for its new column {0:.200}, which is null in earlier rows; take a snapshot"

@@ -28,6 +28,7 @@ mod replay;
 mod round;
 mod scan;
 mod schema_wait;
+mod scratch;
 mod shared;
 mod sink;
 mod snapshot;

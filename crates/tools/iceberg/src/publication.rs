@@ -16,6 +16,7 @@ use crate::{
 };
 
 const LINK_PROPERTY: &str = "klamm.catalog";
+const KEPT_FILES: &str = "the catalog's table was renamed or dropped, so the files that it had are kept until you rebuild the table";
 
 /// The value of [`LINK_PROPERTY`].
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -25,6 +26,10 @@ struct Link {
     id: String,
     /// The location that the catalog has chosen for the files, unless that is the table's own folder.
     location: Option<String>,
+    /// The UUID of the current twin.
+    twin_uuid: Option<String>,
+    /// An earlier twin may still exist under another name, and have the files up to this sequence number.
+    kept_sequence: Option<i64>,
 }
 
 /// The result of publishing a table.
@@ -41,7 +46,7 @@ impl Host {
     pub(crate) fn files_folder(&self, folder: &TableFolder, metadata: &TableMetadata) -> Result<TableFolder> {
         match property(metadata, LINK_PROPERTY)? {
             // Catalogs give a location out again after its table is dropped or renamed.
-            Some(Link { identifier, id, location: Some(location) }) => {
+            Some(Link { identifier, id, location: Some(location), .. }) => {
                 self.outside_folder(&location, format!("klamm-{id}/"), &identifier)
             }
             _ => Ok(folder.clone()),
@@ -50,6 +55,11 @@ impl Host {
 }
 
 impl Table {
+    /// Returns the sequence number up to which no file may be deleted.
+    pub(crate) fn kept_sequence(&self) -> Result<Option<i64>> {
+        Ok(property::<Link>(&self.metadata, LINK_PROPERTY)?.and_then(|link| link.kept_sequence))
+    }
+
     /// Returns true if an outside catalog may still choose where the files go.
     pub(crate) fn awaits_location(&self, topic: &ExportedTopic) -> bool {
         topic.has_free_locations
@@ -73,6 +83,8 @@ impl Table {
             identifier: identifier.clone(),
             id: self.metadata.table_uuid.clone(),
             location: None,
+            twin_uuid: None,
+            kept_sequence: None,
         });
         let wanted = Wanted {
             identifier: &identifier,
@@ -89,6 +101,10 @@ impl Table {
             .trim_end_matches('/')
             .to_owned();
         link.identifier = identifier;
+        let twin_uuid = twin["table-uuid"].as_str().unwrap_or_default().to_owned();
+        if link.twin_uuid.replace(twin_uuid.clone()).is_some_and(|earlier| earlier != twin_uuid) {
+            link.kept_sequence = Some(self.metadata.sequence()).filter(|sequence| *sequence > 0);
+        }
         let mut metadata = self.metadata.clone();
         if topic.has_free_locations && self.metadata.sequence() == 0 {
             link.location = Some(location.clone()).filter(|location| *location != self.folder.location);
@@ -111,6 +127,7 @@ impl Table {
             );
             published.warnings.push(warning);
         }
+        published.warnings.extend(link.kept_sequence.map(|_| KEPT_FILES.to_owned()));
         match updated {
             Updated::Current if expires => {
                 if let Err(error) = catalog.expire(&link.identifier, &mut twin, &source).await {

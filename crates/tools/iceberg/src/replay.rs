@@ -3,16 +3,19 @@
 //! Each file of the error table is replaced in one commit. In a table of upserts, a record must not replace a later row, which the key index
 //! checks, nor bring back a deleted key. So the deletions since the first error are read from the topic first.
 
+mod inheritance;
+
 use std::collections::BTreeMap;
 
 use klamm_client::{At, Fetcher, Isolation};
 use klamm_env::busy;
 use klamm_iceberg_format::{
-    Columns, Interruption, Mapping, Mode, OnIncompatible, Rejection, Truncation,
+    Columns, Interruption, Mapping, Mode, OnIncompatible, Rejection, RowKey, Truncation, Warning,
     system_columns::{RejectedRecord, places},
 };
 use tokio::time::timeout;
 
+use self::inheritance::Inheritance;
 use crate::{
     error::{Error, Result},
     export::Export,
@@ -67,14 +70,16 @@ impl Export {
         // A truncation stays in the error table until it is applied, so another pass removes it.
         loop {
             self.prepare_index(host, memory, topic).await?;
+            let mut inheritance = Inheritance::new(memory.limits.buffer_bytes);
             if topic.mode == Mode::Upsert {
-                self.recall_deletions(replay).await?;
+                self.recall_deletions(replay, &mut inheritance).await?;
             }
             let (mut files, mut truncations) =
                 (Vec::from_iter(self.errors.files.values().map(|live| live.name)), BTreeMap::new());
             files.sort_by_key(|name| name.sequence);
-            for name in files {
-                self.replay_file(name.id, replay, &mut truncations).await?;
+            for (index, name) in files.iter().enumerate() {
+                let is_last = index + 1 == files.len();
+                self.replay_file((name.id, is_last), replay, &mut truncations, &mut inheritance).await?;
             }
             if truncations.is_empty() {
                 return Ok(());
@@ -108,8 +113,8 @@ impl Export {
         Ok(offsets)
     }
 
-    /// Adds the deletions since the first error to the key index.
-    async fn recall_deletions(&mut self, replay: Replay<'_>) -> Result<()> {
+    /// Adds the deletions since the first error to the key index, and the records with placeholders to `inheritance`.
+    async fn recall_deletions(&mut self, replay: Replay<'_>, inheritance: &mut Inheritance) -> Result<()> {
         let Replay { host, memory, topic, policy, .. } = replay;
         let (starts, ends) = (self.first_offsets(replay).await?, self.progress.offsets.clone());
         for (of, (mut next, end)) in topic.all_partitions().into_iter().zip(starts.into_iter().zip(ends)) {
@@ -132,7 +137,13 @@ impl Export {
                             .map_err(|_| Error::Unavailable(of.partition))??;
                         for fetched in response {
                             let exported = fetched.records.partition_point(|record| record.offset < end);
-                            push_deletions(&mut sink, of.partition, &fetched.records[..exported]).await?;
+                            push_deletions(
+                                &mut sink,
+                                of.partition,
+                                &fetched.records[..exported],
+                                inheritance,
+                            )
+                            .await?;
                             next = fetched.next;
                         }
                     }
@@ -149,9 +160,10 @@ impl Export {
     /// Replaces a file of the error table by one with the records that still don't fit. Adds the truncations among them by partition.
     async fn replay_file(
         &mut self,
-        id: FileId,
+        (id, is_last): (FileId, bool),
         replay: Replay<'_>,
         truncations: &mut BTreeMap<i32, Truncation>,
+        inheritance: &mut Inheritance,
     ) -> Result<()> {
         let Replay { host, memory, topic, policy, horizon } = replay;
         let (turn, mut sink) = (memory.turn().await, self.sink(host, memory.limits, topic, policy)?);
@@ -189,11 +201,16 @@ impl Export {
                             truncations.insert(truncation.partition, truncation);
                         }
                     }
+                } else if let Some(key) = sink.last_key {
+                    inheritance.add_replayed(key.hash, record.partition, record.offset);
                 }
                 if sink.is_over_limit() {
                     sink.free_memory().await?;
                 }
             }
+        }
+        for (partition, offset) in inheritance.missed().take_while(|_| is_last) {
+            sink.progress.warn(&topic.name, &Warning::OutdatedValue.to_string(), partition, offset);
         }
         let mut written = sink.finish().await?;
         written.errors.removed.insert(id);
@@ -205,8 +222,8 @@ impl Export {
 async fn push(sink: &mut Sink<'_>, row: &RejectedRecord) -> Result<Option<Truncation>> {
     let record = row.record();
     loop {
-        match sink.push(&record)? {
-            None => return Ok(None),
+        match sink.push(&record, i64::MAX)? {
+            None | Some(Refusal::Early) => return Ok(None),
             Some(Refusal::Truncate(truncation)) => return Ok(Some(truncation)),
             Some(Refusal::Interrupted(interruption)) => {
                 sink.resolve(interruption, record.partition, record.offset).await?
@@ -219,13 +236,15 @@ async fn push_deletions(
     sink: &mut Sink<'_>,
     partition: i32,
     mut records: &[klamm_client::Record],
+    inheritance: &mut Inheritance,
 ) -> Result<()> {
     loop {
         let mut scratch = Columns::new(sink.converter.layout());
         let push_all = || -> Result<Option<Interruption>> {
             while let [record, rest @ ..] = records {
+                let add_heir = |key: RowKey| inheritance.add_heir(key.hash, partition, record.offset);
                 if let Some(interruption) =
-                    sink.push_if_deletion(&kafka_record(partition, record), &mut scratch)?
+                    sink.push_if_deletion(&kafka_record(partition, record), &mut scratch, add_heir)?
                 {
                     return Ok(Some(interruption));
                 }

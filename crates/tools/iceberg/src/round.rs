@@ -1,13 +1,16 @@
 //! One round of an export: it reads the records after the table's offsets, writes their files, and commits them.
 
-use std::{collections::BTreeMap, time::Duration};
+mod order;
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use klamm_client::{At, Client, Fetched, Fetcher, Isolation, Record, TopicPartition};
 use klamm_env::busy;
 use klamm_iceberg_api::ExportGap;
-use klamm_iceberg_format::{Interruption, Mode, Rejection, Truncation, system_columns::KafkaRecord};
+use klamm_iceberg_format::{Mode, Rejection, Truncation, system_columns::KafkaRecord};
 use tokio::{sync::SemaphorePermit, time::timeout};
 
+use self::order::{Pending, ReadOrder};
 use crate::{
     error::{Error, Result},
     export::Export,
@@ -64,7 +67,7 @@ impl Export {
             turn: None,
             deadline: None,
             needs_tombstones: has_rows && topic.mode == Mode::Upsert,
-            rejections: BTreeMap::new(),
+            order: ReadOrder::new(topic.partitions, memory.limits.buffer_bytes),
             truncation: None,
             sink: self.sink(host, memory.limits, topic, topic.on_incompatible)?,
         };
@@ -115,8 +118,7 @@ struct Round<'a, 'm> {
     deadline: Option<Duration>,
     /// True if a missed tombstone could leave a deleted key in the table.
     needs_tombstones: bool,
-    /// The records of the current fetch that go to the error table without a conversion, by offset.
-    rejections: BTreeMap<i64, Rejection>,
+    order: ReadOrder,
     /// The record that has ended the round, because it deletes all earlier rows.
     truncation: Option<(Truncation, Mark)>,
     /// The offsets of its progress always follow the last record that it has.
@@ -129,15 +131,14 @@ impl Round<'_, '_> {
         let (client, clock) = (self.host.client.apart(), &self.host.client.env().clock);
         let positions: BTreeMap<_, _> =
             self.topic.all_partitions().into_iter().zip(self.sink.progress.offsets.clone()).collect();
-        // The partitions that are not finished, each with the first end that a fetch reported.
-        let mut ends: BTreeMap<_, Option<i64>> = positions.keys().map(|of| (of.partition, None)).collect();
         let mut fetcher = Fetcher::new(client, Isolation::ReadCommitted, positions).at_once();
         fetcher.limit_memory(self.memory.limits.buffer_bytes);
         fetcher.client().refresh(Some(std::slice::from_ref(&self.topic.name)), false).await?;
         let (mut response_bytes, mut advanced_at) = (RESPONSE_BYTES_MIN, clock.monotonic());
         // One unreadable batch fails a whole response, so the batches before it are fetched one by one.
         let mut is_stepping = false;
-        while let Some((&unfinished, _)) = ends.first_key_value() {
+        loop {
+            let Some(unfinished) = self.order.unfinished().next() else { return Ok(RoundEnd::CaughtUp) };
             let wait =
                 self.deadline.map_or(FETCH_TIMEOUT, |deadline| deadline.saturating_sub(clock.monotonic()));
             if self.is_full() || wait.is_zero() {
@@ -157,7 +158,7 @@ impl Round<'_, '_> {
                 }
                 Err(error @ Error::Fetch(klamm_client::Error::Other(_))) => {
                     if is_stepping
-                        && !self.skip_unreadable(&mut fetcher, ends.keys().copied().collect()).await?
+                        && !self.skip_unreadable(&mut fetcher, self.order.unfinished().collect()).await?
                     {
                         return Err(error);
                     }
@@ -167,8 +168,7 @@ impl Round<'_, '_> {
                 }
                 response => response?,
             };
-            let records = response.iter().flat_map(|fetched| &fetched.records);
-            let decoded_bytes: usize = records.map(|record| size_of::<Record>() + record.bytes_max()).sum();
+            let decoded_bytes: usize = response.iter().map(memory_of).sum();
             if response.is_empty() && clock.monotonic() > advanced_at + FAILING_TIME_MAX {
                 return Err(Error::Unavailable(unfinished));
             } else if decoded_bytes > 0 && self.turn.is_none() {
@@ -180,23 +180,13 @@ impl Round<'_, '_> {
                 continue;
             }
             self.sink.converter.schemas.recheck();
-            for fetched in response {
-                let partition = fetched.of.partition;
-                let has_advanced = fetched.next > self.sink.progress.offsets[partition as usize];
-                if !self.append_fetched(fetcher.client(), &fetched).await? {
-                    return Ok(RoundEnd::Backlog);
-                }
-                if has_advanced {
-                    advanced_at = clock.monotonic();
-                }
-                if ends.get_mut(&partition).is_some_and(|end| fetched.next >= *end.get_or_insert(fetched.end))
-                {
-                    ends.remove(&partition);
-                    fetcher.pause([&fetched.of]);
-                }
-            }
-            if decoded_bytes > 0 {
-                self.deadline.get_or_insert(clock.monotonic() + READ_TIME_MAX);
+            let offsets = &self.sink.progress.offsets;
+            let has_advanced =
+                response.iter().any(|fetched| fetched.next > offsets[fetched.of.partition as usize]);
+            if !self.append_response(&mut fetcher, response).await? {
+                return Ok(RoundEnd::Backlog);
+            } else if has_advanced {
+                advanced_at = clock.monotonic();
             } else if clock.monotonic() > advanced_at + FETCH_TIMEOUT {
                 return Err(Error::Unavailable(unfinished));
             }
@@ -205,7 +195,6 @@ impl Round<'_, '_> {
             response_bytes = (response_bytes / 4 * if is_small { 8 } else { 3 })
                 .clamp(RESPONSE_BYTES_MIN, RESPONSE_BYTES_MAX);
         }
-        Ok(RoundEnd::CaughtUp)
     }
 
     fn is_full(&self) -> bool {
@@ -241,6 +230,7 @@ impl Round<'_, '_> {
                         "records were deleted before their export to Iceberg"
                     );
                     self.sink.progress.skip_gap(ExportGap { partition, from, to });
+                    self.order.forget(partition);
                     fetcher.seek(&of, to);
                 }
             }
@@ -289,23 +279,63 @@ impl Round<'_, '_> {
         Ok(has_skipped)
     }
 
-    /// Appends a partition's part of a response, and reports the gaps that compaction left in it. Returns false if the round became full.
-    async fn append_fetched(&mut self, client: &Client, fetched: &Fetched) -> Result<bool> {
-        let (partition, index) = (fetched.of.partition, fetched.of.partition as usize);
+    /// Appends a response, and the records that have waited for it. Returns false if the round became full.
+    async fn append_response(&mut self, fetcher: &mut Fetcher, response: Vec<Fetched>) -> Result<bool> {
+        for Fetched { of, records, end, .. } in &response {
+            self.order.add_response(of.partition, *end, records.first().map(|record| record.timestamp_ms));
+        }
+        let mut response = response.into_iter();
+        loop {
+            let (of, mut pending) = match response.next() {
+                Some(fetched) => (fetched.of.clone(), self.inspect(fetcher.client(), fetched).await?),
+                None => {
+                    let Some((partition, pending)) = self.order.release() else { return Ok(true) };
+                    let of = TopicPartition::new(&self.topic.name, partition);
+                    let Some(pending) = pending else {
+                        fetcher.seek(&of, self.sink.progress.offsets[partition as usize]);
+                        fetcher.resume([&of]);
+                        continue;
+                    };
+                    (of, pending)
+                }
+            };
+            let last_ms = pending.records.as_slice().last().map(|record| record.timestamp_ms);
+            let result = self.append(of.partition, &mut pending).await;
+            self.report_gaps(of.partition, &mut pending.gaps);
+            result?;
+            if pending.records.len() == 0 {
+                match self.order.advance(of.partition, pending.next, last_ms) {
+                    true => fetcher.pause([&of]),
+                    false => fetcher.resume([&of]),
+                }
+            } else if self.is_full() {
+                return Ok(false);
+            } else {
+                fetcher.pause([&of]);
+                self.order.hold(of.partition, pending);
+            }
+        }
+    }
+
+    /// Finds the gaps that compaction has left in a partition's part of a response, and the records that can't be converted.
+    async fn inspect(&self, client: &Client, fetched: Fetched) -> Result<Pending> {
         // Until a tombstone can have expired, compaction has removed only records that a later one replaces.
         let behind_ms = client.env().clock.steady_ms() - self.sink.progress.caught_up_ms;
-        let mut gaps = match self.needs_tombstones && behind_ms >= self.topic.delete_retention_ms {
-            true => inspect::compacted_offsets(client, fetched, self.sink.progress.offsets[index]).await?,
+        let from = self.sink.progress.offsets[fetched.of.partition as usize];
+        let gaps = match self.needs_tombstones && behind_ms >= self.topic.delete_retention_ms {
+            true => inspect::compacted_offsets(client, &fetched, from).await?,
             false => Vec::new(),
         };
-        self.rejections = inspect::invalid_header_names(client, fetched, self.memory.partition_bytes).await?;
-        let result = self.append(partition, &fetched.records).await;
-        if matches!(result, Ok(true)) {
-            self.sink.progress.offsets[index] = fetched.next;
-        }
-        // The next round finds the later gaps again.
-        gaps.retain(|gap| gap.end <= self.sink.progress.offsets[index]);
-        if let (Some(first), Some(last)) = (gaps.first(), gaps.last()) {
+        let rejections = inspect::invalid_header_names(client, &fetched, self.memory.partition_bytes).await?;
+        let bytes = memory_of(&fetched);
+        Ok(Pending { records: fetched.records.into_iter(), next: fetched.next, bytes, gaps, rejections })
+    }
+
+    /// Reports and removes the gaps that the partition has passed. The next round finds the later ones again.
+    fn report_gaps(&mut self, partition: i32, gaps: &mut Vec<Range<i64>>) {
+        let offset = self.sink.progress.offsets[partition as usize];
+        let passed = gaps.partition_point(|gap| gap.end <= offset);
+        if let (Some(first), Some(last)) = (gaps.first(), gaps[..passed].last()) {
             let (topic, from, to) = (&self.topic.name, first.start, last.end);
             tracing::warn!(
                 topic,
@@ -315,49 +345,64 @@ impl Round<'_, '_> {
                 "records were compacted before their export to Iceberg"
             );
         }
-        for gap in gaps {
+        for gap in gaps.drain(..passed) {
             self.sink.progress.add_gap(ExportGap { partition, from: gap.start, to: gap.end });
         }
-        result
     }
 
-    /// Appends records of a partition. Returns false if the round became full before the last one.
-    async fn append(&mut self, partition: i32, mut records: &[Record]) -> Result<bool> {
-        while !records.is_empty() && !self.is_full() {
-            let before = records;
-            let interruption = busy(|| self.convert(partition, &mut records))?;
-            if let Some(last) = before[..before.len() - records.len()].last() {
+    /// Appends records of a partition, until the round is full or one of them must wait for other partitions.
+    async fn append(&mut self, partition: i32, pending: &mut Pending) -> Result<()> {
+        let (index, limit_ms) = (partition as usize, self.order.limit_ms(partition));
+        while pending.records.len() > 0 && !self.is_full() {
+            let mut records = pending.records.as_slice();
+            let refusal = busy(|| self.convert(partition, &mut records, &pending.rejections, limit_ms))?;
+            let converted = pending.records.len() - records.len();
+            if let Some(last) = converted.checked_sub(1).and_then(|last| pending.records.nth(last)) {
                 let progress = &mut self.sink.progress;
-                (progress.offsets[partition as usize], progress.marks[partition as usize]) =
-                    (last.offset + 1, Some(Mark::of(last)));
+                (progress.offsets[index], progress.marks[index]) = (last.offset + 1, Some(Mark::of(&last)));
+                self.deadline.get_or_insert(self.host.client.env().clock.monotonic() + READ_TIME_MAX);
             }
-            if let Some(interruption) = interruption {
-                self.sink.resolve(interruption, partition, records[0].offset).await?;
+            match (refusal, pending.records.as_slice()) {
+                (Some(Refusal::Interrupted(interruption)), [next, ..]) => {
+                    self.sink.resolve(interruption, partition, next.offset).await?
+                }
+                (Some(Refusal::Truncate(truncation)), [next, ..]) => {
+                    self.truncation = Some((truncation, Mark::of(next)))
+                }
+                (Some(Refusal::Early), _) => return Ok(()),
+                _ => {}
             }
             self.sink.free_memory().await?;
         }
-        Ok(records.is_empty())
+        if pending.records.len() == 0 {
+            self.sink.progress.offsets[index] = pending.next;
+        }
+        Ok(())
     }
 
-    /// Converts and removes records from the start of `records`, until I/O is needed.
-    fn convert(&mut self, partition: i32, records: &mut &[Record]) -> Result<Option<Interruption>> {
+    /// Converts and removes records from the start of `records`, until one is refused or I/O is needed.
+    fn convert(
+        &mut self,
+        partition: i32,
+        records: &mut &[Record],
+        rejections: &BTreeMap<i64, Rejection>,
+        limit_ms: i64,
+    ) -> Result<Option<Refusal>> {
         while let [first, rest @ ..] = *records
             && !self.sink.is_over_limit()
         {
             let record = kafka_record(partition, first);
-            match self.rejections.remove(&first.offset) {
-                Some(rejection) => self.sink.reject(&record, &rejection.to_string()),
-                None => match self.sink.push(&record)? {
-                    None => {}
-                    Some(Refusal::Interrupted(interruption)) => return Ok(Some(interruption)),
-                    Some(Refusal::Truncate(truncation)) => {
-                        self.truncation = Some((truncation, Mark::of(first)));
-                        break;
-                    }
-                },
+            if let Some(rejection) = rejections.get(&first.offset) {
+                self.sink.reject(&record, &rejection.to_string());
+            } else if let Some(refusal) = self.sink.push(&record, limit_ms)? {
+                return Ok(Some(refusal));
             }
             *records = rest;
         }
         Ok(None)
     }
+}
+
+fn memory_of(fetched: &Fetched) -> usize {
+    fetched.records.iter().map(|record| size_of::<Record>() + record.bytes_max()).sum()
 }

@@ -5,7 +5,7 @@ mod partial;
 use klamm_env::busy;
 use klamm_iceberg_format::{
     Columns, Converter, Interruption, KeyHasher, Mapping, Mode, OnIncompatible, Outcome, PartialRows,
-    PartitionRule, Settings, Truncation, Warning, system_columns::KafkaRecord,
+    PartitionRule, RowKey, Settings, Truncation, Warning, system_columns::KafkaRecord,
 };
 use tokio::sync::SemaphorePermit;
 
@@ -33,6 +33,8 @@ pub(crate) enum Refusal {
     Interrupted(Interruption),
     /// The record deletes all earlier rows, which needs a commit of its own.
     Truncate(Truncation),
+    /// The record has a placeholder, and another partition may still have the earlier row of its key.
+    Early,
 }
 
 pub(crate) struct Sink<'a> {
@@ -52,6 +54,8 @@ pub(crate) struct Sink<'a> {
     /// The hasher for their layout, which can be older than the converter's.
     partial_hasher: KeyHasher,
     pub(crate) progress: &'a mut Progress,
+    /// The key that the last call of [`Self::push`] has changed.
+    pub(crate) last_key: Option<RowKey>,
 }
 
 /// The files of a finished [`Sink`].
@@ -131,6 +135,7 @@ impl Export {
             partial_hasher: converter.hasher().clone(),
             converter,
             progress: &mut self.progress,
+            last_key: None,
         })
     }
 
@@ -195,13 +200,22 @@ impl Sink<'_> {
         self.errors.place_last_row();
     }
 
-    /// Converts a record, and applies it. This call may block.
-    pub(crate) fn push(&mut self, record: &KafkaRecord<'_>) -> Result<Option<Refusal>> {
+    /// Converts a record, and applies it. One with a placeholder is refused after `limit_ms`. This call may block.
+    pub(crate) fn push(&mut self, record: &KafkaRecord<'_>, limit_ms: i64) -> Result<Option<Refusal>> {
         let outcome = self.converter.convert(record, &mut self.rows.buffer);
-        for warning in self.converter.take_warnings() {
-            self.warn(&warning, record.partition, record.offset);
+        self.last_key = None;
+        let is_early = record.timestamp_ms > limit_ms
+            && matches!(&outcome, Ok(Outcome::Upsert(_, unchanged)) if !unchanged.is_empty());
+        for warning in
+            self.converter.take_warnings().iter().filter(|warning| !is_early || warning.is_of_schema())
+        {
+            self.warn(warning, record.partition, record.offset);
         }
         let (key, row) = match outcome {
+            _ if is_early => {
+                self.rows.buffer.remove_last_row();
+                return Ok(Some(Refusal::Early));
+            }
             Err(interruption) => return Ok(Some(Refusal::Interrupted(interruption))),
             Ok(Outcome::Truncate(truncation)) => return Ok(Some(Refusal::Truncate(truncation))),
             Ok(Outcome::Truncated) => return Ok(None),
@@ -223,15 +237,18 @@ impl Sink<'_> {
                 (key, Some(RowId { file: PARTIAL_FILE, position }))
             }
         };
+        self.last_key = Some(key);
         let index = self.index.as_mut().expect("a table of upserts has an index");
         index.upsert(key, self.converter.hasher(), record, row, &mut self.replaced).map(|()| None)
     }
 
-    /// Applies a record that was exported before only if it deletes its key. `scratch` has the converter's layout. This call may block.
+    /// Applies a record that was exported before only if it deletes its key. `on_placeholder` gets the key of a record with a placeholder.
+    /// `scratch` has the converter's layout. This call may block.
     pub(crate) fn push_if_deletion(
         &mut self,
         record: &KafkaRecord<'_>,
         scratch: &mut Columns,
+        on_placeholder: impl FnOnce(RowKey),
     ) -> Result<Option<Interruption>> {
         let outcome = self.converter.convert(record, scratch);
         scratch.clear();
@@ -241,6 +258,10 @@ impl Sink<'_> {
         match (outcome, &mut self.index) {
             (Ok(Outcome::Delete(key)), Some(index)) => {
                 index.upsert(key, self.converter.hasher(), record, None, &mut self.replaced).map(|()| None)
+            }
+            (Ok(Outcome::Upsert(key, unchanged)), _) if !unchanged.is_empty() => {
+                on_placeholder(key);
+                Ok(None)
             }
             (outcome, _) => Ok(outcome.err()),
         }

@@ -1,7 +1,6 @@
 //! A temporary file for the rows of partitions that don't fill a row group yet.
 
 use std::{
-    fs::File,
     io::{self, BufReader, Read as _, Seek as _, SeekFrom, Write as _},
     ops::Range,
     path::Path,
@@ -14,6 +13,7 @@ use klamm_iceberg_format::{Columns, Layout};
 use crate::{
     disk_space::has_space,
     error::{Error, Result},
+    scratch::ScratchFile,
 };
 
 /// The parts of a [`Spill`] with the rows of one file.
@@ -27,7 +27,7 @@ pub(crate) struct SpilledRows {
 pub(crate) struct Spill<'a> {
     folder: &'a Path,
     /// It is created with the first rows.
-    file: Option<File>,
+    file: Option<Box<dyn ScratchFile>>,
 }
 
 impl<'a> Spill<'a> {
@@ -47,7 +47,7 @@ impl<'a> Spill<'a> {
         let mut append = || {
             let file = match &mut self.file {
                 Some(file) => file,
-                None => self.file.insert(scratch_file(self.folder)?),
+                None => self.file.insert(Box::new(scratch_file(self.folder)?)),
             };
             let (start, mut bytes) = (file.seek(SeekFrom::End(0))?, Vec::new());
             rows.write_to(&mut bytes)?;
@@ -59,14 +59,14 @@ impl<'a> Spill<'a> {
     }
 
     /// Returns the rows, if there are any. This call blocks.
-    pub(crate) fn read(&self, spilled: SpilledRows, layout: &Arc<Layout>) -> Result<Option<Columns>> {
-        let Some(mut file) = self.file.as_ref().filter(|_| !spilled.ranges.is_empty()) else {
+    pub(crate) fn read(&mut self, spilled: SpilledRows, layout: &Arc<Layout>) -> Result<Option<Columns>> {
+        let Some(file) = self.file.as_mut().filter(|_| !spilled.ranges.is_empty()) else {
             return Ok(None);
         };
         let mut columns = Columns::new(layout);
         let read = |range: Range<u64>| {
             file.seek(SeekFrom::Start(range.start))?;
-            columns.append_from(&mut BufReader::new(file.take(range.end - range.start)))
+            columns.append_from(&mut BufReader::new((&mut *file).take(range.end - range.start)))
         };
         spilled.ranges.into_iter().try_for_each(read).map_err(|error| self.error(error))?;
         Ok(Some(columns))

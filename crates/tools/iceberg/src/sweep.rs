@@ -48,7 +48,9 @@ impl Table {
             self.keep_listed(list, &mut kept, &mut seen).await?;
         }
         let oldest = oldest.map_or(0, |snapshot| snapshot.sequence_number);
+        let kept_sequence = self.kept_sequence()?;
         let is_garbage = |name: FileName| match name.sequence <= oldest {
+            _ if Some(name.sequence) <= kept_sequence => false,
             true => !kept.contains(&name.id) && !self.files.contains_key(&name.id),
             false => name.sequence > self.metadata.sequence() && name.epoch < self.epoch(),
         };

@@ -18,8 +18,8 @@ use crate::cli::{CliError, listing::print, say::print_stderr};
 const DEPTH_MAX: usize = 16;
 /// An object with more distinct names has data as its names, and is left untyped.
 const PROPERTIES_MAX: usize = 500;
-/// The limit on the properties of all objects.
-const TOTAL_PROPERTIES_MAX: usize = 20_000;
+/// The limit on the properties of all objects. Each may need two of an Iceberg table's 2,000 fields.
+const TOTAL_PROPERTIES_MAX: usize = 950;
 /// The number of significant digits that identify any double.
 const DOUBLE_DIGITS_MAX: usize = 17;
 
@@ -59,8 +59,13 @@ pub(super) async fn run(args: InferArgs, client: Client) -> Result<(), CliError>
                 match serde_json::from_slice::<&RawValue>(
                     bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes),
                 ) {
+                    Ok(json) if has_own_schema(json.get()) => {
+                        return Err(CliError::failed(format!(
+                            "the records of topic {topic} carry Kafka Connect's schema, so a new Iceberg table gets its columns without a subject"
+                        )));
+                    }
                     Ok(json) if json.get().starts_with('{') => {
-                        root.add(json.get(), 0, &mut budget);
+                        root.add(json.get(), (0, false), &mut budget);
                         used += 1;
                     }
                     _ => skipped += 1,
@@ -92,6 +97,37 @@ pub(super) async fn run(args: InferArgs, client: Client) -> Result<(), CliError>
     Ok(())
 }
 
+/// Returns true for the JSON that Kafka Connect writes with `schemas.enable=true`.
+fn has_own_schema(json: &str) -> bool {
+    let members = json.starts_with(r#"{"schema""#).then(|| serde_json::from_str::<Members<'_>>(json));
+    matches!(members, Some(Ok(Members(members))) if matches!(&members[..], [(_, schema), (name, _)]
+        if name == "payload" && schema.get().contains(r#""optional""#)))
+}
+
+/// Returns true if a column holds the timestamp exactly. In a list, it has only microseconds.
+fn is_timestamp(text: &str, is_in_list: bool) -> bool {
+    let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
+    let digits = fraction.bytes().take_while(u8::is_ascii_digit);
+    // A leap second has more nanoseconds than a second.
+    text.contains('T')
+        && DateTime::parse_from_rfc3339(text).is_ok_and(|time| time.timestamp_subsec_nanos() < 1_000_000_000)
+        && digits.skip(if is_in_list { 6 } else { 9 }).all(|digit| digit == b'0')
+}
+
+/// Returns true if the number could be a printed double.
+fn is_double(json: &str) -> bool {
+    let mantissa = json.split(['e', 'E']).next().unwrap_or(json);
+    let significant = |mantissa: &str| mantissa.replace(['-', '.'], "").trim_matches('0').to_owned();
+    let (digits, Ok(number)) = (significant(mantissa).len(), json.parse::<f64>()) else { return false };
+    if digits == DOUBLE_DIGITS_MAX - 1 && significant(&number.to_string()) != significant(mantissa) {
+        return false;
+    }
+    let is_rounded = mantissa != json
+        || json.trim_end_matches('0').split_once('.').is_some_and(|(_, rest)| !rest.is_empty());
+    let is_exact = json.contains('.') && number.abs() < (1u64 << f64::MANTISSA_DIGITS) as f64;
+    digits == 0 || number.is_normal() && digits <= DOUBLE_DIGITS_MAX && (is_rounded || is_exact)
+}
+
 /// A JSON type.
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
@@ -108,25 +144,21 @@ enum Kind {
 }
 
 impl Kind {
-    fn of(json: &str) -> Self {
+    fn of(json: &str, is_in_list: bool) -> Self {
         match json.as_bytes() {
             [b'{', ..] => Self::Object,
             [b'[', ..] => Self::Array,
             [b't' | b'f', ..] => Self::Boolean,
             [b'"', ..] => Self::String(match json.trim_matches('"') {
-                text if text.contains('T') && DateTime::parse_from_rfc3339(text).is_ok() => Some("date-time"),
+                text if is_timestamp(text, is_in_list) => Some("date-time"),
                 text if text.len() == 10 && text.parse::<NaiveDate>().is_ok() => Some("date"),
                 _ => None,
             }),
             _ if let Ok(number) = json.parse::<i64>() => {
                 Self::Integer(number.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS)
             }
-            _ => {
-                let digits = json.split(['e', 'E']).next().unwrap_or(json).replace(['-', '.'], "");
-                let is_double =
-                    json.contains(['.', 'e', 'E']) && digits.trim_matches('0').len() <= DOUBLE_DIGITS_MAX;
-                if is_double && json.parse().is_ok_and(f64::is_finite) { Self::Number } else { Self::Mixed }
-            }
+            _ if is_double(json) => Self::Number,
+            _ => Self::Mixed,
         }
     }
 
@@ -154,16 +186,16 @@ struct Observed {
 
 impl Observed {
     /// Adds a well-formed value. `budget` is the number of further properties that may be tracked.
-    fn add(&mut self, json: &str, depth: usize, budget: &mut usize) {
+    fn add(&mut self, json: &str, (depth, is_in_list): (usize, bool), budget: &mut usize) {
         if json == "null" {
             self.has_null = true;
             return;
         }
-        let kind = if depth > DEPTH_MAX { Kind::Mixed } else { Kind::of(json) };
+        let kind = if depth > DEPTH_MAX { Kind::Mixed } else { Kind::of(json, is_in_list) };
         match self.kind.insert(self.kind.map_or(kind, |known| known.merge(kind))) {
             Kind::Array => {
                 for item in serde_json::from_str::<Vec<&RawValue>>(json).unwrap_or_default() {
-                    self.items.get_or_insert_default().add(item.get(), depth + 1, budget);
+                    self.items.get_or_insert_default().add(item.get(), (depth + 1, true), budget);
                 }
             }
             Kind::Object => {
@@ -178,7 +210,7 @@ impl Observed {
                     }
                     self.properties.entry(name).or_insert((position, Self::default())).1.add(
                         value.get(),
-                        depth + 1,
+                        (depth + 1, is_in_list),
                         budget,
                     );
                 }
@@ -261,6 +293,10 @@ fn type_holds_every_value_exactly() {
         (&["18446744073709551615"], "{}"),
         (&["0.12345678901234567890123"], "{}"),
         (&["1", r#""1""#], "{}"),
+        (&["12345678901234567.0"], "{}"),
+        (&["1e-400"], "{}"),
+        (&["0.0", "2.0", "1e30"], r#"{"type":"number"}"#),
+        (&[r#"["2026-01-31T10:00:00.123456789Z"]"#], r#"{"type":"array","items":{"type":"string"}}"#),
         (&["null"], "{}"),
         (&[r#""2026-01-31T10:00:00+01:00""#], r#"{"type":"string","format":"date-time"}"#),
         (&[r#""2026-01-31""#, r#""soon""#], r#"{"type":"string"}"#),
@@ -271,7 +307,7 @@ fn type_holds_every_value_exactly() {
         ),
     ] {
         let mut observed = Observed::default();
-        values.iter().for_each(|json| observed.add(json, 0, &mut 10));
+        values.iter().for_each(|json| observed.add(json, (0, false), &mut 10));
         assert_eq!(serde_json::to_string(&observed).unwrap(), expected, "{values:?}");
     }
 }

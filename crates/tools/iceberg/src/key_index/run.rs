@@ -3,9 +3,10 @@
 //! The file is also a hash table with linear probing, because an entry's home slot is proportional to its hash. A lookup therefore
 //! takes about one read, and needs no index in memory.
 
-use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufWriter, Read as _, Seek as _, SeekFrom, Write as _};
 
 use super::entry::{EMPTY_SLOT, Entry, Slot};
+use crate::scratch::ScratchFile;
 
 /// The number of slots in a sequential read or write.
 const SCAN_SLOTS: u64 = 1024;
@@ -14,13 +15,8 @@ const PROBE_SLOTS: u64 = 16;
 /// Copying this many slots costs about as much as a system call.
 const SLOTS_PER_SYSTEM_CALL: u64 = 64;
 
-/// The operations that a run needs from the file that `klamm_env` provides.
-pub(super) trait RunFile: Read + Write + Seek + Send + Sync + 'static {}
-
-impl<T: Read + Write + Seek + Send + Sync + 'static> RunFile for T {}
-
 pub(super) struct Run {
-    file: Box<dyn RunFile>,
+    file: Box<dyn ScratchFile>,
     /// The number of slots over which the hashes are spread.
     home_slots: u64,
     /// The length of the file, which ends with its last entry.
@@ -37,7 +33,7 @@ impl Run {
     ///
     /// The result has the newest entry of each hash, if `keep` accepts it.
     pub(super) fn merge(
-        file: impl RunFile,
+        file: impl ScratchFile,
         runs: &mut [Self],
         mut newest: &[Entry],
         keep: impl Fn(&Entry) -> bool,

@@ -10,7 +10,7 @@ use std::{
 };
 
 use klamm_env::busy;
-use klamm_iceberg_format::{Columns, PartialRows, RowIndex, RowKey, Warning, system_columns::places};
+use klamm_iceberg_format::{Columns, PartialRows, RowIndex, RowKey, system_columns::places};
 
 use super::Sink;
 use crate::{
@@ -104,8 +104,8 @@ impl Sink<'_> {
         stored: Option<(&RowIndex<'_>, usize)>,
     ) -> Result<()> {
         let (key, place) = partial.keys[chain[0]];
-        if !partial.rows.complete(&partial.index, chain, stored, &mut self.rows.buffer) {
-            self.warn(&Warning::MissingValue, place.partition, place.offset);
+        if let Some(warning) = partial.rows.complete(&partial.index, chain, stored, &mut self.rows.buffer) {
+            self.warn(&warning, place.partition, place.offset);
         }
         let row = self.rows.place_last_row();
         self.index.iter_mut().try_for_each(|index| index.set_row(key, place, row))
