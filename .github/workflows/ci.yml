@@ -18,7 +18,7 @@ jobs:
       fail-fast: false
       matrix:
         # "" is ./test without an argument. deploy/check reads this line.
-        suite: ["", main, sim, types, sql, web, docs, fixtures, cluster, engines, s3, keycloak, deploy, operator, platforms]
+        suite: ["", main, sim, types, sql, web, docs, fixtures, cluster, engines, lakes, s3, keycloak, deploy, operator, platforms]
     runs-on: ${{ vars.KLAMM_RUNNER || 'ubuntu-24.04' }}
     timeout-minutes: 240
     container:

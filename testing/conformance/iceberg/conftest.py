@@ -16,10 +16,21 @@ from topic import Topic  # noqa: E402
 def pytest_addoption(parser):
     parser.addoption("--kills", type=int, default=3, help="the number of brokers that test_kills kills")
     parser.addoption("--engines", action="store_true", help="read with Spark and Trino, from a folder and from MinIO")
+    parser.addoption("--real", action="store_true", help="run test_real_*.py in place of the other tests")
+    parser.addoption("--seed", type=int, default=1, help="the seed of the changes in test_real_debezium.py")
+    parser.addoption("--seconds", type=int, default=60, help="the duration of those changes")
+    parser.addoption("--outage-seconds", type=int, default=3, help="how long test_real_catalogs.py prolongs each outage")
 
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "engines: also runs with Spark and Trino")
+    config.addinivalue_line("markers", "optional: needs a binary with the feature sql")
+    config.addinivalue_line("filterwarnings", "ignore:Iceberg scan planning with the polars_iceberg plugin")
+
+
+def pytest_ignore_collect(collection_path, config):
+    name = collection_path.name
+    return (name.startswith("test_") and name.startswith("test_real_") != config.option.real) or None
 
 
 def pytest_generate_tests(metafunc):

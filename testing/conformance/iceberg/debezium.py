@@ -8,7 +8,7 @@ from typing import Any, Literal
 from urllib.parse import urlparse
 
 import psycopg
-from klamm_harness import CACHE, DEADLINE_S, claim_address, spawn, temporary, wait_until_ready
+from klamm_harness import CACHE, DEADLINE_S, claim_address, spawn, temporary, wait_for, wait_until_ready
 from servers import Postgres
 
 # "json" has the schema in each record, which is Connect's default.
@@ -62,11 +62,12 @@ class Debezium:
         settings: Mapping[str, str] | None = None,
     ) -> None:
         folder, url, slot = temporary(stack), urlparse(database.url), f"debezium_{uuid.uuid4().hex}"
-        self.prefix, self.log = prefix, folder / "connect.log"
+        self.database, self.slot, self.prefix, self.log = database, slot, prefix, folder / "connect.log"
         worker = {
             "bootstrap.servers": bootstrap,
             "listeners": f"http://{claim_address(stack)}",
             "offset.storage.file.filename": "offsets",
+            "offset.flush.interval.ms": "500",
             "plugin.discovery": "service_load",  # scanning the class path takes many seconds
             **converter_settings("json", None),
         }
@@ -91,6 +92,18 @@ class Debezium:
 
     def topic(self, table: str, schema: str = "public") -> str:
         return f"{self.prefix}.{schema}.{table}"
+
+    def wait_until_written(self) -> None:
+        """Waits until the brokers have acknowledged the events of all committed changes. It needs the topic PREFIX.message."""
+        [(end,)] = self.database.execute("SELECT pg_current_wal_insert_lsn()::text")
+
+        def is_confirmed() -> bool:
+            self.check()
+            # Connect confirms the position of an event once it and all earlier ones are acknowledged, so there must be later events.
+            self.database.execute("SELECT pg_logical_emit_message(true, 'test', '')")
+            return (self.slot,) in self.database.execute(f"SELECT slot_name FROM pg_replication_slots WHERE confirmed_flush_lsn > '{end}'")
+
+        wait_for(f"the connector {self.prefix} has written all events", is_confirmed, 2 * DEADLINE_S, 0.5)
 
     def check(self) -> str:
         """Returns the log, and fails if the worker or its task has stopped. Call it while waiting for records."""

@@ -1,4 +1,4 @@
-"""Four readers of Iceberg tables. Each returns rows as dictionaries, and gets its tables from the broker's catalog."""
+"""Six readers of Iceberg tables. Each returns rows as dictionaries, and gets its tables from the broker's catalog."""
 
 import os
 import sys
@@ -7,8 +7,10 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 import duckdb
+import pyarrow
 from klamm_harness import CACHE, PASSWORD, claim_port, spawn, temporary, wait_for_line
 from pyiceberg.catalog.rest import RestCatalog
+from pyiceberg.types import ListType, StringType, StructType, TimestampType
 
 Row = dict[str, Any]
 JAVA_HOME = CACHE / "trino/lib/jvm"
@@ -69,6 +71,70 @@ class DuckDb:
     def rows(self, namespace: str, table: str, where: str) -> list[Row]:
         result = self.connection.sql(f'SELECT * FROM klamm.{namespace}."{table}" WHERE {where.replace("TIMESTAMP", "TIMESTAMPTZ")}')
         return [dict(zip(result.columns, row, strict=True)) for row in result.fetchall()]
+
+    def count(self, namespace: str, table: str) -> int:
+        return int(self.connection.sql(f'SELECT count(*) FROM klamm.{namespace}."{table}"').fetchone()[0])
+
+
+def query_clickhouse(sql: str) -> list[Row]:
+    """Strings are bytes, because ClickHouse has one type for both."""
+    import chdb
+
+    result = chdb.query(f"{sql} SETTINGS output_format_arrow_string_as_string = 0", "Arrow")
+    return list(pyarrow.ipc.open_file(result.bytes()).read_all().to_pylist())
+
+
+class ClickHouse:
+    """Reads a table's folder in MinIO. It needs `setup lakes`."""
+
+    def __init__(self, access: Access) -> None:
+        self.catalog, self.minio = PyIceberg(access).catalog, access.minio
+
+    def source(self, table: Any) -> str:
+        return f"icebergS3('{table.location().replace('s3://', f'http://{self.minio}/')}', 'klamm', '{PASSWORD}')"
+
+    def rows(self, namespace: str, table: str, where: str) -> list[Row]:
+        loaded = self.catalog.load_table((namespace, table))
+        rows = query_clickhouse(f"SELECT * FROM {self.source(loaded)} WHERE {where}")
+        return [self.typed(row, loaded.schema().as_struct()) for row in rows]
+
+    def count(self, namespace: str, table: str) -> int:
+        return int(query_clickhouse(f"SELECT count() AS total FROM {self.source(self.catalog.load_table((namespace, table)))}")[0]["total"])
+
+    def typed(self, value: Any, kind: Any) -> Any:
+        """Restores the distinctions that ClickHouse's types lack: text or bytes, and a timestamp with or without a zone."""
+        match kind:
+            case _ if value is None:
+                return None
+            case StructType():
+                return {field.name: self.typed(value[field.name], field.field_type) for field in kind.fields}
+            case ListType():
+                return [self.typed(each, kind.element_type) for each in value]
+            case StringType():
+                return value.decode()
+            case TimestampType():
+                return value.replace(tzinfo=None)
+        return value
+
+
+class Polars:
+    """Uses polars' own reader of data and delete files, on tables in MinIO. It needs `setup lakes`."""
+
+    def __init__(self, access: Access) -> None:
+        self.catalog = PyIceberg(access).catalog
+        self.options = {"aws_endpoint_url": f"http://{access.minio}", "aws_allow_http": "true", "aws_region": "us-east-1"}
+        self.options |= {"aws_access_key_id": "klamm", "aws_secret_access_key": PASSWORD}
+
+    def scan(self, namespace: str, table: str) -> Any:
+        import polars
+
+        return polars.scan_iceberg(self.catalog.load_table((namespace, table)), storage_options=self.options, reader_override="native")
+
+    def rows(self, namespace: str, table: str, where: str) -> list[Row]:
+        return list(self.scan(namespace, table).sql(f"SELECT * FROM self WHERE {where}").collect().to_dicts())
+
+    def count(self, namespace: str, table: str) -> int:
+        return int(self.scan(namespace, table).sql("SELECT count(*) FROM self").collect().item())
 
 
 class Spark:

@@ -8,6 +8,7 @@ import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
 import org.apache.avro.generic.GenericDatumWriter;
@@ -26,6 +27,7 @@ import org.apache.kafka.connect.storage.Converter;
  */
 public final class AvroConverter implements Converter {
   private static final ObjectMapper JSON = new ObjectMapper();
+  private static final int ATTEMPTS_MAX = 240;
 
   private record Registration(String subject, String schema) {}
 
@@ -62,11 +64,24 @@ public final class AvroConverter implements Converter {
       var request = HttpRequest.newBuilder(URI.create(registry + "/subjects/" + registration.subject() + "/versions"))
           .header("Content-Type", "application/vnd.schemaregistry.v1+json")
           .POST(HttpRequest.BodyPublishers.ofString(JSON.writeValueAsString(Map.of("schema", registration.schema()))));
-      var response = http.send(request.build(), HttpResponse.BodyHandlers.ofString());
+      var response = send(request.timeout(Duration.ofSeconds(20)).build());
       if (response.statusCode() != 200) throw new IOException("the registry responded " + response.statusCode() + ": " + response.body());
       ids.put(registration, JSON.readTree(response.body()).get("id").asInt());
     }
     return ids.get(registration);
+  }
+
+  /** Retries while the registry is unavailable, because tests kill its broker. */
+  private HttpResponse<String> send(HttpRequest request) throws IOException, InterruptedException {
+    for (int attempt = 1; ; attempt++) {
+      try {
+        var response = http.send(request, HttpResponse.BodyHandlers.ofString());
+        if (response.statusCode() < 500 || attempt == ATTEMPTS_MAX) return response;
+      } catch (IOException error) {
+        if (attempt == ATTEMPTS_MAX) throw error;
+      }
+      Thread.sleep(500);
+    }
   }
 
   @Override
