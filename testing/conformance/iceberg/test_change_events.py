@@ -7,9 +7,10 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 
 import pytest
-from topic import Text, normalized, record
+from klamm_harness import DEADLINE_S, wait_for
+from topic import COMPACTION, Text, normalized, record
 
-from clients import BEGIN_MS
+from clients import BEGIN_MS, new_producer, send, unstable
 
 CONVERTERS = ["avro", "json", "schemaless"]
 TIME, CONNECT = "io.debezium.time.", "org.apache.kafka.connect.data."
@@ -168,6 +169,35 @@ def test_placeholder_finds_the_earlier_row_in_the_backlog_of_another_partition(t
             topic.send([source.event(op, id, views=step, body=body) | {"timestamp": BEGIN_MS + step}], (id + step) % 2)
     topic.configure(mode="upsert")
     source.expect({"id": 1, "views": 1, "body": "text"}, {"id": 2, "views": 1, "body": "text"})
+
+
+def test_placeholder_waits_for_an_open_transaction_in_another_partition(lake, topic):
+    source = Source(topic, "json", views="int32", body="string")
+    changes = [("c", 1, "old"), ("c", 2, "text"), ("u", 2, UNAVAILABLE), ("u", 1, "new"), ("u", 1, UNAVAILABLE)]
+    events = [source.event(op, id, views=at, body=body) | {"timestamp": BEGIN_MS + at} for at, (op, id, body) in enumerate(changes)]
+    topic.create("upsert", 2).commit(events[:1])
+    producer = new_producer(lake, transactional_id=topic.name, transaction_timeout_ms=600_000)
+    producer.init_transactions(DEADLINE_S)
+    producer.begin_transaction()
+    send(producer, topic.name, [events.pop(3)])
+    topic.send(events[1:], 1)
+    topic.wait(state="running", rows=2, lag=1)
+    producer.commit_transaction(DEADLINE_S)
+    wait_for("the transaction ends", lambda: not unstable(lake, [topic.name]))
+    source.expect({"id": 2, "views": 2, "body": "text"}, {"id": 1, "views": 4, "body": "new"})
+
+
+@pytest.mark.parametrize("is_compacted_away", [False, True])
+def test_placeholder_after_a_compacted_value_gives_a_warning(topic, is_compacted_away):
+    source = Source(topic, "json", body="string")
+    topic.create("upsert", config=COMPACTION).commit([source.event("c", 1, body="old")])
+    topic.switch_off()
+    topic.send([source.event("u", 1, body=body) for body in ("new", UNAVAILABLE if is_compacted_away else "newer")])
+    wait_for("the topic is compacted", lambda: len(topic.messages()) == 1)
+    topic.configure(mode="upsert")
+    topic.caught_up()
+    topic.commit([source.event("u", 1, body=UNAVAILABLE)])
+    topic.check_warnings(["compacted before its export"] * is_compacted_away)
 
 
 def test_placeholder_in_a_flattened_event(topic):

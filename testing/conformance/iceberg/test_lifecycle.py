@@ -10,14 +10,9 @@ from confluent_kafka import KafkaException
 from klamm_harness import DEADLINE_S, wait_for
 from lake import local, running
 from pyiceberg.table import StaticTable
-from topic import Topic, record
+from topic import COMPACTION, Topic, record
 
 from clients import delete_records, new_producer, results, send, set_topic_config
-
-
-def switch_off(topic):
-    topic.configure(mode="off")
-    wait_for("the table leaves the catalog", lambda: ("topics", topic.name) not in topic.lake.pyiceberg.catalog.list_tables("topics"))
 
 
 def test_expiry_and_orphans(lake, topic):
@@ -65,9 +60,6 @@ def pause(topic):
     return topic.messages()
 
 
-COMPACTION = {"cleanup.policy": "compact", "segment.ms": "100", "max.compaction.lag.ms": "100", "min.cleanable.dirty.ratio": "0"}
-
-
 @pytest.mark.parametrize("config", [{"retention.ms": "1"}, COMPACTION], ids=["retention", "compaction"])
 def test_cleanup_waits_for_the_export(lake, topic, config):
     messages = pause(topic)
@@ -104,7 +96,7 @@ def test_expired_tombstone_is_a_gap(topic, cause, later_keys):
     number = topic.avro(record(amount="long"))
     topic.create("upsert", config=COMPACTION | {"delete.retention.ms": "0"}).commit([{"key": "a", "value": number({"amount": 1})}])
     if cause == "off":
-        switch_off(topic)
+        topic.switch_off()
     topic.configure(retention_wait_ms=200)
     incompatible = topic.avro(record(amount="string"))({"amount": "one"})
     topic.send([{"key": "b", "value": incompatible}])
@@ -129,13 +121,13 @@ def test_transactions_leave_no_gap(lake, topic):
 
 def test_mode_changes(topic):
     location = topic.create("upsert").commit({"key": key, "value": "1"} for key in "abcde")["location"]
-    switch_off(topic)
+    topic.switch_off()
     topic.send([{"key": "a", "value": "2"}, {"key": "b"}])
     for mode, is_resumed in [("upsert", True), ("append", False)]:
         topic.configure(mode=mode)
         topic.check()
         assert (topic.status()["location"] == location) == is_resumed
-    switch_off(topic)
+    topic.switch_off()
     shutil.rmtree(local(location))
     topic.configure(mode="upsert")
     topic.check()
@@ -156,6 +148,21 @@ def test_deleted_topic_leaves_all_records_in_its_table(lake, topic):
         topic.send([b"later"] * 500, partition)
     results(lake.admin.delete_topics([topic.name]))
     assert StaticTable.from_metadata(location).scan().to_arrow().num_rows == 1001
+
+
+def test_deletion_of_a_topic_waits_for_the_records_behind_an_open_transaction(lake, topic):
+    location = topic.create().commit([b"first"])["location"]
+    producer = new_producer(lake, transactional_id=topic.name, transaction_timeout_ms=600_000)
+    producer.init_transactions(DEADLINE_S)
+    producer.begin_transaction()
+    send(producer, topic.name, [{"value": b"aborted"}])
+    topic.send([b"behind"])
+    deletion = lake.admin.delete_topics([topic.name])
+    with pytest.raises(TimeoutError):
+        deletion[topic.name].result(1)
+    producer.abort_transaction(DEADLINE_S)
+    results(deletion)
+    assert StaticTable.from_metadata(location).scan().to_arrow().num_rows == 2
 
 
 @pytest.mark.parametrize("remedy", [{"mode": "off"}, {"retention_wait_ms": 0}], ids=["off", "no_wait"])
@@ -234,8 +241,14 @@ def test_restored_disk_pauses_the_export_until_a_rebuild(tmp_path):
         topic.send([b"new"] * 150)
         lake.crash(1)
         assert "klamm.iceberg.generation" in topic.wait(state="paused", rows=110)["message"]
+        with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
+            results(lake.admin.delete_topics([topic.name]))
         topic.configure(generation=1)
         assert len(topic.check()) == 160
+        # The first table stays paused once the topic has deleted the record that shows the difference.
+        delete_records(lake, topic.name, 0, 120)
+        topic.configure(generation=0)
+        topic.wait(state="paused", rows=110)
 
 
 def test_commit_of_another_engine_pauses_the_export_and_loses_no_file(lake, topic):

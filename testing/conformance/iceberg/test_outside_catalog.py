@@ -112,6 +112,8 @@ def test_table_stays_readable_during_an_outage(catalog, topic, removes_snapshots
         message = topic.wait(state="failing", rows=rows)["message"]
         assert "maintenance" in message and catalog.token not in message
     assert_same_rows(catalog.rows("kafka", topic.name), before, "the outside catalog")
+    with pytest.raises(RuntimeError, match="lacks records.*maintenance"):
+        topic.lake.klamm("topic", "delete", topic.name)
     catalog.is_down = False
     check(catalog, topic, has_other_snapshots=not removes_snapshots)
     if not removes_snapshots:

@@ -4,9 +4,10 @@ import json
 from datetime import UTC, date, datetime
 
 import pytest
+from lake import local
 from topic import Text, reject
 
-from clients import delete_records
+from clients import BEGIN_MS, delete_records
 
 UNAVAILABLE = "__debezium_unavailable_value"
 
@@ -101,6 +102,16 @@ def test_replay_keeps_later_updates_and_deletions(lake, topic):
     topic.expect([{"kafka_key": b"updated", "version": 3}, {"kafka_key": b"new", "version": 4}], errors=[0])
 
 
+def test_replay_keeps_a_row_that_has_the_timestamp_of_a_tombstone(topic):
+    register(topic, id="integer")
+    topic.create("upsert", 2)
+    for partition, value in [(0, {"id": 1, "note": "deleted"}), (0, None), (1, {"id": 2})]:
+        topic.commit([{"key": "k", "value": value and json.dumps(value), "timestamp": BEGIN_MS}], partition)
+    register(topic, id="integer", note="string")
+    assert replay(topic) == (1, 0)
+    topic.expect([{"id": 2}])
+
+
 def test_inference_refuses_records_with_their_own_schema(lake, topic):
     topic.create("off").send(encoded({"schema": {"type": "int32", "optional": False}, "payload": 1}))
     with pytest.raises(RuntimeError, match="carry Kafka Connect's schema"):
@@ -152,4 +163,17 @@ def test_envelope_with_an_untyped_row(topic):
 
 def test_truncation_of_one_of_several_source_tables_deletes_nothing(topic):
     topic.create("upsert").send([event("c", 1, "east"), event("c", 2, "west"), event("t", table="east")])
+    topic.expect([{"key": str(id).encode(), "value": Text({"id": id})} for id in (1, 2)], errors=[2])
+
+
+def test_truncation_keeps_the_rows_of_an_earlier_release(lake, topic):
+    topic.create("upsert").commit([event("c", 1, "east"), event("c", 2, "west")])
+    path = local(topic.table().metadata_location)
+
+    def forget_source_tables():
+        """Removes the fields that 0.1.3 does not write."""
+        path.write_text(path.read_text().replace("source_table", "unknown"))
+
+    lake.crash(1, forget_source_tables)
+    topic.send([event("t", table="east")])
     topic.expect([{"key": str(id).encode(), "value": Text({"id": id})} for id in (1, 2)], errors=[2])

@@ -52,7 +52,8 @@ def test_header_name_that_is_not_utf8(lake, topic):
 
 @pytest.mark.parametrize(("count", "size", "headers"), [(257, 1 << 20, 0), (1, 0, 700_000)], ids=["bytes", "headers"])
 def test_oversized_batch_goes_to_the_error_table(lake, topic, count, size, headers):
-    topic.create("off", 2).send([b"before"])
+    topic.create(partitions=2).commit([b"before"])
+    topic.switch_off()
     batch = produce(topic, [(bytes(size), [b""] * headers)] * count)
     topic.send([b"after"])
     topic.send([b"beside"], 1)

@@ -20,6 +20,7 @@ from readers import PyIceberg, Row
 from clients import create_topic, new_producer, read, results, send, set_topic_config, topics  # type: ignore[attr-defined]
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+COMPACTION = {"cleanup.policy": "compact", "segment.ms": "100", "max.compaction.lag.ms": "100", "min.cleanable.dirty.ratio": "0"}
 Encoder = Callable[[Any], bytes]
 
 
@@ -102,6 +103,10 @@ class Topic:
         for key, value in settings.items():
             set_topic_config(self.lake, self.name, f"klamm.iceberg.{key.replace('_', '.')}", str(value))
         self.status()  # a broker applies the settings before it responds
+
+    def switch_off(self) -> None:
+        self.configure(mode="off")
+        poll("the table leaves the catalog", lambda: self.lake.pyiceberg.catalog.list_tables("topics"), lambda tables: ("topics", self.name) not in tables)
 
     def delete(self) -> None:
         """Deletes the topic if it exists, even if its table lacks records."""

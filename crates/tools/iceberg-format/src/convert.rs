@@ -60,6 +60,8 @@ pub struct Settings {
     pub keys: KeySettings,
     /// True if change events need their positions, because offsets don't order them all.
     pub has_several_partitions: bool,
+    /// False if the table may have rows of source tables that its mapping does not name.
+    pub knows_source_tables: bool,
     /// The last truncation in each partition that had one.
     pub truncations: Vec<Truncation>,
 }
@@ -252,6 +254,9 @@ impl Converter {
             _ if order == Some(Ordering::Less) => Err(Stop::Done(Outcome::Truncated)),
             (Change::Truncate, _) if matches!(self.mapping.origins.source_table, Some((_, true))) => {
                 Err(Rejection::SharedTruncation.into())
+            }
+            (Change::Truncate, _) if !self.settings.knows_source_tables => {
+                Err(Rejection::OldTruncation.into())
             }
             (Change::Truncate, Some(position)) => {
                 Err(Stop::Done(Outcome::Truncate(Truncation { partition, offset, timestamp_ms, position })))

@@ -50,6 +50,11 @@ pub enum Rejection {
     /// The rows don't say which source table they are from.
     #[error("the event truncates one of several source tables in this topic, so their rows stay")]
     SharedTruncation,
+    /// The same holds for a table of 0.1.3, whose topic may have had several.
+    #[error(
+        "the event truncates a source table, but the rows of release 0.1.3 may be of others, so they stay; rebuild the table"
+    )]
+    OldTruncation,
     /// A column would change a decoded value.
     #[error("the {side} does not fit the table: {mismatch}", side = .side.name())]
     Unfit {

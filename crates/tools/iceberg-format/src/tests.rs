@@ -20,6 +20,7 @@ fn settings(mode: Mode, policy: OnIncompatible) -> Settings {
         policy,
         keys: KeySettings::default(),
         has_several_partitions: false,
+        knows_source_tables: true,
         truncations: Vec::new(),
     }
 }

@@ -26,6 +26,11 @@ pub enum Warning {
         "rows may have an outdated large value, because the latest one was in the error table; rebuild the table"
     )]
     OutdatedValue,
+    /// An event has a placeholder, and compaction has removed records since its key's earlier row.
+    #[error(
+        "rows may have an outdated large value, because the topic was compacted before its export; take a snapshot"
+    )]
+    CompactedValue,
     /// The source database has added the named column with a default.
     #[error(
         "the source has a default for its new column {0:.200}, which is null in earlier rows; take a snapshot"

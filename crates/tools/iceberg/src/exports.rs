@@ -35,6 +35,7 @@ use crate::{
 const OFFSETS_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait of [`Exports::flush`].
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(15);
+const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay before an export starts again after a panic.
 const RESTART_DELAY: Duration = Duration::from_secs(60);
 
@@ -178,13 +179,14 @@ impl Exports {
         self.host.warehouse().map(|warehouse| warehouse.reader_config.clone()).unwrap_or_default()
     }
 
-    /// Waits until a local export has all records that are committed now. Returns the reason if it does not get them in time.
+    /// Waits until a local export has all records that the topic has now. Returns the reason if it does not get them in time.
     #[klamm_env::boxed]
     pub async fn flush(&self, topic: &str) -> Result<Option<String>, Failure> {
         let shared = self.find_local(topic)?;
         let (topic, mut settled) = (shared.topic(), shared.settled_offsets.subscribe());
         let wait = async {
-            let ends = self.host.offsets(&topic, At::Latest, true).await?;
+            // Acknowledged records may be behind an open transaction.
+            let ends = self.host.offsets(&topic, At::Latest, false).await?;
             let has_all = |offsets: &[i64]| {
                 ends.iter().enumerate().all(|(index, end)| offsets.get(index).unwrap_or(&0) >= end)
             };
@@ -193,6 +195,8 @@ impl Exports {
                 let _ = settled.changed().await;
                 if shared.status.lock().message.is_some() && !has_all(&settled.borrow()) {
                     return Ok(false);
+                } else if !has_all(&settled.borrow()) {
+                    tokio::time::sleep(FLUSH_INTERVAL).await;
                 }
             }
             Ok::<_, Error>(true)
@@ -200,14 +204,9 @@ impl Exports {
         Ok(match timeout(FLUSH_TIMEOUT, wait).await {
             Ok(Ok(true)) => None,
             Ok(Err(error)) => Some(error.to_string()),
-            _ => Some(
-                shared
-                    .status
-                    .lock()
-                    .message
-                    .clone()
-                    .unwrap_or_else(|| "the export is still catching up".to_owned()),
-            ),
+            _ => Some(shared.status.lock().message.clone().unwrap_or_else(|| {
+                "the export is still catching up, or waits for an open transaction".to_owned()
+            })),
         })
     }
 

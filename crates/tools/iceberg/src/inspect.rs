@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use bytes::Bytes;
-use klamm_client::{Client, Fetched, Header, Record, TopicPartition};
+use klamm_client::{Client, Fetched, Header, Isolation, Record, TopicPartition};
 use klamm_env::busy;
 use klamm_iceberg_format::Rejection;
 use klamm_protocol::{
@@ -11,7 +11,8 @@ use klamm_protocol::{
     fetch::{FetchPartition, FetchTopic},
 };
 use klamm_records::{
-    BatchError, DecompressCap, Limits, RecordIter, ValidBatch, batches_lenient, decompress, validate,
+    BatchError, DecompressCap, Limits, RecordIter, TimestampType, ValidBatch, batches_lenient, decompress,
+    validate,
 };
 
 use crate::error::{Error, Result};
@@ -39,19 +40,22 @@ struct Response {
     is_first_aborted: bool,
 }
 
-async fn fetch(client: &Client, of: &TopicPartition, offset: i64) -> Result<Response> {
+async fn fetch(client: &Client, of: &TopicPartition, offset: i64, isolation: Isolation) -> Result<Response> {
+    // An open transaction's first batch is enough.
+    let (isolation_level, max_bytes) =
+        if isolation == Isolation::ReadCommitted { (1, RESPONSE_BYTES_MAX) } else { (0, 1) };
     let (partition, metadata) = (of.partition, client.known());
     let topic = metadata.topics.get(&of.topic).ok_or(Error::TopicDeleted)?;
     let leader = topic.partitions.get(partition as usize).ok_or(Error::Unavailable(partition))?.leader;
     let partitions = vec![FetchPartition {
         partition,
         fetch_offset: offset,
-        partition_max_bytes: RESPONSE_BYTES_MAX,
+        partition_max_bytes: max_bytes,
         ..Default::default()
     }];
     let request = FetchRequest {
-        max_bytes: RESPONSE_BYTES_MAX,
-        isolation_level: 1,
+        max_bytes,
+        isolation_level,
         topics: vec![FetchTopic { topic: of.topic.clone().into(), topic_id: topic.id, partitions }],
         ..Default::default()
     };
@@ -73,6 +77,20 @@ async fn fetch(client: &Client, of: &TopicPartition, offset: i64) -> Result<Resp
     Ok(Response { batches, is_first_aborted })
 }
 
+/// Returns the first timestamp of the batch at `offset`, which may be in an open transaction.
+#[klamm_env::boxed]
+pub(crate) async fn first_timestamp_ms(
+    client: &Client,
+    of: &TopicPartition,
+    offset: i64,
+) -> Result<Option<i64>> {
+    let batches = fetch(client, of, offset, Isolation::ReadUncommitted).await?.batches;
+    Ok(batches.first().map(ValidBatch::header).map(|header| match header.attributes.timestamp_type() {
+        TimestampType::LogAppendTime => header.max_timestamp,
+        TimestampType::CreateTime => header.base_timestamp,
+    }))
+}
+
 fn payload(batch: &ValidBatch, partition_bytes: usize) -> Result<Bytes, BatchError> {
     let cap = DecompressCap { bytes_max: 8 * partition_bytes, ratio_max: usize::MAX };
     decompress(batch.codec(), &batch.payload(), cap)
@@ -86,7 +104,8 @@ pub(crate) async fn unreadable(
     position: i64,
     partition_bytes: usize,
 ) -> Result<Option<Unreadable>> {
-    let Response { batches, is_first_aborted } = fetch(client, of, position).await?;
+    let Response { batches, is_first_aborted } =
+        fetch(client, of, position, Isolation::ReadCommitted).await?;
     let Some(batch) = batches.into_iter().next().filter(|_| !is_first_aborted) else { return Ok(None) };
     let header = *batch.header();
     let find_oversized = || -> Result<Option<i64>, BatchError> {
@@ -122,7 +141,7 @@ pub(crate) async fn invalid_header_names(
         fetched.records.iter().rev().filter(is_suspect).map(|record| record.offset).collect();
     let mut rejections = BTreeMap::new();
     while let Some(&first) = suspects.last() {
-        for batch in fetch(client, &fetched.of, first).await?.batches {
+        for batch in fetch(client, &fetched.of, first, Isolation::ReadCommitted).await?.batches {
             let header = batch.header();
             if suspects.last().is_none_or(|next| *next > header.last_offset()) {
                 continue;
@@ -161,7 +180,7 @@ pub(crate) async fn compacted_offsets(
     let mut present: Vec<_> = fetched.records.iter().map(|record| record.offset..record.offset + 1).collect();
     let mut next = complement(&mut present, position..fetched.next).first().map(|missing| missing.start);
     while let Some(offset) = next.take().filter(|offset| *offset < fetched.next) {
-        for batch in fetch(client, &fetched.of, offset).await?.batches {
+        for batch in fetch(client, &fetched.of, offset, Isolation::ReadCommitted).await?.batches {
             let header = batch.header();
             // The broker sends a marker without a producer in place of a batch that compaction has emptied.
             let is_placeholder = header.attributes.is_control() && !header.has_producer_id();

@@ -3,6 +3,7 @@
 //! The index is a log-structured merge tree in temporary files, which are never synced or opened again. Keys are represented by hashes
 //! of 128 bits. Methods that can flush block, and after an error the index must be built again.
 
+mod array;
 mod entry;
 mod run;
 #[cfg(test)]
@@ -23,7 +24,7 @@ use klamm_iceberg_format::{
     system_columns::{KafkaRecord, places},
 };
 
-pub(crate) use self::entry::Place;
+pub(crate) use self::entry::{Origin, Place};
 use self::{
     entry::{Entry, KEY_BYTES, KeyState, Slot},
     run::Run,
@@ -54,6 +55,8 @@ pub(crate) struct Replaced {
 
 pub(crate) struct KeyIndex {
     pub(crate) keys: KeySettings,
+    /// The origin of the queued changes.
+    pub(crate) origin: Origin,
     folder: PathBuf,
     /// The oldest run comes first. An entry hides those with the same hash in older runs.
     runs: Vec<Run>,
@@ -72,6 +75,7 @@ impl KeyIndex {
     fn new(folder: &Path, keys: KeySettings, buffer_bytes: usize) -> Self {
         Self {
             keys,
+            origin: Origin::Topic,
             folder: folder.to_owned(),
             runs: Vec::new(),
             generation: 0,
@@ -224,18 +228,22 @@ impl KeyIndex {
 
     /// Reduces sorted changes to the current entry of each key.
     fn resolve(&mut self, changes: &mut Vec<Entry>, replaced: &mut Replaced) -> io::Result<()> {
-        let mut readers: Vec<_> = self.runs.iter_mut().rev().map(|run| run.reader(changes.len())).collect();
-        for key_changes in changes.chunk_by_mut(|a, b| a.hash == b.hash) {
-            let hash = key_changes[0].hash;
-            let stored = readers.iter_mut().find_map(|reader| reader.get(hash).transpose()).transpose()?;
+        let mut hashes = Vec::from_iter(changes.iter().map(|entry| entry.hash));
+        hashes.dedup();
+        let mut found = vec![None; hashes.len()];
+        self.runs.iter_mut().rev().try_for_each(|run| run.find(&hashes, &mut found))?;
+        for (key_changes, stored) in changes.chunk_by_mut(|a, b| a.hash == b.hash).zip(found) {
             let (mut current, later) = match stored.filter(|entry| !entry.is_expired(self.oldest_generation))
             {
                 Some(stored) => (stored, &key_changes[..]),
                 None => (key_changes[0], &key_changes[1..]),
             };
             for &change in later {
-                let outdated =
-                    if change.replaces(&current) { mem::replace(&mut current, change) } else { change };
+                let outdated = if change.replaces(&current, self.origin) {
+                    mem::replace(&mut current, change)
+                } else {
+                    change
+                };
                 replaced.rows.extend(outdated.row());
                 if let Some(row) = change.row().filter(|row| row.file == PARTIAL_FILE && current == change) {
                     replaced.predecessors.extend(outdated.row().map(|earlier| (row.position, earlier)));
@@ -258,7 +266,10 @@ impl KeyIndex {
             merged_entries += self.runs[kept_runs].entries;
         }
         // An expired tombstone must still hide its key's row in an older run.
-        let keep = |entry: &Entry| kept_runs > 0 || !entry.is_expired(self.oldest_generation);
+        let keep = |slot: &Slot| {
+            kept_runs > 0
+                || Entry::decode(slot).is_some_and(|entry| !entry.is_expired(self.oldest_generation))
+        };
         let merged = &mut self.runs[kept_runs..];
         let run = match merged_entries <= MEMORY_RUN_ENTRIES_MAX {
             true => Run::merge(Cursor::new(Vec::new()), merged, entries, keep)?,

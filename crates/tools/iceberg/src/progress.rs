@@ -1,5 +1,10 @@
 //! What a table's metadata says about its topic: the offsets that it has, and where it differs from the topic.
 
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
 use klamm_client::Record;
 use klamm_iceberg_api::{ExportGap, ExportWarning};
 use klamm_iceberg_format::{Truncation, manifest::TableFile, metadata::TableMetadata};
@@ -10,6 +15,7 @@ use twox_hash::XxHash3_128;
 use crate::{
     error::{Error, Result},
     file_name::FileId,
+    key_index::Place,
     table::property,
 };
 
@@ -26,6 +32,12 @@ pub(crate) struct Progress {
     /// The last exported record of each partition, if it is known.
     #[serde(default)]
     pub(crate) marks: Vec<Option<Mark>>,
+    /// The partitions that have failed the check of their marks. Only the marked record clears that.
+    #[serde(default)]
+    pub(crate) diverged: BTreeSet<i32>,
+    /// In each partition, the last offsets among which compaction has removed records before their export.
+    #[serde(default)]
+    pub(crate) compacted: BTreeMap<i32, Range<i64>>,
     pub(crate) gap_offsets: u64,
     pub(crate) gaps: Vec<ExportGap>,
     #[serde(default)]
@@ -36,6 +48,9 @@ pub(crate) struct Progress {
     /// The last truncation in each partition that had one.
     #[serde(default)]
     pub(crate) truncations: Vec<Truncation>,
+    /// False for a table of 0.1.3, which did not note the source tables of its change events.
+    #[serde(default)]
+    pub(crate) knows_source_tables: bool,
     /// The `KeySettings::has_several_types` under which no two rows have the same key. None if that was never checked.
     #[serde(default)]
     pub(crate) unique_keys: Option<bool>,
@@ -89,6 +104,19 @@ impl Progress {
         self.gap_offsets += gap.to.abs_diff(gap.from);
         self.gaps.drain(..self.gaps.len().saturating_sub(GAPS_LISTED_MAX - 1));
         self.gaps.push(gap);
+    }
+
+    pub(crate) fn add_compacted(&mut self, partition: i32, offsets: Range<i64>) {
+        let known = self.compacted.get(&partition).filter(|known| known.contains(&offsets.start));
+        self.compacted.insert(partition, known.map_or(offsets.start, |known| known.start)..offsets.end);
+    }
+
+    /// Returns true if compaction may have removed a record of a key between these two of it.
+    pub(crate) fn may_have_missed(&self, earlier: Place, later: Place) -> bool {
+        self.compacted.get(&later.partition).is_some_and(|offsets| {
+            offsets.contains(&later.offset)
+                && (earlier.partition != later.partition || earlier.offset < offsets.start)
+        })
     }
 
     /// Counts a difference between the table and its source, which this record has caused. The first of its kind is logged.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use klamm_client::{At, Fetcher, Isolation};
 use klamm_env::busy;
 use klamm_iceberg_format::{
-    Columns, Interruption, Mapping, Mode, OnIncompatible, Rejection, RowKey, Truncation, Warning,
+    Columns, Interruption, Mapping, Mode, Rejection, RowKey, Truncation, Warning,
     system_columns::{RejectedRecord, places},
 };
 use tokio::time::timeout;
@@ -21,6 +21,7 @@ use crate::{
     export::Export,
     file_name::{FileId, RowId},
     host::{ExportedTopic, Host},
+    key_index::Origin,
     memory::Memory,
     round::{FETCH_TIMEOUT, kafka_record},
     sink::{Refusal, Sink},
@@ -47,7 +48,6 @@ struct Replay<'a> {
     host: &'a Host,
     memory: &'a Memory,
     topic: &'a ExportedTopic,
-    policy: OnIncompatible,
     horizon: &'a Horizon,
 }
 
@@ -61,12 +61,7 @@ impl Export {
                 horizon.timestamp_ms = self.table.now_ms().saturating_sub(topic.delete_retention_ms);
             }
         }
-        let policy = if topic.on_incompatible == OnIncompatible::Pause {
-            OnIncompatible::Reject
-        } else {
-            topic.on_incompatible
-        };
-        let replay = Replay { host, memory, topic, policy, horizon: &horizon };
+        let replay = Replay { host, memory, topic, horizon: &horizon };
         // A truncation stays in the error table until it is applied, so another pass removes it.
         loop {
             self.prepare_index(host, memory, topic).await?;
@@ -115,7 +110,7 @@ impl Export {
 
     /// Adds the deletions since the first error to the key index, and the records with placeholders to `inheritance`.
     async fn recall_deletions(&mut self, replay: Replay<'_>, inheritance: &mut Inheritance) -> Result<()> {
-        let Replay { host, memory, topic, policy, .. } = replay;
+        let Replay { host, memory, topic, .. } = replay;
         let (starts, ends) = (self.first_offsets(replay).await?, self.progress.offsets.clone());
         for (of, (mut next, end)) in topic.all_partitions().into_iter().zip(starts.into_iter().zip(ends)) {
             let mut fetcher = Fetcher::new(
@@ -127,7 +122,8 @@ impl Export {
             fetcher.limit_memory(memory.limits.buffer_bytes);
             fetcher.limit(memory.partition_bytes);
             while next < end {
-                let (turn, mut sink) = (memory.turn().await, self.sink(host, memory.limits, topic, policy)?);
+                let (turn, mut sink) =
+                    (memory.turn().await, self.sink(host, memory.limits, topic, Origin::Recalled)?);
                 let read = async {
                     let deadline = host.client.env().clock.monotonic() + FETCH_TIMEOUT / 4;
                     while next < end && !sink.is_full(false) && host.client.env().clock.monotonic() < deadline
@@ -165,8 +161,9 @@ impl Export {
         truncations: &mut BTreeMap<i32, Truncation>,
         inheritance: &mut Inheritance,
     ) -> Result<()> {
-        let Replay { host, memory, topic, policy, horizon } = replay;
-        let (turn, mut sink) = (memory.turn().await, self.sink(host, memory.limits, topic, policy)?);
+        let Replay { host, memory, topic, horizon } = replay;
+        let (turn, mut sink) =
+            (memory.turn().await, self.sink(host, memory.limits, topic, Origin::ErrorTable)?);
         let (errors, layout) = (sink.error_table, Mapping::for_errors().layout());
         let reader = errors.open_file(&errors.files[&id]).await?;
         for group in reader.row_groups() {

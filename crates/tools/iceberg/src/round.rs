@@ -16,6 +16,7 @@ use crate::{
     export::Export,
     host::{ExportedTopic, Host},
     inspect::{self, Unreadable},
+    key_index::Origin,
     memory::Memory,
     progress::Mark,
     sink::{Refusal, Sink},
@@ -38,7 +39,7 @@ pub(crate) enum RoundEnd {
     CaughtUp,
     /// It has reached one of its limits.
     Backlog,
-    /// The schema of the next record, or the location of the table's files, may still be on its way.
+    /// The schema of the next record, the earlier row of its key, or the location of the table's files may still be on its way.
     Waiting,
     /// The next record can't be read or converted.
     Stopped(Error),
@@ -56,7 +57,7 @@ impl Export {
         self.prepare_index(host, memory, topic).await?;
         let (started_ms, has_rows) = (self.table.now_ms(), self.table.rows() > 0);
         if !has_rows {
-            self.progress.caught_up_ms = started_ms;
+            (self.progress.caught_up_ms, self.progress.knows_source_tables) = (started_ms, true);
         }
         let (offsets, spec_id, mapping) =
             (self.progress.offsets.clone(), self.table.metadata.default_spec_id, self.table.mapping()?);
@@ -66,10 +67,11 @@ impl Export {
             memory,
             turn: None,
             deadline: None,
+            first_offsets: &offsets,
             needs_tombstones: has_rows && topic.mode == Mode::Upsert,
             order: ReadOrder::new(topic.partitions, memory.limits.buffer_bytes),
             truncation: None,
-            sink: self.sink(host, memory.limits, topic, topic.on_incompatible)?,
+            sink: self.sink(host, memory.limits, topic, Origin::Topic)?,
         };
         let end = match round.read().await {
             Err(Error::AwaitsSchema) => RoundEnd::Waiting,
@@ -116,6 +118,8 @@ struct Round<'a, 'm> {
     turn: Option<SemaphorePermit<'m>>,
     /// The end of the time limit, which starts with the first records.
     deadline: Option<Duration>,
+    /// The table's offsets before the round.
+    first_offsets: &'a [i64],
     /// True if a missed tombstone could leave a deleted key in the table.
     needs_tombstones: bool,
     order: ReadOrder,
@@ -138,7 +142,9 @@ impl Round<'_, '_> {
         // One unreadable batch fails a whole response, so the batches before it are fetched one by one.
         let mut is_stepping = false;
         loop {
-            let Some(unfinished) = self.order.unfinished().next() else { return Ok(RoundEnd::CaughtUp) };
+            let Some(unfinished) = self.order.unfinished().next() else {
+                return Ok(if self.order.has_postponed { RoundEnd::Waiting } else { RoundEnd::CaughtUp });
+            };
             let wait =
                 self.deadline.map_or(FETCH_TIMEOUT, |deadline| deadline.saturating_sub(clock.monotonic()));
             if self.is_full() || wait.is_zero() {
@@ -281,7 +287,12 @@ impl Round<'_, '_> {
 
     /// Appends a response, and the records that have waited for it. Returns false if the round became full.
     async fn append_response(&mut self, fetcher: &mut Fetcher, response: Vec<Fetched>) -> Result<bool> {
-        for Fetched { of, records, end, .. } in &response {
+        let can_keys_move = self.topic.mode == Mode::Upsert && self.topic.partitions > 1;
+        for Fetched { of, records, end, high_watermark, .. } in &response {
+            if can_keys_move && end < high_watermark && self.order.has_no_response(of.partition) {
+                let open_ms = inspect::first_timestamp_ms(fetcher.client(), of, *end).await?;
+                self.order.open_ms = self.order.open_ms.min(open_ms.unwrap_or(i64::MAX));
+            }
             self.order.add_response(of.partition, *end, records.first().map(|record| record.timestamp_ms));
         }
         let mut response = response.into_iter();
@@ -318,14 +329,19 @@ impl Round<'_, '_> {
     }
 
     /// Finds the gaps that compaction has left in a partition's part of a response, and the records that can't be converted.
-    async fn inspect(&self, client: &Client, fetched: Fetched) -> Result<Pending> {
+    async fn inspect(&mut self, client: &Client, fetched: Fetched) -> Result<Pending> {
+        let (partition, progress) = (fetched.of.partition, &mut *self.sink.progress);
         // Until a tombstone can have expired, compaction has removed only records that a later one replaces.
-        let behind_ms = client.env().clock.steady_ms() - self.sink.progress.caught_up_ms;
-        let from = self.sink.progress.offsets[fetched.of.partition as usize];
-        let gaps = match self.needs_tombstones && behind_ms >= self.topic.delete_retention_ms {
-            true => inspect::compacted_offsets(client, &fetched, from).await?,
-            false => Vec::new(),
-        };
+        let behind_ms = client.env().clock.steady_ms() - progress.caught_up_ms;
+        let may_lack_tombstones = self.needs_tombstones && behind_ms >= self.topic.delete_retention_ms;
+        let mut gaps = Vec::new();
+        if may_lack_tombstones || self.topic.is_compacted && self.topic.mode == Mode::Upsert {
+            gaps = inspect::compacted_offsets(client, &fetched, progress.offsets[partition as usize]).await?;
+        }
+        if !gaps.is_empty() {
+            progress.add_compacted(partition, self.first_offsets[partition as usize]..fetched.high_watermark);
+        }
+        gaps.retain(|_| may_lack_tombstones);
         let rejections = inspect::invalid_header_names(client, &fetched, self.memory.partition_bytes).await?;
         let bytes = memory_of(&fetched);
         Ok(Pending { records: fetched.records.into_iter(), next: fetched.next, bytes, gaps, rejections })

@@ -23,7 +23,8 @@ pub(crate) struct Shared {
     pub(crate) status: Mutex<TableStatus>,
     /// The table's offsets as far as they are known. Empty before the table has been read.
     pub(crate) offsets: Mutex<Vec<i64>>,
-    /// The offsets after the last round and the update of the outside catalog. It is also sent when the export fails.
+    /// The offsets after the last round and the update of the outside catalog. It is also sent when the export fails, and is
+    /// empty while the catalog fails or the table has other records than the topic.
     pub(crate) settled_offsets: watch::Sender<Vec<i64>>,
 }
 

@@ -15,7 +15,7 @@ use crate::{
     export::Export,
     file_name::{PARTIAL_FILE, RowId},
     host::{ExportedTopic, Host},
-    key_index::{KeyIndex, Replaced},
+    key_index::{KeyIndex, Origin, Replaced},
     lookups::Lookups,
     memory::{Limits, Memory},
     progress::Progress,
@@ -102,8 +102,13 @@ impl Export {
         host: &'a Host,
         limits: Limits,
         topic: &'a ExportedTopic,
-        policy: OnIncompatible,
+        origin: Origin,
     ) -> Result<Sink<'a>> {
+        let policy = match topic.on_incompatible {
+            OnIncompatible::Pause if origin != Origin::Topic => OnIncompatible::Reject,
+            policy => policy,
+        };
+        self.index.iter_mut().for_each(|index| index.origin = origin);
         let (mapping, scratch) = (self.table.mapping()?, &host.scratch_folder);
         let rule = topic.partition_rule(&mapping);
         self.table.metadata.set_partition_rule(rule);
@@ -115,6 +120,7 @@ impl Export {
             policy,
             keys: self.key_settings(topic),
             has_several_partitions: topic.partitions > 1,
+            knows_source_tables: self.progress.knows_source_tables,
             truncations: self.progress.truncations.clone(),
         };
         let converter = Converter::new(mapping, settings);

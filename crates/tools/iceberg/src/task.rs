@@ -103,11 +103,17 @@ impl Task {
             };
             let round_time = self.now() - started_at;
             let cleanup_error = self.clean_up(export).await?;
+            let is_settled = !matches!(end, RoundEnd::Stopped(Error::Diverged { .. }))
+                && !cleanup_error.as_ref().is_some_and(Error::is_of_catalog);
             let error = if let RoundEnd::Stopped(error) = end { Some(error) } else { cleanup_error };
             if error.is_some() {
                 self.report_state(error.as_ref());
             }
-            self.shared.settled_offsets.send_replace(export.progress.offsets.clone());
+            self.shared.settled_offsets.send_replace(if is_settled {
+                export.progress.offsets.clone()
+            } else {
+                Vec::new()
+            });
             // Compaction gets as much time as the round took, so that it keeps up with any backlog.
             let deadline = (started_at + interval).max(self.now() + round_time);
             while self.compact(export, &topic).await? && self.now() < deadline {}

@@ -3,7 +3,7 @@
 //! After a disk returns to an earlier copy, other records get the same offsets. That takes a new leader or a restart, so a partition is
 //! checked then: from its last exported record to the table's offset, it must have that record and no other.
 
-use std::{collections::BTreeMap, slice, time::Duration};
+use std::{collections::BTreeMap, ops::Range, slice, time::Duration};
 
 use klamm_client::{At, Fetcher, Isolation, TopicPartition};
 use tokio::time::timeout;
@@ -45,7 +45,15 @@ impl Export {
         if !due.is_empty() {
             let starts = host.client.offsets(&due, At::Earliest, true).await?;
             for (of, end) in host.client.offsets(&due, At::Latest, true).await? {
-                self.verify_partition(host, memory, topic, &of, starts[&of], end).await?;
+                let result = self.verify_partition(host, memory, topic, &of, starts[&of], end).await;
+                if matches!(result, Err(Error::Diverged { .. }))
+                    && self.progress.diverged.insert(of.partition)
+                {
+                    let _slot = memory.commit_slot().await;
+                    self.commit(Change::default(), Change::default()).await?;
+                }
+                result?;
+                self.progress.diverged.remove(&of.partition);
                 self.verified_leaders[of.partition as usize] = leaders[of.partition as usize];
             }
         }
@@ -66,15 +74,17 @@ impl Export {
         let (offset, mark) = (self.progress.offsets[index], self.progress.marks[index]);
         if end < offset {
             // Without a mark, new records would hide this. No record has this one.
-            if mark.is_none() {
-                self.progress.marks[index] = Some(Mark(end, 0));
-                let _slot = memory.commit_slot().await;
-                self.commit(Change::default(), Change::default()).await?;
-            }
+            self.progress.marks[index].get_or_insert(Mark(end, 0));
             return Err(Error::Diverged { partition, offset: end });
         }
         let from = mark.map_or(offset - 1, |mark| mark.0).max(start);
-        let found = match first_records(host, memory, of, from, offset).await {
+        let mut found = first_records(host, memory, of, from..offset, RESPONSE_BYTES).await;
+        // An unreadable batch after the range fails a whole response, so the batches are then fetched one by one.
+        if let Err(Error::Fetch(klamm_client::Error::Other(_))) = found {
+            found = first_records(host, memory, of, from..offset, 1).await;
+        }
+        let has_diverged = self.progress.diverged.contains(&partition);
+        let found = match found {
             // The round reports a batch that can't be decoded.
             Err(Error::Fetch(klamm_client::Error::Other(_))) if mark.is_none() => Vec::new(),
             found => found?,
@@ -82,25 +92,25 @@ impl Export {
         match (mark, &found[..]) {
             (None, _) => self.progress.marks[index] = found.first().copied(),
             (Some(mark), [only]) if *only == mark => {}
-            (Some(mark), []) if mark.0 < start || topic.is_compacted => {}
+            (Some(mark), []) if !has_diverged && (mark.0 < start || topic.is_compacted) => {}
             (Some(mark), _) => return Err(Error::Diverged { partition, offset: mark.0 }),
         }
         Ok(())
     }
 }
 
-/// Returns the marks of the first two committed records from the offset `from` to `to`.
+/// Returns the marks of the first two committed records in a range of offsets.
 async fn first_records(
     host: &Host,
     memory: &Memory,
     of: &TopicPartition,
-    mut from: i64,
-    to: i64,
+    Range { start: mut from, end: to }: Range<i64>,
+    response_bytes: i32,
 ) -> Result<Vec<Mark>> {
     let positions = BTreeMap::from([(of.clone(), from)]);
     let mut fetcher = Fetcher::new(host.client.apart(), Isolation::ReadCommitted, positions)
         .at_once()
-        .in_responses_of(RESPONSE_BYTES);
+        .in_responses_of(response_bytes);
     fetcher.limit_memory(memory.limits.buffer_bytes);
     fetcher.limit(memory.partition_bytes);
     let (_turn, mut found) = (memory.turn().await, Vec::new());

@@ -9,6 +9,11 @@ pub(super) type Slot = [u8; 49];
 
 pub(super) const EMPTY_SLOT: Slot = [0; _];
 
+/// Returns the hash of an encoded entry.
+pub(super) fn hash_of(slot: &Slot) -> u128 {
+    u128::from_le_bytes(*slot.first_chunk().expect("a slot starts with it"))
+}
+
 const ROW_TAG: u8 = 1;
 const TOMBSTONE_TAG: u8 = 2;
 
@@ -35,6 +40,17 @@ impl From<(i32, i64, i64)> for Place {
     }
 }
 
+/// Where the changes of keys come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// They are the topic's next records.
+    Topic,
+    /// They are replayed, so the table may have later records.
+    ErrorTable,
+    /// They are deletions that the table has applied before.
+    Recalled,
+}
+
 /// The size of an entry without its state, which is also that of a stored deleted key.
 pub(super) const KEY_BYTES: usize = 36;
 
@@ -55,10 +71,12 @@ impl Entry {
     }
 
     /// Returns true if this entry replaces one that was read earlier. Within a partition, the later offset always wins.
-    pub(super) fn replaces(&self, earlier: &Self) -> bool {
-        match self.place.partition == earlier.place.partition {
-            true => self.place.offset >= earlier.place.offset,
-            false => self.place.timestamp_ms >= earlier.place.timestamp_ms,
+    pub(super) fn replaces(&self, earlier: &Self, origin: Origin) -> bool {
+        match origin {
+            Origin::Recalled if earlier.row().is_some() => false,
+            _ if self.place.partition == earlier.place.partition => self.place.offset >= earlier.place.offset,
+            Origin::ErrorTable => self.place.timestamp_ms > earlier.place.timestamp_ms,
+            Origin::Topic | Origin::Recalled => self.place.timestamp_ms >= earlier.place.timestamp_ms,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Decides which partition's records a round converts next.
 //!
 //! An event with Debezium's placeholder needs the earlier row of its key, which is in another partition if the key has moved. So such an
-//! event waits until all other partitions have reached its timestamp. No other record waits.
+//! event waits until all other partitions have reached its timestamp, and no open transaction is earlier. No other record waits.
 
 use std::{collections::BTreeMap, ops::Range, vec};
 
@@ -36,6 +36,10 @@ pub(super) struct ReadOrder {
     partitions: BTreeMap<i32, Unfinished>,
     /// The memory that waiting records may still take.
     free_bytes: usize,
+    /// The timestamp of the earliest open transaction.
+    pub(super) open_ms: i64,
+    /// True if a partition waits for that, and so has given up until the next round.
+    pub(super) has_postponed: bool,
 }
 
 impl ReadOrder {
@@ -44,11 +48,17 @@ impl ReadOrder {
         Self {
             partitions: (0..partitions as i32).map(|index| (index, unread())).collect(),
             free_bytes: bytes_max,
+            open_ms: i64::MAX,
+            has_postponed: false,
         }
     }
 
     pub(super) fn unfinished(&self) -> impl Iterator<Item = i32> {
         self.partitions.keys().copied()
+    }
+
+    pub(super) fn has_no_response(&self, partition: i32) -> bool {
+        self.partitions.get(&partition).is_some_and(|state| state.end.is_none())
     }
 
     /// Notes the end and the first timestamp that a response has for a partition.
@@ -62,7 +72,7 @@ impl ReadOrder {
     /// Returns the latest timestamp that an event with a placeholder may have in this partition.
     pub(super) fn limit_ms(&self, partition: i32) -> i64 {
         let others = self.partitions.iter().filter(|(other, _)| **other != partition);
-        others.map(|(_, state)| state.reached_ms).min().unwrap_or(i64::MAX)
+        others.map(|(_, state)| state.reached_ms).fold(self.open_ms, i64::min)
     }
 
     /// Notes that a partition's records up to the offset `next` are converted. Returns true if it is finished.
@@ -83,6 +93,12 @@ impl ReadOrder {
 
     /// Returns a partition whose wait has ended, with its records unless they must be fetched again.
     pub(super) fn release(&mut self) -> Option<(i32, Option<Pending>)> {
+        let postponed =
+            self.partitions.extract_if(.., |_, state| state.is_waiting && state.reached_ms > self.open_ms);
+        for (_, state) in postponed {
+            self.free_bytes += state.pending.map_or(0, |pending| pending.bytes);
+            self.has_postponed = true;
+        }
         let earliest =
             self.partitions.iter_mut().min_by_key(|(_, state)| (state.reached_ms, !state.is_waiting));
         let (partition, state) = earliest.filter(|(_, state)| state.is_waiting)?;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use klamm_env::busy;
-use klamm_iceberg_format::{Columns, PartialRows, RowIndex, RowKey, system_columns::places};
+use klamm_iceberg_format::{Columns, PartialRows, RowIndex, RowKey, Warning, system_columns::places};
 
 use super::Sink;
 use crate::{
@@ -62,9 +62,10 @@ impl Sink<'_> {
                 reader.row_groups().iter().filter(|(_, rows)| within(rows.start, rows.end).next().is_some())
             {
                 let mut complete_from = |first: RowId, columns: &Columns| {
-                    let stored = RowIndex::new(columns);
+                    let (stored, places) = (RowIndex::new(columns), Vec::from_iter(places(columns)));
                     for (source, chains) in within(first.position, first.position + columns.rows() as u32) {
-                        let row = source.map(|source| (&stored, (source.position - first.position) as usize));
+                        let row = source.map(|source| (source.position - first.position) as usize);
+                        let row = row.map(|row| (&stored, row, places[row].into()));
                         chains.iter().try_for_each(|chain| self.complete(&completion, chain, row))?;
                     }
                     Ok(())
@@ -101,10 +102,15 @@ impl Sink<'_> {
         &mut self,
         partial: &Completion<'_>,
         chain: &[usize],
-        stored: Option<(&RowIndex<'_>, usize)>,
+        stored: Option<(&RowIndex<'_>, usize, Place)>,
     ) -> Result<()> {
         let (key, place) = partial.keys[chain[0]];
-        if let Some(warning) = partial.rows.complete(&partial.index, chain, stored, &mut self.rows.buffer) {
+        let (_, oldest) = partial.keys[chain[chain.len() - 1]];
+        let may_be_outdated =
+            stored.is_some_and(|(.., earlier)| self.progress.may_have_missed(earlier, oldest));
+        let stored = stored.map(|(index, row, _)| (index, row));
+        let warning = partial.rows.complete(&partial.index, chain, stored, &mut self.rows.buffer);
+        if let Some(warning) = warning.or(may_be_outdated.then_some(Warning::CompactedValue)) {
             self.warn(&warning, place.partition, place.offset);
         }
         let row = self.rows.place_last_row();
