@@ -102,7 +102,7 @@ pub(super) async fn run(args: SchemaArgs, remote: &ConnectionArgs) -> Result<(),
     match args.command {
         SchemaCommand::List(args) => show::list(args, api).await,
         SchemaCommand::Show(args) => show::show(args, api).await,
-        SchemaCommand::Infer(args) => infer::run(args, remote.client().await?).await,
+        SchemaCommand::Infer(args) => infer::run(args, remote.client().await?, api).await,
         SchemaCommand::Register { file, normalize, list } => {
             register(&file, normalize, &list, &registry).await
         }

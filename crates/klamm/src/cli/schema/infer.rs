@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt};
 use chrono::{DateTime, NaiveDate};
 use clap::{Args, value_parser};
 use klamm_client::{At, Client, Fetcher, Isolation};
+use klamm_registry_client::Api;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{MapAccess, Visitor},
@@ -29,7 +30,8 @@ const DOUBLE_DIGITS_MAX: usize = 17;
 Examples:
   klamm schema infer orders > orders.json    review the file, and register it as orders-value
 
-An Iceberg table then has a column for each property. Records need no schema id.")]
+An Iceberg table then has a column for each property. Records need no schema id.
+The schema extends the subject's latest version, if there is one.")]
 pub(super) struct InferArgs {
     /// The topic, whose records are plain JSON
     topic: String,
@@ -41,7 +43,7 @@ pub(super) struct InferArgs {
     records: i64,
 }
 
-pub(super) async fn run(args: InferArgs, client: Client) -> Result<(), CliError> {
+pub(super) async fn run(args: InferArgs, client: Client, registry: &Api) -> Result<(), CliError> {
     let (topic, part) = (&args.topic, if args.key { "key" } else { "value" });
     let partitions = client.partitions(topic, None).await?;
     let mut ends = client.offsets(&partitions, At::Latest, true).await?;
@@ -49,6 +51,17 @@ pub(super) async fn run(args: InferArgs, client: Client) -> Result<(), CliError>
     ends.retain(|of, end| starts[of] < *end);
     let mut fetcher = Fetcher::new(client, Isolation::ReadCommitted, starts).at_once();
     let (mut root, mut budget, mut used, mut skipped) = (Observed::default(), TOTAL_PROPERTIES_MAX, 0, 0);
+    match registry.version(&format!("{topic}-{part}"), None, false).await {
+        Ok(latest) => {
+            root = latest
+                .and_then(|latest| Observed::declared(&latest.definition.schema, 0, &mut budget))
+                .filter(|root| root.kind == Some(Kind::Object))
+                .unwrap_or(root)
+        }
+        Err(error) => print_stderr(format_args!(
+            "warning: the schema may not fit the registered one, which can't be read: {error}"
+        )),
+    }
     while !ends.is_empty() {
         for fetched in fetcher.poll().await? {
             for bytes in fetched
@@ -185,6 +198,42 @@ struct Observed {
 }
 
 impl Observed {
+    /// Returns the values that a JSON Schema allows, so that the next version allows them too. Returns None for a form that this command does not write.
+    fn declared(schema: &str, depth: usize, budget: &mut usize) -> Option<Self> {
+        let Members(members) = serde_json::from_str(schema).ok().filter(|_| depth <= DEPTH_MAX + 1)?;
+        let member = |name| members.iter().find(|(other, _)| other == name).map(|(_, json)| json.get());
+        let types = member("type").unwrap_or_default();
+        let name = types.split('"').skip(1).step_by(2).find(|name| *name != "null");
+        let mut this = Self { has_null: types.contains("null"), ..Self::default() };
+        this.kind = Some(match (name, member("items"), member("properties")) {
+            (None, ..) if members.is_empty() => Kind::Mixed,
+            (Some("boolean"), ..) => Kind::Boolean,
+            (Some("integer"), ..) => Kind::Integer(true),
+            (Some("number"), ..) => Kind::Number,
+            (Some("string"), ..) => {
+                let format = member("format").map(|format| format.trim_matches('"'));
+                Kind::String(["date-time", "date"].into_iter().find(|known| Some(*known) == format))
+            }
+            (Some("array"), items, _) => {
+                this.items = Self::declared(items.unwrap_or("{}"), depth + 1, budget).map(Box::new);
+                Kind::Array
+            }
+            (Some("object"), _, None) => Kind::Mixed,
+            (Some("object"), _, Some(properties)) => {
+                for (name, schema) in
+                    serde_json::from_str::<Members<'_>>(properties).ok()?.0.into_iter().take(PROPERTIES_MAX)
+                {
+                    *budget = budget.checked_sub(1)?;
+                    let property = Self::declared(schema.get(), depth + 1, budget).unwrap_or_default();
+                    this.properties.insert(name, (this.properties.len(), property));
+                }
+                Kind::Object
+            }
+            _ => return None,
+        });
+        Some(this)
+    }
+
     /// Adds a well-formed value. `budget` is the number of further properties that may be tracked.
     fn add(&mut self, json: &str, (depth, is_in_list): (usize, bool), budget: &mut usize) {
         if json == "null" {
