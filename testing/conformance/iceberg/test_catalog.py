@@ -73,6 +73,7 @@ def test_topic_never_gets_the_table_of_a_name_in_another_case(lake, exported, ot
     second.configure(commit_interval_ms=200, mode="append")
     second.commit([b"second"])
     assert [each.table().scan().to_arrow()["value"].to_pylist() for each in (first, second)] == [[b"first"], [b"second"]]
+    first.check_warnings(["differs only in case"])
     first.delete()
     second.delete()
 

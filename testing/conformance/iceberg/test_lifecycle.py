@@ -1,6 +1,7 @@
 """Maintenance, the topic's retention, and the start and end of an export."""
 
 import shutil
+from contextlib import suppress
 
 import fastavro
 import pyarrow.parquet
@@ -27,7 +28,10 @@ def test_expiry_and_orphans(lake, topic):
     assert orphans
     for path in orphans:
         path.write_bytes(files[path])
+    copy = local(shutil.copy(orphans[0], f"{orphans[0]}.bak"))
     lake.crash(1)
+    wait_for("the orphans are deleted", lambda: not any(path.exists() for path in orphans))
+    copy.unlink()
     topic.check_files()
     topic.check()
 
@@ -163,6 +167,20 @@ def test_deletion_of_a_topic_waits_for_the_records_behind_an_open_transaction(la
     producer.abort_transaction(DEADLINE_S)
     results(deletion)
     assert StaticTable.from_metadata(location).scan().to_arrow().num_rows == 2
+
+
+def test_deletion_of_a_topic_waits_for_its_producers(lake, topic):
+    location = topic.create(commit_interval_ms=3_600_000).commit([b"first"])["location"]
+    topic.send([b"second"])
+    deletion = lake.admin.delete_topics([topic.name])
+    producer, rows = new_producer(lake, message_timeout_ms=3000, linger_ms=0), 2
+    with suppress(KafkaException, RuntimeError):  # on a slow machine, the deletion can win
+        while rows < 200:
+            send(producer, topic.name, [{"value": b"during the deletion"}])
+            rows += 1
+    if deletion[topic.name].exception(DEADLINE_S):  # or be refused
+        results(lake.admin.delete_topics([topic.name]))
+    assert StaticTable.from_metadata(location).scan().to_arrow().num_rows >= rows
 
 
 @pytest.mark.parametrize("remedy", [{"mode": "off"}, {"retention_wait_ms": 0}], ids=["off", "no_wait"])

@@ -187,6 +187,24 @@ def test_reference_keeps_its_files_until_it_is_dropped(catalog, topic, kind):
         wait_until_deleted(named)
 
 
+def test_reference_keeps_its_files_while_the_broker_has_no_catalog(catalog, lake, topic):
+    topic.create("upsert", snapshot_retention_ms=0, purge_interval_ms=0).send([{"key": "k", "value": "tagged"}])
+    check(catalog, topic)
+    table, broker = as_user(catalog, topic), lake.brokers[0]
+    table.manage_snapshots().create_tag(table.current_snapshot().snapshot_id, "audit").commit()
+    configs, broker.configs = broker.configs, {key: value for key, value in broker.configs.items() if "iceberg.catalog" not in key}
+    lake.crash(1)
+    topic.commit([{"key": "k", "value": "replaced"}])
+    later = topic.table().current_snapshot()
+    topic.commit([{"key": "k", "value": "last"}])
+    wait_until_deleted(later)
+    assert "iceberg.catalog.url" in str(topic.status()["warnings"])
+    broker.configs = configs
+    lake.crash(1)
+    check(catalog, topic, has_other_snapshots=True)
+    assert [row["value"] for row in catalog.rows("kafka", topic.name, "audit")] == [b"tagged"]
+
+
 def test_table_that_a_user_renames_keeps_its_files(catalog, topic):
     topic.create("upsert").send([{"key": "balance", "value": "closing"}])
     rows = check(catalog, topic)

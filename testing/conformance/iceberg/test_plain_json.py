@@ -59,6 +59,41 @@ def test_inferred_schema_fits_all_records(lake, topic, tmp_path):
     topic.expect([*rows, {"id": 3, "coupon": "new"}], errors=[1])
 
 
+def test_next_inferred_version_keeps_the_columns(lake, topic, tmp_path):
+    def register_inferred():
+        (tmp_path / "schema.json").write_text(lake.klamm("schema", "infer", topic.name, "--records", "1"))
+        lake.klamm("schema", "register", f"{topic.name}-value", str(tmp_path / "schema.json"))
+
+    topic.create("off").send(encoded({"gone": 1, "null": None, "list": [], "object": {}}))
+    register_inferred()
+    topic.configure(mode="append")
+    topic.caught_up()
+    topic.commit(encoded({"null": "x", "list": [1], "object": {"a": 1}, "new": 2}))
+    register_inferred()
+    assert replay(topic) == (1, 0)
+    topic.expect([{"gone": 1, "list": [], "object": "{}"}, {"null": Text("x"), "list": ["1"], "object": Text({"a": 1}), "new": 2}])
+
+
+def test_record_takes_an_earlier_version_if_the_latest_does_not_fit_the_table(topic):
+    register(topic, price="integer")
+    topic.create().commit(encoded({"price": 1}))
+    register(topic, price="number")
+    topic.commit(encoded({"price": 2}))
+    topic.send(encoded({"price": 2.5}))
+    assert "price" in topic.wait(state="paused", rows=2)["message"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "part"),
+    [({"type": "string", "format": "date"}, "2024-01-01"), ({"type": "array", "items": {"type": "integer"}}, [1]), ({}, "text")],
+    ids=["date", "nested", "untyped"],
+)
+def test_converted_key_that_is_no_longer_decoded_gives_a_warning(topic, kind, part):
+    topic.register("JSON", json.dumps({"type": "object", "properties": {"part": kind}}), reject, part="key")
+    topic.create("upsert").commit({"key": json.dumps({"part": part} | more), "value": "v"} for more in ({}, {"undeclared": None}))
+    topic.check_warnings(["keys have changed their form"])
+
+
 def test_inference_needs_json_objects(lake, topic):
     topic.create("off").send([{"key": '{"id": 1}', "value": "[1]"}])
     assert json.loads(lake.klamm("schema", "infer", topic.name, "--key"))["properties"] == {"id": {"type": "integer"}}

@@ -98,6 +98,8 @@ pub enum Interruption {
 enum Stop {
     Interrupted(Interruption),
     Done(Outcome),
+    /// A schema has turned out not to fit the table, so the record may take another.
+    Retry,
 }
 
 impl From<Lookup> for Stop {
@@ -193,6 +195,7 @@ impl Converter {
         result.or_else(|stop| match stop {
             Stop::Interrupted(interruption) => Err(interruption),
             Stop::Done(outcome) => Ok(outcome),
+            Stop::Retry => self.convert(record, columns),
         })
     }
 
@@ -338,22 +341,28 @@ impl Converter {
             Ok(found) => found,
             Err(undecoded) => return Ok(Err(undecoded)),
         };
-        let mut first_mismatch = None;
+        let (mut first_mismatch, mut chosen) = (None, None);
         for decoder in found.decoders.iter() {
             // Only a record that matches its schema may change the table, and only its latest candidate may pause the export.
             match decoder.decode(&found.body) {
-                Ok((datums, unknown)) => {
-                    row.warnings.extend(unknown.map(Warning::UnknownField));
-                    return self.write_fields(decoder, &datums, first_mismatch.is_none(), row).map(Ok);
+                Ok(decoded) if matches!(self.plans.get(&decoder.serial), Some(Err(_))) => {
+                    chosen.get_or_insert((decoder, decoded, first_mismatch.is_none(), found.more));
+                }
+                Ok(decoded) => {
+                    chosen = Some((decoder, decoded, false, None));
+                    break;
                 }
                 Err(mismatch) => _ = first_mismatch.get_or_insert(mismatch),
             }
         }
-        found
-            .more
-            .map_or(Ok(Err(Undecoded::Invalid(first_mismatch.expect("there is a decoder")))), |lookup| {
-                Err(lookup.into())
-            })
+        match (chosen, found.more) {
+            (Some((decoder, (datums, unknown), may_pause, None)), _) => {
+                row.warnings.extend(unknown.map(Warning::UnknownField));
+                self.write_fields(decoder, &datums, may_pause, row).map(Ok)
+            }
+            (_, Some(lookup)) => Err(lookup.into()),
+            (_, None) => Ok(Err(Undecoded::Invalid(first_mismatch.expect("there is a decoder")))),
+        }
     }
 
     fn write_fields(
@@ -452,7 +461,8 @@ impl Converter {
         if self.plans.len() >= CACHED_PLANS_MAX {
             self.plans.clear();
         }
+        let result = if bound.is_ok() { Ok(()) } else { Err(Stop::Retry) };
         self.plans.insert(decoder.serial, bound.map(|bindings| Plan::new(fields, &bindings, &self.layout)));
-        Ok(())
+        result
     }
 }

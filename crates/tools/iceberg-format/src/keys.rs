@@ -53,7 +53,7 @@ pub struct KeyHasher {
     /// The key's leaves, each after its path of first names, and sorted by that.
     leaves: Vec<(String, usize)>,
     is_protobuf: bool,
-    /// True if some field has another value in its column than in JSON without a schema.
+    /// True if some field has another name or value in its column than in JSON without a schema.
     pub(crate) has_converted_fields: bool,
 }
 
@@ -66,9 +66,9 @@ impl KeyHasher {
             hasher.add_leaves(field, String::new(), mapping, layout);
         }
         hasher.leaves.sort();
-        hasher.has_converted_fields = hasher.leaves.iter().any(|(_, leaf)| {
-            use Primitive::{Boolean, Date, Int, Long, String};
-            !matches!(layout.leaves[*leaf].primitive, Boolean | Int | Long | Date | String)
+        hasher.has_converted_fields |= hasher.leaves.iter().any(|(_, leaf)| {
+            use Primitive::{Boolean, Int, Long, String};
+            !matches!(layout.leaves[*leaf].primitive, Boolean | Int | Long | String)
         });
         hasher
     }
@@ -76,6 +76,8 @@ impl KeyHasher {
     fn add_leaves(&mut self, field: &Field, path: String, mapping: &Mapping, layout: &Layout) {
         if let Some(origin) = mapping.origins.by_id.get(&field.id) {
             self.is_protobuf |= origin.number.is_some();
+            self.has_converted_fields |= origin.meaning.as_ref().is_some_and(|meaning| !meaning.is_empty())
+                || !path.is_empty() && (!field.kind.children().is_empty() || origin.names.len() > 1);
             self.leaves.extend(origin.nanos.map(|id| (format!("{path}\0"), layout.fields[&id].leaves.start)));
         }
         if field.kind.children().is_empty() {

@@ -136,7 +136,7 @@ pub(crate) struct Origin {
     first_name: Option<String>,
     /// What the values stand for. A column without it takes that of its next field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    meaning: Option<String>,
+    pub(crate) meaning: Option<String>,
     /// The time of the first change event with this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     added_ns: Option<i64>,

@@ -133,7 +133,7 @@ impl PartitionRule {
     }
 }
 
-/// Converts hours since 1970 to another unit, in UTC.
+/// Converts hours since 1970 to another unit, in UTC. The result saturates, so that filters by range still find the row.
 fn units(hours: i64, unit: Partitioning) -> i32 {
     let days = hours.div_euclid(24);
     let months = || {
@@ -141,10 +141,17 @@ fn units(hours: i64, unit: Partitioning) -> i32 {
             NaiveDate::from_epoch_days(days.rem_euclid(CYCLE_DAYS) as i32).expect("it is in the first cycle");
         (days.div_euclid(CYCLE_DAYS) * 400 + i64::from(date.year() - 1970)) * 12 + i64::from(date.month0())
     };
-    (match unit {
+    let count = match unit {
         Partitioning::None | Partitioning::Hour => hours,
         Partitioning::Day => days,
         Partitioning::Month => months(),
         Partitioning::Year => months().div_euclid(12),
-    }) as i32
+    };
+    count.clamp(i32::MIN.into(), i32::MAX.into()) as i32
+}
+
+#[test]
+fn hours_keep_their_order_at_the_limits_of_a_timestamp() {
+    let hours = [i64::MIN, 0, i64::MAX].map(|micros| units(micros / HOUR_MICROS, Partitioning::Hour));
+    assert_eq!(hours, [i32::MIN, 0, i32::MAX]);
 }

@@ -13,7 +13,7 @@ use crate::{
     error::Result,
     host::{ExportedTopic, Host},
     key_index::KeyIndex,
-    progress::Progress,
+    progress::{Progress, has_reached},
     table::Table,
 };
 
@@ -73,7 +73,8 @@ impl DeletedKeys {
                     generation: index.as_mut().map(|index| index.end_generation()),
                 });
             }
-            let Some(expiry) = self.expiry.take_if(|expiry| progress.has_reached(&expiry.ends)) else {
+            let Some(expiry) = self.expiry.take_if(|expiry| has_reached(&progress.offsets, &expiry.ends))
+            else {
                 break;
             };
             if let Some((index, generation)) = index.as_mut().zip(expiry.generation) {

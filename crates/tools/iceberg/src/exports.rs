@@ -13,7 +13,9 @@ use std::{
 
 use futures_util::{FutureExt as _, future::join_all};
 use klamm_client::At;
-use klamm_iceberg_api::{ExportState, Failure, LoadedTable, Namespace, ReplayStatus, TableName, TableStatus};
+use klamm_iceberg_api::{
+    ExportState, ExportWarning, Failure, LoadedTable, Namespace, ReplayStatus, TableName, TableStatus,
+};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -26,7 +28,7 @@ use crate::{
     folder::metadata_name,
     host::{ExportedTopic, Host},
     memory::Memory,
-    progress::Progress,
+    progress::{Progress, has_reached},
     shared::Shared,
     task::Task,
 };
@@ -36,6 +38,11 @@ const OFFSETS_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait of [`Exports::flush`].
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(15);
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
+/// If the table lacked records, the topic must then get no further ones for this long.
+const QUIET_TIME: Duration = Duration::from_secs(1);
+const CATCHING_UP: &str = "the export is still catching up, or waits for an open transaction";
+const STILL_WRITTEN: &str = "producers still write to the topic";
+const SIMILAR_NAME: &str = "another table's name differs only in case, so DuckDB and Trino may read one for the other; set klamm.iceberg.table";
 /// The delay before an export starts again after a panic.
 const RESTART_DELAY: Duration = Duration::from_secs(60);
 
@@ -179,34 +186,36 @@ impl Exports {
         self.host.warehouse().map(|warehouse| warehouse.reader_config.clone()).unwrap_or_default()
     }
 
-    /// Waits until a local export has all records that the topic has now. Returns the reason if it does not get them in time.
+    /// Waits until a local export has all records of its topic. Returns the reason if it does not get them in time.
     #[klamm_env::boxed]
     pub async fn flush(&self, topic: &str) -> Result<Option<String>, Failure> {
         let shared = self.find_local(topic)?;
         let (topic, mut settled) = (shared.topic(), shared.settled_offsets.subscribe());
+        let (clock, mut reason) = (&self.host.client.env().clock, CATCHING_UP);
         let wait = async {
             // Acknowledged records may be behind an open transaction.
-            let ends = self.host.offsets(&topic, At::Latest, false).await?;
-            let has_all = |offsets: &[i64]| {
-                ends.iter().enumerate().all(|(index, end)| offsets.get(index).unwrap_or(&0) >= end)
-            };
-            while !has_all(&settled.borrow_and_update()) {
-                shared.changed.notify_one();
-                let _ = settled.changed().await;
-                if shared.status.lock().message.is_some() && !has_all(&settled.borrow()) {
-                    return Ok(false);
-                } else if !has_all(&settled.borrow()) {
-                    tokio::time::sleep(FLUSH_INTERVAL).await;
+            let mut ends = self.host.offsets(&topic, At::Latest, false).await?;
+            let mut is_quiet = has_reached(&settled.borrow(), &ends);
+            while !is_quiet {
+                let quiet_at = clock.monotonic() + QUIET_TIME;
+                while !has_reached(&settled.borrow_and_update(), &ends) {
+                    shared.changed.notify_one();
+                    let _ = settled.changed().await;
+                    if shared.status.lock().message.is_some() && !has_reached(&settled.borrow(), &ends) {
+                        return Ok(false);
+                    }
+                    sleep(FLUSH_INTERVAL).await;
                 }
+                sleep(quiet_at.saturating_sub(clock.monotonic())).await;
+                let later = self.host.offsets(&topic, At::Latest, false).await?;
+                (is_quiet, ends, reason) = (later == ends, later, STILL_WRITTEN);
             }
             Ok::<_, Error>(true)
         };
         Ok(match timeout(FLUSH_TIMEOUT, wait).await {
             Ok(Ok(true)) => None,
             Ok(Err(error)) => Some(error.to_string()),
-            _ => Some(shared.status.lock().message.clone().unwrap_or_else(|| {
-                "the export is still catching up, or waits for an open transaction".to_owned()
-            })),
+            _ => Some(shared.status.lock().message.clone().unwrap_or_else(|| reason.to_owned())),
         })
     }
 
@@ -232,7 +241,23 @@ impl Exports {
             }
         };
         let calls: Vec<_> = topics.iter().filter_map(|name| all.remove(name)).map(status).collect();
-        join_all(calls).await
+        let (mut statuses, mut counts) = (join_all(calls).await, BTreeMap::<_, usize>::new());
+        let folded = |namespace: &str, table: &str| format!("{namespace}.{table}").to_ascii_lowercase();
+        self.tables()
+            .iter()
+            .for_each(|name| *counts.entry(folded(&name.namespace, &name.table)).or_default() += 1);
+        for status in statuses
+            .iter_mut()
+            .filter(|status| counts.get(&folded(&status.namespace, &status.table)) > Some(&1))
+        {
+            status.warnings.push(ExportWarning {
+                message: SIMILAR_NAME.to_owned(),
+                count: 1,
+                partition: None,
+                offset: None,
+            });
+        }
+        statuses
     }
 
     /// Returns the status of the local exports, with the lag as it was last measured.

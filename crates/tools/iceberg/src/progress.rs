@@ -74,6 +74,11 @@ impl Mark {
     }
 }
 
+/// Returns true if a table with these offsets has all records below `ends`.
+pub(crate) fn has_reached(offsets: &[i64], ends: &[i64]) -> bool {
+    ends.iter().enumerate().all(|(index, end)| offsets.get(index).unwrap_or(&0) >= end)
+}
+
 impl Progress {
     pub(crate) fn of(metadata: &TableMetadata) -> Result<Self> {
         property(metadata, PROGRESS_PROPERTY)?
@@ -88,11 +93,6 @@ impl Progress {
     pub(crate) fn grow(&mut self, partitions: usize) {
         self.offsets.resize(self.offsets.len().max(partitions), 0);
         self.marks.resize(self.offsets.len(), None);
-    }
-
-    /// Returns true if the table has all records below these offsets.
-    pub(crate) fn has_reached(&self, ends: &[i64]) -> bool {
-        ends.iter().enumerate().all(|(index, end)| self.offsets.get(index).unwrap_or(&0) >= end)
     }
 
     pub(crate) fn skip_gap(&mut self, gap: ExportGap) {

@@ -17,6 +17,7 @@ use crate::{
 
 const LINK_PROPERTY: &str = "klamm.catalog";
 const KEPT_FILES: &str = "the catalog's table was renamed or dropped, so the files that it had are kept until you rebuild the table";
+const DETACHED: &str = "the table was in an outside catalog, which this broker lacks; its files are kept until you set iceberg.catalog.url or rebuild the table";
 
 /// The value of [`LINK_PROPERTY`].
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -30,6 +31,9 @@ struct Link {
     twin_uuid: Option<String>,
     /// An earlier twin may still exist under another name, and have the files up to this sequence number.
     kept_sequence: Option<i64>,
+    /// The same for the current twin, while the broker has no outside catalog.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    detached_sequence: Option<i64>,
 }
 
 /// The result of publishing a table.
@@ -57,7 +61,21 @@ impl Host {
 impl Table {
     /// Returns the sequence number up to which no file may be deleted.
     pub(crate) fn kept_sequence(&self) -> Result<Option<i64>> {
-        Ok(property::<Link>(&self.metadata, LINK_PROPERTY)?.and_then(|link| link.kept_sequence))
+        Ok(property::<Link>(&self.metadata, LINK_PROPERTY)?
+            .and_then(|link| link.kept_sequence.max(link.detached_sequence)))
+    }
+
+    /// Keeps the files that a twin may have, on a broker without an outside catalog. Returns a warning if there is a twin.
+    #[klamm_env::boxed]
+    pub(crate) async fn detach(&mut self, memory: &Memory) -> Result<Option<String>> {
+        let Some(mut link) = property::<Link>(&self.metadata, LINK_PROPERTY)? else { return Ok(None) };
+        if link.detached_sequence.is_none() {
+            link.detached_sequence = Some(self.metadata.sequence());
+            self.metadata.properties.insert(LINK_PROPERTY.to_owned(), json!(link).to_string());
+            let _slot = memory.commit_slot().await;
+            self.commit().await?;
+        }
+        Ok(Some(DETACHED.to_owned()))
     }
 
     /// Returns true if an outside catalog may still choose where the files go.
@@ -85,6 +103,7 @@ impl Table {
             location: None,
             twin_uuid: None,
             kept_sequence: None,
+            detached_sequence: None,
         });
         let wanted = Wanted {
             identifier: &identifier,
@@ -100,7 +119,7 @@ impl Table {
             .unwrap_or_default()
             .trim_end_matches('/')
             .to_owned();
-        link.identifier = identifier;
+        (link.identifier, link.detached_sequence) = (identifier, None);
         let twin_uuid = twin["table-uuid"].as_str().unwrap_or_default().to_owned();
         if link.twin_uuid.replace(twin_uuid.clone()).is_some_and(|earlier| earlier != twin_uuid) {
             link.kept_sequence = Some(self.metadata.sequence()).filter(|sequence| *sequence > 0);

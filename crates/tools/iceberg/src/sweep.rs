@@ -56,7 +56,12 @@ impl Table {
         };
         for kind in [DATA, MANIFESTS] {
             let mut names = self.files_folder.list_files(kind).await?;
-            names.retain(|name| FileName::parse(name).is_some_and(is_garbage));
+            // A user's copy in a subfolder, or with another extension, has the same stem.
+            let is_own =
+                |path: &str, name| self.files_folder.path(path) == self.files_folder.file_path(kind, name);
+            names.retain(|path| {
+                FileName::parse(path).is_some_and(|name| is_garbage(name) && is_own(path, name))
+            });
             for names in names.chunks(DELETES_PER_CALL) {
                 self.files_folder.blobs().await?.delete(names).await?;
             }

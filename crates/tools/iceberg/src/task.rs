@@ -223,6 +223,8 @@ impl Task {
             if sweeps || upkeep.catalog_warnings.is_empty() {
                 upkeep.catalog_warnings = published.warnings;
             }
+        } else if sweeps && self.host.outside_catalog.is_none() {
+            upkeep.catalog_warnings = Vec::from_iter(table.detach(&self.memory).await?);
         }
         if !sweeps {
             return Ok(None);
