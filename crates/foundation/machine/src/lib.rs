@@ -5,8 +5,10 @@
 mod codec;
 mod payload;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use klamm_model::{Epoch, Slot};
+use klamm_model::{Epoch, FormatLevel, Slot};
 
 #[doc(hidden)]
 pub use codec::field_bytes_min;
@@ -94,6 +96,23 @@ pub const SPACE_BYTES_FROM_ENCODING: u64 = u64::MAX;
 /// A key and its value in a snapshot.
 pub type SnapshotPair = (Bytes, Bytes);
 
+/// A part of a machine's state that is encoded on demand. It is not a stable interface.
+#[doc(hidden)]
+pub trait LazyValue: Send + Sync {
+    /// Returns the value's bytes in a snapshot at this format level.
+    fn encode(&self, level: FormatLevel) -> Bytes;
+}
+
+impl LazyValue for Bytes {
+    fn encode(&self, _: FormatLevel) -> Bytes {
+        self.clone()
+    }
+}
+
+/// A key and its value in [`Machine::lazy_snapshot`]. It is not a stable interface.
+#[doc(hidden)]
+pub type LazyPair = (Bytes, Arc<dyn LazyValue>);
+
 /// A state machine. Cloning it is cheap (copy on write): snapshots are taken from clones in the background.
 pub trait Machine: Clone + Default + Send + Sync + 'static {
     /// A short name for the machine's contents, such as `partitions`, for log lines.
@@ -123,6 +142,12 @@ pub trait Machine: Clone + Default + Send + Sync + 'static {
     fn replay(&mut self, record: &Self::Record, at: ReplayContext);
     /// Returns the complete state as key-value pairs with sorted, unique keys.
     fn snapshot(&self) -> Vec<SnapshotPair>;
+    /// Like [`Machine::snapshot`], in the layout of a format level. A checkpoint does not encode a value again that is the same allocation
+    /// as in the last one, so a machine changes its values only through [`Arc::make_mut`]. It is not a stable interface.
+    #[doc(hidden)]
+    fn lazy_snapshot(&self, _level: FormatLevel) -> Vec<LazyPair> {
+        self.snapshot().into_iter().map(|(key, value)| (key, Arc::new(value) as _)).collect()
+    }
     /// Restores one key-value pair of a snapshot.
     fn restore(&mut self, key: Bytes, value: Bytes) -> Result<(), Corrupt>;
 }

@@ -84,6 +84,10 @@ impl FormatLevel {
     pub const OWNERS: Self = Self(4);
     /// The names, generations and partition columns of Iceberg tables, and their files outside their folders (`docs/adr/0075`).
     pub const ICEBERG_CHOICES: Self = Self(4);
+    /// Segments with a part for each lifetime of their topics (`docs/adr/0092`).
+    pub const LIFETIME_PARTS: Self = Self(4);
+    /// Snapshots with the producers of a partition in pages (`docs/adr/0093`).
+    pub const PRODUCER_PAGES: Self = Self(4);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///

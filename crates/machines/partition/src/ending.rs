@@ -45,7 +45,7 @@ impl Partition {
         number: Option<u64>,
     ) -> Result<(), ProduceError> {
         let open = self.transactions.open(producer);
-        let last_ended = self.producers.get(&producer).map_or(0, |producer| producer.last_ended_transaction);
+        let last_ended = self.producers.get(producer).map_or(0, |producer| producer.last_ended_transaction);
         match (number, open) {
             (None, None) => Ok(()),
             (None, Some(_)) => Err(ProduceError::InTransaction),
@@ -69,7 +69,7 @@ impl Partitions {
             return refuse(EndTransactionError::Moving);
         }
         let TransactionEnd { producer_id, producer_epoch, number, commit, coordinator_epoch } = ending;
-        let producer_state = partition.producers.get(&producer_id);
+        let producer_state = partition.producers.get(producer_id);
         let open = partition.transactions.open(producer_id);
         let last_ended = producer_state.map_or(0, |producer_state| producer_state.last_ended_transaction);
         match number {

@@ -86,10 +86,10 @@ impl Partitions {
             partition.epochs.pop();
         }
         // If the stored producer epoch is higher than the batch's, the record that expired the producer was lost.
-        let producer = partition.producers.get(&header.producer_id);
+        let producer = partition.producers.get(header.producer_id);
         let is_stale = producer.is_some_and(|producer| producer.epoch > header.producer_epoch);
         if is_stale && batch.marker().zip(batch.transaction).is_none() {
-            partition.producers.remove(&header.producer_id);
+            partition.producers.remove(header.producer_id);
             self.producer_counts.update(batch.partition.topic, 1, 0);
         }
     }

@@ -18,6 +18,7 @@ mod mirroring;
 mod moving;
 mod producer;
 mod producer_counts;
+mod producer_map;
 mod record;
 mod restoring;
 mod snapshot;

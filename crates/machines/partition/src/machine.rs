@@ -4,9 +4,10 @@ use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use bytes::Bytes;
 use klamm_machine::{
-    Corrupt, DecideContext, Decision, Machine, PayloadReader, ReplayContext, SnapshotPair, SpaceError,
+    Corrupt, DecideContext, Decision, LazyPair, Machine, PayloadReader, ReplayContext, SnapshotPair,
+    SpaceError,
 };
-use klamm_model::{Bug, Epoch, Offset, PartitionId, TopicId, planted};
+use klamm_model::{Bug, Epoch, FormatLevel, Offset, PartitionId, TopicId, planted};
 use klamm_records::PatchedHead;
 
 use crate::{
@@ -81,7 +82,7 @@ impl Partitions {
         }
         let header = produce.batch.header();
         let is_new_producer =
-            header.has_producer_id() && !partition.producers.contains_key(&header.producer_id);
+            header.has_producer_id() && partition.producers.get(header.producer_id).is_none();
         let success = |base_offset: Offset, next_offset: Offset, append_time_ms: i64| {
             Reply::Produced(Ok(Produced {
                 base_offset,
@@ -93,7 +94,7 @@ impl Partitions {
             }))
         };
         if header.has_producer_id() && !planted(Bug::ForgetProducerWindow) {
-            let producer = partition.producers.get(&header.producer_id);
+            let producer = partition.producers.get(header.producer_id);
             let expired = |p: &&Producer| {
                 let is_idle = now.wall_ms - p.last_time_ms >= produce.producer_expiration_ms;
                 is_idle && partition.transactions.open(p.id).is_none()
@@ -210,8 +211,7 @@ impl Partitions {
             last_offset: header.last_offset(),
             append_time_ms: if append_time { header.max_timestamp } else { -1 },
         };
-        let producer = partition.producers.entry(header.producer_id);
-        let producer = producer.or_insert_with(|| {
+        let producer = partition.producers.get_or_insert_with(header.producer_id, || {
             self.producer_counts.update(topic, 0, 1);
             Producer::new(header.producer_id, header.producer_epoch)
         });
@@ -407,7 +407,20 @@ impl Machine for Partitions {
         self.partitions.iter().map(pair).collect()
     }
 
+    fn lazy_snapshot(&self, level: FormatLevel) -> Vec<LazyPair> {
+        snapshot::lazy_pairs(&self.partitions, level)
+    }
+
     fn restore(&mut self, key: Bytes, value: Bytes) -> Result<(), Corrupt> {
+        if let Some(id) = snapshot::partition_of_page(&key) {
+            let partition =
+                self.get_mut(id).ok_or(Corrupt::MissingReferent("the partition of a page of producers"))?;
+            let before = partition.producer_count();
+            snapshot::restore_page(partition, value)?;
+            let after = partition.producer_count();
+            self.producer_counts.update(id.topic, before, after);
+            return Ok(());
+        }
         let id = PartitionId::from_bytes(PayloadReader::new(key).array()?);
         let mut partition = snapshot::decode(value)?;
         if planted(Bug::ReuseOffset) {

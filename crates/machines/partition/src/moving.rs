@@ -13,7 +13,7 @@ use klamm_machine::{DecideContext, Decision};
 use klamm_model::{Bug, Epoch, Offset, PartitionId, planted};
 use klamm_records::{PatchedHead, ValidBatch};
 
-use crate::{Layer, Partition, PartitionRecord, Partitions, Reply, StoredBatch};
+use crate::{Layer, Partition, PartitionRecord, Partitions, Reply, StoredBatch, producer_map::ProducerMap};
 
 /// A partition's phase in a move between shards, which determines whether it accepts records from producers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -195,7 +195,7 @@ impl Partition {
             ..Self::clone(&from.partition)
         };
         if planted(Bug::MoveForgetsProducers) {
-            after.producers.clear();
+            after.producers = ProducerMap::default();
         }
         let after = Arc::new(after);
         let record = PartitionRecord::Served { partition: id, state: Arc::clone(&after) };

@@ -1,13 +1,11 @@
 //! The state of one partition: offsets, leader epochs, producers and transactions. It contains no batches, so it does not grow with the
 //! data.
 
-use std::collections::BTreeMap;
-
 use klamm_model::{Epoch, Offset, PartitionId, ProducerId};
 
 use crate::{
     EpochStart, Layer, MirrorProgress, MovePhase, ProducerSummary, Transactions, epochs, layers,
-    producer::Producer,
+    producer::Producer, producer_map::ProducerMap,
 };
 
 /// The interval between checks for idle producers, in milliseconds. It is measured by the times of the partition's journal records.
@@ -41,7 +39,7 @@ pub struct Partition {
     pub transactions: Transactions,
     /// The progress of mirroring into this partition from another cluster.
     pub mirrored: MirrorProgress,
-    pub(crate) producers: BTreeMap<ProducerId, Producer>,
+    pub(crate) producers: ProducerMap,
     pub(crate) last_expiry_check_ms: i64,
 }
 
@@ -60,7 +58,7 @@ impl Partition {
             compacted: start_offset,
             transactions: Transactions::default(),
             mirrored: MirrorProgress::default(),
-            producers: BTreeMap::new(),
+            producers: ProducerMap::default(),
             last_expiry_check_ms: 0,
         }
     }
@@ -119,15 +117,14 @@ impl Partition {
 
     /// Drops the state of the producers that have been idle for `expiration_ms` and have no open transaction.
     pub(crate) fn expire_producers(&mut self, now_ms: i64, expiration_ms: i64) {
-        let mut producers = std::mem::take(&mut self.producers);
-        producers.retain(|id, producer| {
-            let is_active = !self.is_producer_idle(producer, now_ms, expiration_ms);
+        let idle =
+            self.producers.values().filter(|producer| self.is_producer_idle(producer, now_ms, expiration_ms));
+        for (id, is_foreign) in idle.map(|producer| (producer.id, producer.foreign)).collect::<Vec<_>>() {
             // An id from another cluster says nothing about which of this cluster's producers have written here.
-            if !is_active && !producer.foreign {
+            if !is_foreign {
                 self.forgotten_below = self.forgotten_below.max(id.saturating_add(1));
             }
-            is_active
-        });
-        self.producers = producers;
+            self.producers.remove(id);
+        }
     }
 }

@@ -8,32 +8,30 @@
 //! Invariant: an owner deletes only chunks of its own epoch and earlier ones, and its checkpoints refer only to chunks of its own epoch. So
 //! an owner that was replaced, and does not know it yet, deletes nothing that its successor's checkpoints need.
 
+mod chunks;
 mod listing_cache;
 mod manifest;
 mod offline;
+mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join, stream};
 use klamm_machine::{Corrupt, Machine, PayloadReader, PayloadWriter, SnapshotPair};
-use klamm_model::{Epoch, Slot};
+use klamm_model::{Epoch, FormatLevel, Slot};
 use klamm_store::{EntryHash, Key, SnapshotError, Snapshots};
 
-use self::manifest::SaveTarget;
+use self::chunks::SaveTarget;
 pub(crate) use self::{
+    chunks::{ChunkHashCache, LazyChunks},
     listing_cache::ListingCache,
-    manifest::{ChunkHashCache, LoadedChunkRanges, Manifest},
+    manifest::LoadedChunkRanges,
+    state::StateCache,
 };
 
-/// The maximum size of a chunk, unless it consists of a single larger pair.
-const CHUNK_BYTES_MAX: usize = 1 << 20;
-/// The size of the two length prefixes of a key-value pair.
-const PAIR_LENGTH_PREFIXES_BYTES: usize = 8;
 /// The maximum number of concurrent store calls for chunks, which hide the latency of a remote store.
 const CONCURRENT_STORE_CALLS_MAX: usize = 8;
-/// The mean number of pairs in a chunk: a chunk ends at each key whose hash is a multiple of this.
-const CHUNK_PAIRS_MEAN: u64 = 256;
 /// Checkpoint version 4 adds a slot to each chunk's name.
 const VERSION_4: u8 = 4;
 /// Checkpoint version 3 adds the list of segments.
@@ -132,37 +130,6 @@ pub fn restore_chunk<M: Machine>(machine: &mut M, chunk: Bytes) -> Result<(), Co
     pairs(chunk).try_for_each(|pair| pair.and_then(|(key, value)| machine.restore(key, value)))
 }
 
-fn put_pair(chunk: &mut BytesMut, key: &[u8], value: &[u8]) {
-    for part in [key, value] {
-        chunk.put_u32(u32::try_from(part.len()).expect("pairs are below 4 GiB"));
-        chunk.put_slice(part);
-    }
-}
-
-fn is_chunk_boundary_key(key: &[u8]) -> bool {
-    twox_hash::XxHash3_64::oneshot(key).is_multiple_of(CHUNK_PAIRS_MEAN)
-}
-
-/// Encodes sorted key-value pairs, and divides them into chunks.
-fn chunks(pairs: Vec<SnapshotPair>) -> Vec<Bytes> {
-    let (mut chunks, mut current) = (Vec::new(), BytesMut::new());
-    for (key, value) in pairs {
-        if !current.is_empty()
-            && current.len() + key.len() + value.len() + PAIR_LENGTH_PREFIXES_BYTES > CHUNK_BYTES_MAX
-        {
-            chunks.push(current.split().freeze());
-        }
-        put_pair(&mut current, &key, &value);
-        if is_chunk_boundary_key(&key) {
-            chunks.push(current.split().freeze());
-        }
-    }
-    if !current.is_empty() {
-        chunks.push(current.freeze());
-    }
-    chunks
-}
-
 impl Checkpoint {
     /// Encodes the checkpoint, in the lowest version that can represent it.
     pub fn encode(&self) -> Bytes {
@@ -235,19 +202,19 @@ impl Checkpoint {
         self.all_chunks().map(|chunk| name(self.epoch, chunk))
     }
 
-    /// Returns true if the checkpoint's chunk hashes match this machine's state.
+    /// Returns true if the checkpoint's chunk hashes match this machine's state, in the layout of any format level.
     pub(crate) fn matches_state<M: Machine>(&self, machine: &M) -> bool {
-        chunks(machine.snapshot())
-            .iter()
-            .map(|chunk| hash(chunk))
-            .eq(self.chunks.iter().map(|chunk| chunk.hash))
+        [FormatLevel::FIRST, FormatLevel::PRODUCER_PAGES].into_iter().any(|level| {
+            let state = StateCache::default().prepare(machine, level);
+            state.encode().map(|chunk| hash(&chunk)).eq(self.chunks.iter().map(|chunk| chunk.hash))
+        })
     }
 
     /// Saves the machine's state and the manifest, except for the chunks that the owner's `previous` checkpoint already has. The returned
     /// checkpoint is valid only once a journal entry that contains it is durable.
-    pub(crate) async fn save<M: Machine>(
-        machine: &M,
-        manifest: Manifest,
+    pub(crate) async fn save(
+        state: LazyChunks,
+        manifest: LazyChunks,
         slot: Slot,
         epoch: Epoch,
         previous: Option<&Self>,
@@ -260,18 +227,10 @@ impl Checkpoint {
             .filter(|chunk| stored_names.contains(&name(epoch, *chunk)));
         let previous_chunks: BTreeMap<u128, Slot> =
             previous_chunks.map(|chunk| (chunk.hash, chunk.saved_at)).collect();
-        let state = chunks(machine.snapshot());
-        let hashes = state.iter().map(|chunk| hash(chunk));
-        let chunks = hashes
-            .map(|hash| Chunk { hash, saved_at: previous_chunks.get(&hash).copied().unwrap_or(slot) })
-            .collect();
-        let checkpoint = Self { slot, epoch, chunks, segments: Vec::new() };
-        let new: Vec<(String, Bytes)> =
-            checkpoint.names().zip(state).filter(|(name, _)| !stored_names.contains(name)).collect();
         let target =
             SaveTarget { store, epoch, slot, stored_names: &stored_names, previous_chunks: &previous_chunks };
-        let ((), segments) = try_join(put_chunks(store, new), manifest.save(&target)).await?;
-        Ok(Self { segments, ..checkpoint })
+        let (chunks, segments) = try_join(state.save(&target), manifest.save(&target)).await?;
+        Ok(Self { slot, epoch, chunks, segments })
     }
 
     async fn load_chunk(&self, expected: Chunk, store: &dyn Snapshots) -> Result<Bytes, LoadError> {
@@ -299,11 +258,6 @@ impl Checkpoint {
     pub(crate) async fn sweep(&self, store: &dyn Snapshots) -> Result<(), SnapshotError> {
         sweep(store, |epoch| epoch <= self.epoch, &self.names().collect()).await
     }
-}
-
-async fn put_chunks(store: &dyn Snapshots, chunks: Vec<(String, Bytes)>) -> Result<(), SnapshotError> {
-    let puts = stream::iter(chunks).map(|(name, chunk)| async move { store.put(&name, chunk).await });
-    puts.buffer_unordered(CONCURRENT_STORE_CALLS_MAX).try_collect().await
 }
 
 /// Deletes the chunks of epochs before `epoch`, except the `referenced` ones: those of the checkpoints that the new owner found in the
@@ -353,8 +307,10 @@ mod tests {
         epoch: u32,
         previous: Option<&Checkpoint>,
     ) -> Checkpoint {
-        let (machine, slot, epoch) = (state(topics), Slot(slot), Epoch(epoch));
-        Checkpoint::save(&machine, Manifest::default(), slot, epoch, previous, store).await.unwrap()
+        let state = StateCache::default().prepare(&state(topics), FormatLevel::FIRST);
+        Checkpoint::save(state, LazyChunks::default(), Slot(slot), Epoch(epoch), previous, store)
+            .await
+            .unwrap()
     }
 
     #[test]

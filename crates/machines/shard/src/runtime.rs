@@ -28,7 +28,7 @@ use self::{
 };
 use crate::{
     Evidence, PartitionsView, Shard, ShardState, TakeoverPermit, View,
-    checkpoint::{Checkpoint, ChunkHashCache, ListingCache, RollPoint},
+    checkpoint::{Checkpoint, ChunkHashCache, ListingCache, RollPoint, StateCache},
     cleaning::SegmentCleaner,
     halt::Halt,
     handle::{QUEUED_REQUESTS_MAX, Request, ShardProgress},
@@ -255,7 +255,8 @@ struct Owner<'a, M: Machine, V> {
     trimmed: Slot,
     /// The newest checkpoint of this owner.
     checkpoint: Option<Checkpoint>,
-    chunk_hashes: ChunkHashCache,
+    manifest_hashes: ChunkHashCache,
+    state_cache: StateCache,
     /// None unless the journal is on an object store, which bills listings.
     listing_cache: Option<Arc<ListingCache>>,
     /// Callers of [`Shard::checkpoint`], each with the slot that the journal's head has to reach.
@@ -308,7 +309,8 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             inherited_time_ms: last_time_ms,
             trimmed,
             checkpoint: None,
-            chunk_hashes: ChunkHashCache::default(),
+            manifest_hashes: ChunkHashCache::default(),
+            state_cache: StateCache::default(),
             listing_cache,
             checkpoint_waiters: Vec::new(),
             background_job: Some(sweep.map(Ok).boxed()),

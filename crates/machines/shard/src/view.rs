@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use klamm_machine::{Machine, ReplayContext};
-use klamm_model::{PartitionId, Slot};
+use klamm_model::{FormatLevel, PartitionId, Slot};
 use klamm_store::{BatchAt, CompressedSegment, Key, Merge, SegmentId, SegmentInfo, SpacePressure};
 use tokio::sync::Semaphore;
 
@@ -49,6 +49,11 @@ pub trait View<M: Machine>: Send + 'static {
     /// Accounts for the memory of the owner's state machine. It is called whenever that may have changed.
     fn measure(&mut self, machine: &M) {
         let _ = machine;
+    }
+
+    /// Returns the format level whose layout checkpoints may use.
+    fn format_level(&self) -> FormatLevel {
+        FormatLevel::FIRST
     }
 
     /// Applies the next durable entry.

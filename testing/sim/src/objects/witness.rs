@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use klamm_machine::Machine as _;
-use klamm_model::{Epoch, PartitionId, Slot};
+use klamm_model::{Epoch, FormatLevel, PartitionId, Slot};
 use klamm_partition::{PartitionRecord, Partitions as Machine};
 use klamm_shard::{PartitionsView, PublishedEntry, View};
 use klamm_store::{BatchAt, CompressedSegment, Merge, SegmentId, SegmentInfo};
@@ -77,6 +77,10 @@ impl View<Machine> for Witness {
     fn restore(&mut self, machine: &Machine, segments: &[CompressedSegment]) {
         self.machine = machine.clone();
         self.inner.restore(machine, segments);
+    }
+
+    fn format_level(&self) -> FormatLevel {
+        self.inner.format_level()
     }
 
     fn publish(&mut self, entry: PublishedEntry<'_, PartitionRecord>) {

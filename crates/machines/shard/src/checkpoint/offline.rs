@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, Machine, SnapshotPair};
-use klamm_model::{Epoch, Slot};
+use klamm_model::{Epoch, FormatLevel, Slot};
 use klamm_store::{Key, ShardStore, SnapshotError};
 
-use super::{Checkpoint, Chunk, ChunkHashCache, Manifest, chunk_pairs, chunks, hash, name};
+use super::{Checkpoint, Chunk, ChunkHashCache, LazyChunks, StateCache, chunk_pairs, hash, name};
 
 impl Checkpoint {
     /// Builds a checkpoint of a machine's state as of `slot`, and returns it with the name and bytes of each chunk. Neither `slot` nor
     /// `epoch` may be zero.
     pub fn of_state<M: Machine>(machine: &M, slot: Slot, epoch: Epoch) -> (Self, Vec<(String, Bytes)>) {
         assert!(slot > Slot(0) && epoch > Epoch(0), "zero stands for an older version");
-        let state = chunks(machine.snapshot());
+        let state: Vec<Bytes> = StateCache::default().prepare(machine, FormatLevel::FIRST).encode().collect();
         let named = state.iter().map(|chunk| Chunk { hash: hash(chunk), saved_at: slot }).collect();
         let checkpoint = Self { slot, epoch, chunks: named, segments: Vec::new() };
         let files = checkpoint.state_chunk_names().into_iter().zip(state).collect();
@@ -28,8 +28,9 @@ impl Checkpoint {
         at: Key,
         store: &ShardStore,
     ) -> Result<Self, SnapshotError> {
-        let manifest = Manifest::new(store.segments.manifest_entries(at.slot), ChunkHashCache::default());
-        Self::save(machine, manifest, at.slot, at.epoch, None, &*store.snapshots).await
+        let manifest = LazyChunks::new(store.segments.manifest_entries(at.slot), ChunkHashCache::default());
+        let state = StateCache::default().prepare(machine, FormatLevel::FIRST);
+        Self::save(state, manifest, at.slot, at.epoch, None, &*store.snapshots).await
     }
 
     /// Returns the epoch of the owner that saved the checkpoint, and [`Self::end_slot`].

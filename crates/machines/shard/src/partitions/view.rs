@@ -347,6 +347,10 @@ impl View<Machine> for PartitionsView {
         }
     }
 
+    fn format_level(&self) -> FormatLevel {
+        (self.format_level)()
+    }
+
     fn publish(&mut self, entry: PublishedEntry<'_, PartitionRecord>) {
         for PositionedRecord { record, at, served } in entry.records {
             match record {

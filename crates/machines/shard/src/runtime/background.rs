@@ -21,7 +21,7 @@ use klamm_store::{
 use super::Owner;
 use crate::{
     View,
-    checkpoint::{Checkpoint, Manifest, RollPoint, delete_chunks_of_earlier_epochs},
+    checkpoint::{Checkpoint, LazyChunks, RollPoint, delete_chunks_of_earlier_epochs},
     pipeline::EntryContent,
 };
 
@@ -217,7 +217,8 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             (boundary.slots.clone(), boundary.machine.clone(), self.epoch, self.checkpoint_store());
         let (shard, clock, log_limit) =
             (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::once_per_minute());
-        let (previous, hashes) = (self.checkpoint.clone(), self.chunk_hashes.clone());
+        let (previous, hashes) = (self.checkpoint.clone(), self.manifest_hashes.clone());
+        let (state_cache, level) = (self.state_cache.clone(), self.view.format_level());
         let mut batches = (!boundary.sealed).then(|| self.view.batches(&slots));
         // A remote segment is a copy of the listed batches. A local one is the journal file itself.
         if let Some(batches) = batches.as_mut().filter(|_| !store.is_shared) {
@@ -232,9 +233,9 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
                     None => None,
                 };
                 loop {
-                    let manifest = Manifest::new(store.segments.manifest_entries(end), hashes.clone());
+                    let manifest = LazyChunks::new(store.segments.manifest_entries(end), hashes.clone());
                     let (previous, snapshots) = (previous.as_ref(), &*store.snapshots);
-                    match Checkpoint::save(&machine, manifest, end, epoch, previous, snapshots).await {
+                    match Checkpoint::save(state_cache.prepare(&machine, level), manifest, end, epoch, previous, snapshots).await {
                         Ok(checkpoint) => return Ok(JobOutput::Sealed(info, checkpoint)),
                         Err(error) if log_limit.allows(clock.monotonic()) => {
                             tracing::warn!(shard = shard.0, %error, "can't save a snapshot; trying again each second");
