@@ -3,6 +3,7 @@
 mod cluster;
 mod guards;
 mod page;
+mod parts;
 mod records;
 mod shards;
 

@@ -9,6 +9,7 @@ mod disks;
 mod erasure;
 mod members;
 mod misconfigured;
+mod neighbours;
 mod old_directories;
 mod salvage;
 mod tiered;

@@ -11,6 +11,7 @@ mod forking;
 mod full;
 mod journal;
 mod lifecycle;
+mod lifetimes;
 mod many_segments;
 mod merging;
 mod multipart;

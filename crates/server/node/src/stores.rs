@@ -27,7 +27,9 @@ use klamm_cluster::ShardRole;
 use klamm_env::{Backoff, Env};
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 use klamm_store::{
-    Backend, Blobs, ConnectError, Driver, ShardStore, Usage, internal::Adapter, memory::MemoryStore,
+    Backend, Blobs, ConnectError, Driver, ShardStore, Usage,
+    internal::{Adapter, Lifetimes},
+    memory::MemoryStore,
 };
 use klamm_store_blobs::{BlobSnapshots, BlockCache, RemoteShard, shard_store};
 use klamm_store_bundles::BundlingBackend;
@@ -97,6 +99,8 @@ pub(crate) struct Stores {
     bundling: BTreeMap<String, Arc<BundlingBackend>>,
     pub(crate) cache: Arc<BlockCache>,
     file_bytes: u64,
+    /// The lifetimes by which all stores separate topics.
+    pub(crate) lifetimes: Arc<Lifetimes>,
     sweep_percent_max: u64,
     labels: LabelState,
     opened: Mutex<Vec<Arc<Adapter<FileStore>>>>,
@@ -404,6 +408,7 @@ impl Stores {
             bundling,
             cache,
             file_bytes,
+            lifetimes: Arc::new(Lifetimes::new(file_bytes)),
             sweep_percent_max: config.klamm_sweep_max_percent,
             labels: LabelState::new(&config.store_replace, tier_failed_at),
             opened,
@@ -478,6 +483,7 @@ impl Stores {
         if let Some(replicas) = &self.replicas {
             replicas.set_format_level(level);
         }
+        self.lifetimes.set_format_level(level);
         Ok(())
     }
 
@@ -573,6 +579,7 @@ impl Stores {
         let index = self.index_blobs().unwrap_or_else(|| backend.blobs());
         RemoteShard::new(shard, driver, backend.blobs(), index, Arc::clone(&self.cache))
             .with_sweep_percent_max(self.sweep_percent_max)
+            .with_lifetimes(Arc::clone(&self.lifetimes))
     }
 
     /// Returns the blob store for indexes and snapshots, or `None` if `store.index` is memory or a locked data directory.
@@ -596,6 +603,7 @@ impl Stores {
         let folder = folder.shard(shard);
         let opened =
             FileStore::open(Arc::clone(&self.env.disk), &folder, shard, options, fatal_handler).await?;
+        opened.files.set_lifetimes(Arc::clone(&self.lifetimes));
         self.opened.lock().unwrap_or_else(PoisonError::into_inner).push(opened.files);
         Ok(opened.store)
     }

@@ -8,7 +8,7 @@ use klamm_model::{Offset, PartitionId, Slot};
 use klamm_store::{
     BatchAt, Merge, Pace, Place, SegmentError, SegmentId, SegmentInfo, Value,
     index::{block_bytes, check_block, decode_block, encode_blocks},
-    internal::{MayRepair, SegmentStoreError},
+    internal::{MayRepair, PartGroups, SegmentStoreError},
 };
 
 use crate::{
@@ -22,6 +22,8 @@ use crate::{
 const CONCURRENT_INDEX_READS_MAX: usize = 4;
 /// The number of extents to decode or encode before yielding to the shard's other work.
 const EXTENTS_PER_YIELD: usize = 32;
+/// Small parts are collected in memory until there is no room for another, but for at least this many.
+const JOINED_PARTS_PER_PUT_MIN: u64 = 16;
 
 /// Batches of a part, sorted by partition and offset.
 pub(crate) type PartBatches = Vec<(PartitionId, BatchAt)>;
@@ -33,7 +35,8 @@ pub(crate) struct SegmentBuilder {
     parts: Vec<Part>,
     /// The batches of `parts`, at their positions in this segment.
     index: BTreeMap<PartitionId, Vec<BatchAt>>,
-    /// Copied batches that are not stored yet. They become the next part.
+    groups: PartGroups,
+    /// Copied batches that are not stored yet. They become the next part of each group.
     pub(crate) copied: Vec<((PartitionId, BatchAt), Value)>,
     /// The names of the new parts that were put, or may have been. They are deleted if the merge fails.
     pub(crate) new_parts: Vec<String>,
@@ -41,8 +44,12 @@ pub(crate) struct SegmentBuilder {
 
 impl SegmentBuilder {
     pub(crate) fn new(id: SegmentId, slots: Range<Slot>) -> Self {
-        let (parts, index, copied, new_parts) = Default::default();
-        Self { id, slots, parts, index, copied, new_parts }
+        let (parts, index, groups, copied, new_parts) = Default::default();
+        Self { id, slots, parts, index, groups, copied, new_parts }
+    }
+
+    pub(crate) fn with_groups(self, groups: PartGroups) -> Self {
+        Self { groups, ..self }
     }
 
     /// Appends a part that is already stored, with all its batches.
@@ -78,10 +85,14 @@ impl SegmentBuilder {
         self.copied.iter().map(|((_, batch), _)| u64::from(batch.bytes)).sum()
     }
 
-    /// Takes the copied batches and their bytes, sorted by partition and offset as a part requires.
-    fn take_copied_batches(&mut self) -> (PartBatches, Vec<Value>) {
+    /// Takes the copied batches and their bytes, for each new part. They are sorted by partition and offset.
+    fn take_copied_parts(&mut self) -> Vec<(PartBatches, Vec<Value>)> {
         self.copied.sort_by_key(|((partition, batch), _)| (*partition, batch.base_offset));
-        std::mem::take(&mut self.copied).into_iter().unzip()
+        let mut parts = BTreeMap::<_, (PartBatches, Vec<Value>)>::new();
+        for (batch, value) in std::mem::take(&mut self.copied) {
+            parts.entry(self.groups.of(batch.0.topic)).or_default().extend([(batch, value)]);
+        }
+        parts.into_values().collect()
     }
 }
 
@@ -146,6 +157,7 @@ impl RemoteShard {
         &self,
         merge: &Merge,
         inputs: &[Arc<StoredSegment>],
+        groups: PartGroups,
         may_repair: &MayRepair<'_>,
     ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
         let summary = |stored: &Arc<StoredSegment>| {
@@ -154,7 +166,7 @@ impl RemoteShard {
         };
         merge.check_inputs(&inputs.iter().map(summary).collect::<Vec<_>>(), self.head())?;
         let slots = inputs[0].info.slots.start..inputs[inputs.len() - 1].info.slots.end;
-        let mut output = SegmentBuilder::new(merge.output()?, slots);
+        let mut output = SegmentBuilder::new(merge.output()?, slots).with_groups(groups);
         let result = match self.add_parts(&mut output, merge, inputs, may_repair).await {
             Ok(()) => self.finish(&mut output, &merge.inputs).await.map_err(SegmentStoreError::from),
             Err(error) => Err(error),
@@ -175,7 +187,8 @@ impl RemoteShard {
         // Rewritten entries are joined, so that they do not become many small blobs.
         let size = |part: &Part| if part.is_entry() { Pace::ENTRY_BYTES_MAX as u64 } else { part.bytes };
         let sizes = inputs.iter().flat_map(|stored| &stored.parts).map(size);
-        let part_bytes_max = sizes.max().unwrap_or(0);
+        let joined_bytes_max = self.lifetimes.joined_bytes_max(merge, sizes.clone().count());
+        let part_bytes_max = sizes.max().unwrap_or(0).max(joined_bytes_max * JOINED_PARTS_PER_PUT_MIN);
         let reads: Vec<_> =
             inputs.iter().map(|stored| self.kept_batches(stored, merge, may_repair)).collect();
         // Finish all reads before the first put. A read that is not polled during a put would run into its deadline.
@@ -190,11 +203,13 @@ impl RemoteShard {
             let ends = first_and_last_base_offsets(&by_part);
             check_offset_order(stored.info.id, &by_part, &mut last_offsets)?;
             for (part, batches) in stored.parts.iter().zip(by_part) {
-                let changed = match self.replacement_batches(merge, stored, part, &batches, &ends).await {
+                let is_joined = !part.is_entry() && part.bytes < joined_bytes_max;
+                let replace = || self.replacement_batches(merge, (stored, part), &batches, &ends, is_joined);
+                let changed = match replace().await {
                     Err(SegmentError::Damaged { id, .. })
                         if may_repair(id) && self.repair_index_and_part(stored, Some(part)).await? =>
                     {
-                        self.replacement_batches(merge, stored, part, &batches, &ends).await?
+                        replace().await?
                     }
                     changed => changed?,
                 };
@@ -205,7 +220,7 @@ impl RemoteShard {
                         }
                         output.copied.extend(batches.into_iter().zip(values));
                     }
-                    None if part.is_entry() => output.reuse(part, &batches),
+                    None if part.is_entry() || self.lifetimes.is_allowed() => output.reuse(part, &batches),
                     // Below format level 3, parts must be in the order of their offsets.
                     None => {
                         self.put_copied_batches(output).await?;
@@ -234,17 +249,17 @@ impl RemoteShard {
         }
     }
 
-    /// Returns the batches that replace a part, given its retained batches, or `None` if the part is unchanged. To find that out, it reads
-    /// only the partitions that the merge rewrites.
+    /// Returns the batches that replace a part, given its retained batches, or `None` if the part is unchanged and not `is_joined`. To find
+    /// that out, it reads only the partitions that the merge rewrites.
     async fn replacement_batches(
         &self,
         merge: &Merge,
-        stored: &StoredSegment,
-        part: &Part,
+        (stored, part): (&StoredSegment, &Part),
         kept: &[(PartitionId, BatchAt)],
         ends: &BTreeMap<PartitionId, [Offset; 2]>,
+        is_joined: bool,
     ) -> Result<Option<MergeBuffer>, SegmentError> {
-        let (mut sink, mut is_changed) = (MergeBuffer::default(), !part.is_filled_by(kept));
+        let (mut sink, mut is_changed) = (MergeBuffer::default(), is_joined || !part.is_filled_by(kept));
         let runs: Vec<_> = kept.chunk_by(|one, other| one.0 == other.0).collect();
         if part.is_entry() && runs.iter().any(|run| is_changed || merge.rewrite.contains_key(&run[0].0)) {
             self.load_into_cache(part).await;
@@ -267,15 +282,22 @@ impl RemoteShard {
     }
 
     pub(crate) async fn put_copied_batches(&self, output: &mut SegmentBuilder) -> Result<(), SegmentError> {
-        let (batches, values) = output.take_copied_batches();
-        if batches.is_empty() {
-            return Ok(());
+        let parts = output.take_copied_parts();
+        self.put_parts(output, parts).await
+    }
+
+    async fn put_parts(
+        &self,
+        output: &mut SegmentBuilder,
+        parts: Vec<(PartBatches, Vec<Value>)>,
+    ) -> Result<(), SegmentError> {
+        for (batches, values) in parts {
+            let blob_name = self.new_blob_name(&output.slots);
+            let name = self.segment_name(&blob_name);
+            output.new_parts.push(name.to_string());
+            self.log.put(&name, values.into_iter().flatten().collect()).await.map_err(io)?;
+            output.push(blob_name, &batches);
         }
-        let blob_name = self.new_blob_name(&output.slots);
-        let name = self.segment_name(&blob_name);
-        output.new_parts.push(name.to_string());
-        self.log.put(&name, values.into_iter().flatten().collect()).await.map_err(io)?;
-        output.push(blob_name, &batches);
         Ok(())
     }
 
@@ -286,17 +308,16 @@ impl RemoteShard {
         replaces: &[SegmentId],
     ) -> Result<Option<SegmentInfo>, SegmentError> {
         let (id, slots) = (output.id, output.slots.clone());
-        if output.parts.is_empty() {
-            let (batches, values) = output.take_copied_batches();
-            if batches.is_empty() {
-                return Ok(None);
-            }
+        let mut parts = output.take_copied_parts();
+        if output.parts.is_empty() && parts.len() <= 1 {
+            let Some((batches, values)) = parts.pop() else { return Ok(None) };
             return self.write(id, slots, &batches, values, replaces).await.map(Some);
         }
+        self.put_parts(output, parts).await?;
         self.write_multipart(output, replaces).await.map(Some)
     }
 
-    /// Like [`Self::finish`], for a segment that already has a part.
+    /// Like [`Self::finish`], for a segment that has several parts, or one that it has not written.
     pub(crate) async fn write_multipart(
         &self,
         output: &mut SegmentBuilder,

@@ -75,6 +75,9 @@ impl RemoteShard {
         if stored.parts.last().is_none_or(|part| self.log.is_local(&self.segment_name(&part.blob_name))) {
             return;
         }
+        if let Some(batch) = self.locate_without_index(&stored, &extent) {
+            return prefetch_runs((&self.cache, &self.part_stores), &stored, &[batch], 1);
+        }
         let (cache, stores, index) =
             (Arc::clone(&self.cache), self.part_stores.clone(), Arc::clone(&self.index));
         let index_name = self.index_name(&stored.blob_name);

@@ -11,7 +11,11 @@ use futures_util::future::try_join_all;
 use klamm_model::{Bug, PartitionId, Slot, planted};
 use klamm_store::{
     BatchAt, DriverError, EntryKind, Header, Key, Listing, Name, Place, SegmentError, SegmentId, SegmentInfo,
-    Small, entry::HEADER_BYTES, flatten, internal::JournalTrim as _, value_bytes,
+    Small,
+    entry::HEADER_BYTES,
+    flatten,
+    internal::{JournalTrim as _, PartGroups},
+    value_bytes,
 };
 
 use self::policy::{RETAINED_ENTRIES_MAX, is_worth_retaining};
@@ -61,14 +65,15 @@ impl RemoteShard {
         chosen
     }
 
-    /// Seals a segment that consists of the retained entries, and of one blob with all other batches.
-    pub(crate) async fn seal_with_retained_entries(
+    /// Seals a segment that consists of the retained entries, and of a blob with the other batches of each group.
+    pub(crate) async fn seal_multipart(
         &self,
         slots: Range<Slot>,
         batches: PartBatches,
         retained: RetainedEntries,
+        groups: PartGroups,
     ) -> Result<SegmentInfo, SegmentError> {
-        let mut output = SegmentBuilder::new(SegmentId::sealed(slots.start), slots);
+        let mut output = SegmentBuilder::new(SegmentId::sealed(slots.start), slots).with_groups(groups);
         retained.values().for_each(|(part, batches)| output.reuse(part, batches));
         let mut entries = BTreeMap::new();
         for (partition, batch) in batches {

@@ -1,14 +1,19 @@
 //! Finds, verifies and rewrites the segments of a damaged shard (`docs/adr/0082`). It deletes nothing, and holds one part at a time in
-//! memory.
+//! memory, unless an index is damaged.
 
 mod unlisted;
 
-use std::{cmp::Reverse, collections::BTreeMap, ops::Range, sync::atomic::Ordering};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, btree_map::Entry},
+    ops::Range,
+    sync::atomic::Ordering,
+};
 
 use bytes::Bytes;
 use klamm_model::{Epoch, PartitionId, Slot};
 use klamm_store::{
-    BatchAt, BatchTime, Extent, Place, SegmentError, SegmentId,
+    BatchAt, BatchTime, Extent, Place, SegmentError, SegmentId, extents,
     index::{block_bytes, check_block, decode_block},
     internal::SegmentStoreError,
 };
@@ -20,6 +25,9 @@ use crate::{
     segments::io,
     table::{SegmentTable, StoredSegment},
 };
+
+/// The most parts in which the batches of a damaged index block are searched. All of them are in memory then.
+const SEARCHED_PARTS_MAX: usize = 16;
 
 /// Returns the index entry of the batch with which these bytes start, unless it is damaged. The entry's place is ignored.
 pub type BatchParser = fn(&Bytes) -> Option<BatchAt>;
@@ -66,10 +74,16 @@ fn intact_bytes(part: &Bytes, start: u64, batch: &BatchAt, parse: BatchParser) -
     (identity(&parse(&bytes)?) == identity(batch)).then_some(bytes)
 }
 
-/// Finds an extent's batches without their index block. In a segment of one part, they follow each other from `start` on.
-fn scan_extent(id: SegmentId, part: &Bytes, start: u64, extent: &Extent, parse: BatchParser) -> Vec<BatchAt> {
+/// Finds an extent's batches without their index block. They follow each other in `bytes`, which are at the segment's position `start`.
+fn scan_extent(
+    id: SegmentId,
+    bytes: &Bytes,
+    start: u64,
+    extent: &Extent,
+    parse: BatchParser,
+) -> Vec<BatchAt> {
     let (mut position, mut next, mut batches) = (start, extent.base_offset, Vec::new());
-    while let Some(batch) = parse(&clamped(part, position..start + extent.bytes))
+    while let Some(batch) = parse(&clamped(bytes, position - start..extent.bytes))
         && next <= batch.base_offset
         && batch.last_offset <= extent.last_offset
     {
@@ -196,27 +210,72 @@ impl RemoteShard {
     ) -> Result<Vec<PartBatches>, SegmentStoreError> {
         let (id, name) = (stored.info.id, self.index_name(&stored.blob_name));
         let index = self.index.get(&name).await.map_err(io)?.unwrap_or_default();
-        let (mut by_part, mut start, mut only_part) = (vec![Vec::new(); stored.parts.len()], 0, None);
+        let (mut by_part, mut is_damaged) = (vec![Vec::new(); stored.parts.len()], false);
+        // A blob is sorted by partition, so this is where the next extent would start in each part.
+        let mut starts: Vec<u64> = stored.parts.iter().map(|part| part.start).collect();
+        let mut loaded = BTreeMap::new();
         for extent in stored.info.decompress().extents {
             let block = clamped(&index, extent.index_at..extent.index_at + block_bytes(&extent));
+            let start = starts[0];
             let batches = match check_block(&extent, &block, stored.data_bytes) {
                 Ok(()) => decode_block(id, &block),
                 Err(error) if error.is_newer() => return Err(SegmentStoreError::of_index(id, &name, &error)),
                 Err(_) => {
-                    let part = match &mut only_part {
-                        Some(part) => part,
-                        None if stored.is_multipart() => only_part.insert(Bytes::new()),
-                        None => only_part.insert(self.read_part(&stored.parts[0]).await?),
-                    };
-                    scan_extent(id, part, start, &extent, parse)
+                    is_damaged = true;
+                    self.search_parts(stored, &extent, &starts, &mut loaded, parse).await?
                 }
             };
             for batch in batches {
-                by_part[stored.part_at(byte_range(&batch).start)?].push((extent.partition, batch));
+                let number = stored.part_at(byte_range(&batch).start)?;
+                starts[number] = byte_range(&batch).end;
+                by_part[number].push((extent.partition, batch));
             }
-            start += extent.bytes;
+            if !stored.is_multipart() {
+                starts[0] = start + extent.bytes;
+            }
         }
-        faults.extend(only_part.map(|_| format!("{name}: it is damaged or missing")));
+        faults.extend(is_damaged.then(|| format!("{name}: it is damaged or missing")));
         Ok(by_part)
     }
+
+    /// Finds an extent's batches without their index block, at one of the `starts`. Batches don't name their partition, so in a multipart
+    /// segment they count only if exactly one part has all of them. `loaded` caches the parts.
+    async fn search_parts(
+        &self,
+        stored: &StoredSegment,
+        extent: &Extent,
+        starts: &[u64],
+        loaded: &mut BTreeMap<u64, Bytes>,
+        parse: BatchParser,
+    ) -> Result<Vec<BatchAt>, SegmentError> {
+        if stored.parts.len() > SEARCHED_PARTS_MAX || stored.has_retained_entries() {
+            return Ok(Vec::new());
+        }
+        let mut found = Vec::new();
+        for (part, start) in stored.parts.iter().zip(starts) {
+            let bytes = match loaded.entry(part.start) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(vacant) => vacant.insert(self.read_part(part).await?),
+            };
+            let from = start - part.start;
+            let batches = scan_extent(
+                stored.info.id,
+                &clamped(bytes, from..from + extent.bytes),
+                *start,
+                extent,
+                parse,
+            );
+            found.extend((!stored.is_multipart() || is_whole(extent, &batches)).then_some(batches));
+        }
+        Ok(found.pop().filter(|_| found.is_empty()).unwrap_or_default())
+    }
+}
+
+/// Returns true if these batches have the offsets, the size and the time of the extent.
+fn is_whole(extent: &Extent, batches: &[BatchAt]) -> bool {
+    let summary = |extent: &Extent| {
+        (extent.base_offset, extent.last_offset, extent.max_timestamp, extent.bytes, extent.batches)
+    };
+    let batches: PartBatches = batches.iter().map(|batch| (extent.partition, *batch)).collect();
+    extents(&batches).first().map(summary) == Some(summary(extent))
 }

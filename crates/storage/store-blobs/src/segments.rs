@@ -14,15 +14,15 @@ use futures_util::{
 };
 use klamm_model::{Bug, Epoch, Offset, PartitionId, Slot, planted};
 use klamm_store::{
-    BatchAt, BlobError, CompressedSegment, DriverError, EntryKind, Extent, Header, Key, Listing,
+    BatchAt, BatchTime, BlobError, CompressedSegment, DriverError, EntryKind, Extent, Header, Key, Listing,
     ManifestEntry, ManifestStream, Merge, MergeSink, Name, Pace, Place, SegmentError, SegmentId, SegmentInfo,
     StorageCheck, Tiering, Value,
     entry::HEADER_BYTES,
-    flatten,
+    extents, flatten,
     index::{block_bytes, check_block, decode_block, encode_blocks},
     internal::{
-        JournalRead as _, MayRepair, MergeKind, SegmentCatalog, SegmentHints, SegmentMaintain, SegmentMerge,
-        SegmentRead, SegmentSeal, SegmentSpace, SegmentStoreError,
+        JournalRead as _, MayRepair, MergeKind, PartGroups, SegmentCatalog, SegmentHints, SegmentMaintain,
+        SegmentMerge, SegmentRead, SegmentSeal, SegmentSpace, SegmentStoreError,
     },
     slice, value_bytes,
 };
@@ -109,10 +109,11 @@ impl RemoteShard {
         &self,
         merge: &Merge,
         inputs: &[Arc<StoredSegment>],
+        groups: PartGroups,
         may_repair: &MayRepair<'_>,
     ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
-        if inputs.iter().any(|stored| stored.is_multipart()) {
-            return self.merge_by_parts(merge, inputs, may_repair).await;
+        if groups.has_several() || inputs.iter().any(|stored| stored.is_multipart()) {
+            return self.merge_by_parts(merge, inputs, groups, may_repair).await;
         }
         let inputs: Vec<SegmentInfo> = inputs.iter().map(|stored| stored.info.decompress()).collect();
         merge.check_inputs(&inputs, self.head())?;
@@ -265,6 +266,25 @@ impl RemoteShard {
         Err(SegmentError::Damaged { id, what })
     }
 
+    /// Returns the batch of an extent that has only one, if that saves a request for the index. Quiet topics have such extents.
+    pub(crate) fn locate_without_index(&self, stored: &StoredSegment, extent: &Extent) -> Option<BatchAt> {
+        if extent.batches > 1 || stored.is_multipart() || self.index.is_local(&self.folder) {
+            return None;
+        }
+        let (position, Extent { base_offset, last_offset, max_timestamp, age_from_ms, bytes, batches, .. }) =
+            stored.info.extents.find_partition(extent.partition)?;
+        let time =
+            age_from_ms.map_or(BatchTime::Unknown, |age_from_ms| BatchTime::of(max_timestamp, age_from_ms));
+        let place = Place::Segment { id: stored.info.id, position };
+        (batches == 1).then_some(BatchAt {
+            base_offset,
+            last_offset,
+            time,
+            place,
+            bytes: bytes.try_into().ok()?,
+        })
+    }
+
     /// Returns the error for a missing blob: `Gone` if this owner or a later one may have deleted it, and `Damaged` if the store lost it.
     pub(crate) async fn missing_blob_error(&self, id: SegmentId, name: &str) -> SegmentError {
         if let Err(gone) = self.table.lock().get(id) {
@@ -302,6 +322,9 @@ impl RemoteShard {
 impl SegmentRead for RemoteShard {
     async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentStoreError> {
         let stored = self.table.lock().get(id)?;
+        if let Some(batch) = self.locate_without_index(&stored, extent) {
+            return Ok(vec![batch]);
+        }
         let (name, range) =
             (self.index_name(&stored.blob_name), extent.index_at..extent.index_at + block_bytes(extent));
         if let Some(block) = self.read_local_index_block(&stored, &name, extent).await {
@@ -383,8 +406,9 @@ impl SegmentSeal for RemoteShard {
         batches: Vec<(PartitionId, BatchAt)>,
     ) -> Result<SegmentInfo, SegmentError> {
         let retained = self.choose_retained_entries(SegmentId::sealed(slots.start), &batches);
-        if !retained.is_empty() {
-            return self.seal_with_retained_entries(slots, batches, retained).await;
+        let groups = self.lifetimes.groups_for_seal(&extents(&batches));
+        if !retained.is_empty() || groups.has_several() {
+            return self.seal_multipart(slots, batches, retained, groups).await;
         }
         let (mut values, mut entries) = (Vec::with_capacity(batches.len()), BTreeMap::new());
         for (_, batch) in &batches {
@@ -460,10 +484,12 @@ impl SegmentMerge for RemoteShard {
     ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
         self.delete_abandoned_parts().await?;
         let inputs = self.merge_inputs(merge)?;
+        let extents = inputs.iter().flat_map(|stored| stored.info.extents.iter()).map(|(_, extent)| extent);
+        let groups = self.lifetimes.groups_for_merge(merge, extents);
         if kind == MergeKind::Combine {
-            return self.merge_by_parts(merge, &inputs, may_repair).await;
+            return self.merge_by_parts(merge, &inputs, groups, may_repair).await;
         }
-        let merged = self.merge_stored(merge, &inputs, may_repair).await?;
+        let merged = self.merge_stored(merge, &inputs, groups, may_repair).await?;
         if let Some((first, last)) = inputs.first().zip(inputs.last()).filter(|_| !merge.rewrite.is_empty()) {
             self.erase_leftovers(&(first.info.slots.start..last.info.slots.end)).await;
         }

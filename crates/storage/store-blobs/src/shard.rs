@@ -14,7 +14,7 @@ use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
     BlobInfo, Blobs, Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value,
     WriteGate, Written,
-    internal::{JournalAppend, JournalRead, JournalTrim},
+    internal::{JournalAppend, JournalRead, JournalTrim, Lifetimes},
     value_bytes,
 };
 use parking_lot::Mutex;
@@ -48,6 +48,7 @@ pub struct RemoteShard {
     /// The blobs of batches that earlier owners left behind; None until this owner has listed them.
     pub(crate) leftovers: Mutex<Option<Vec<BlobInfo>>>,
     pub(crate) sweep_percent_max: u64,
+    pub(crate) lifetimes: Arc<Lifetimes>,
     pub(crate) shard: ShardId,
 }
 
@@ -81,6 +82,7 @@ impl RemoteShard {
             tiers,
             leftovers: Mutex::default(),
             sweep_percent_max: SWEEP_PERCENT_MAX,
+            lifetimes: Arc::default(),
             shard,
         }
     }
@@ -95,6 +97,12 @@ impl RemoteShard {
     /// Sets the largest share of the shard's bytes that a sweep deletes.
     pub fn with_sweep_percent_max(self, sweep_percent_max: u64) -> Self {
         Self { sweep_percent_max, ..self }
+    }
+
+    /// Stores topics of different lifetimes in separate parts. It is not a stable interface.
+    #[doc(hidden)]
+    pub fn with_lifetimes(self, lifetimes: Arc<Lifetimes>) -> Self {
+        Self { lifetimes, ..self }
     }
 
     pub(crate) fn epoch(&self) -> Epoch {

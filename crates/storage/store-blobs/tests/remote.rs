@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use klamm_model::ShardId;
+use klamm_model::{PartitionId, ShardId};
 use klamm_store::{
-    Blobs, Driver, Name, Written, flatten,
+    BatchAt, Blobs, Driver, Name, Written, flatten,
     internal::Adapter,
     memory::{MemoryBlobs, MemoryStore},
     suite::{self, Harness},
@@ -52,6 +52,11 @@ impl Harness for RemoteHarness {
     async fn forget(&self, name: Name) -> bool {
         Driver::delete(&*self.journal, &[name]).await.is_ok()
     }
+}
+
+/// Returns an extent that can't be read without its index.
+fn two_batches(partition: PartitionId, first: BatchAt) -> Vec<(PartitionId, BatchAt)> {
+    vec![(partition, first), (partition, BatchAt { base_offset: 1, last_offset: 1, ..first })]
 }
 
 #[tokio::test]
@@ -101,9 +106,9 @@ async fn a_sweep_removes_what_earlier_owners_left() {
 /// A replaced owner that can't find a segment gets `Gone`. Only the current owner reports a missing segment as damage.
 #[tokio::test]
 async fn missing_segment_is_damage_unless_a_successor_took_over() {
-    use klamm_model::{Epoch, PartitionId, Slot, TopicId};
+    use klamm_model::{Epoch, Slot, TopicId};
     use klamm_store::{
-        BatchAt, BatchTime, Carrier, Claim, Key, Nonce, Place, SegmentError, Segments as _, acquire,
+        BatchTime, Carrier, Claim, Key, Nonce, Place, SegmentError, Segments as _, acquire,
         entry::HEADER_BYTES,
     };
     let remote = RemoteHarness::default();
@@ -129,7 +134,7 @@ async fn missing_segment_is_damage_unless_a_successor_took_over() {
     let entry = vec![vec![0; HEADER_BYTES].into(), "batch".into()];
     Driver::put(&*remote.journal, Name::Entry(key), entry, Written::ignore()).await.unwrap();
     let partition = PartitionId { topic: TopicId([1; 16]), index: 0 };
-    let segment = first.seal(Slot(0)..Slot(1), vec![(partition, batch)]).await.unwrap();
+    let segment = first.seal(Slot(0)..Slot(1), two_batches(partition, batch)).await.unwrap();
     Driver::delete(&*remote.journal, &[Name::Entry(key)]).await.unwrap();
     let all: Vec<_> =
         remote.index.list("shard-0007").await.unwrap().into_iter().map(|info| info.name).collect();
@@ -171,9 +176,9 @@ async fn a_sweep_of_an_implausible_share_stops() {
 
 #[tokio::test]
 async fn index_of_a_later_version_is_not_damage() {
-    use klamm_model::{Epoch, PartitionId, Slot, TopicId};
+    use klamm_model::{Epoch, Slot, TopicId};
     use klamm_store::{
-        BatchAt, BatchTime, Key, Place, SegmentError, Segments as _,
+        BatchTime, Key, Place, SegmentError, Segments as _,
         entry::{HEADER_BYTES, crc32c},
     };
     for is_newer in [true, false] {
@@ -184,7 +189,7 @@ async fn index_of_a_later_version_is_not_damage() {
         let place = Place::Journal { key, at: 0 };
         let batch = BatchAt { base_offset: 0, last_offset: 0, time: BatchTime::Unknown, place, bytes: 5 };
         let partition = PartitionId { topic: TopicId([1; 16]), index: 0 };
-        let segment = shard.seal(Slot(0)..Slot(1), vec![(partition, batch)]).await.unwrap();
+        let segment = shard.seal(Slot(0)..Slot(1), two_batches(partition, batch)).await.unwrap();
 
         let name = remote.index.list("shard-0007").await.unwrap().remove(0).name;
         let mut block = remote.index.get(&name).await.unwrap().unwrap().to_vec();

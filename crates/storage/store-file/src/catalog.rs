@@ -14,7 +14,7 @@ use klamm_model::Slot;
 use klamm_store::{Key, SegmentId};
 
 use crate::{
-    format::trailer::Trailer,
+    format::{name::FileId, parts::PartTable, trailer::Trailer},
     keys::{EntryLocation, KeyIndex},
 };
 
@@ -39,6 +39,8 @@ pub(crate) struct Catalog {
     /// The files whose key index may be non-empty. Lookups skip all other files, whose keys were removed by a trim.
     indexed_files: BTreeSet<Slot>,
     merged: BTreeMap<SegmentId, Trailer>,
+    /// The parts of those merged segments that have any.
+    parts: BTreeMap<SegmentId, PartTable>,
 }
 
 impl Catalog {
@@ -117,19 +119,38 @@ impl Catalog {
         self.files.range(from..).next()?.1.sealed.as_ref()
     }
 
-    /// Returns true if a file with this id exists, whether or not it is sealed.
-    pub(crate) fn contains(&self, id: SegmentId) -> bool {
-        if id.generation == 0 { self.files.contains_key(&id.first) } else { self.merged.contains_key(&id) }
+    /// Returns true if the file is a journal file, a merged segment, or a part of one.
+    pub(crate) fn contains(&self, file: FileId) -> bool {
+        match file {
+            FileId::Segment(SegmentId { first, generation: 0 }) => self.files.contains_key(&first),
+            FileId::Segment(id) => self.merged.contains_key(&id),
+            FileId::Part(id) => {
+                let generations =
+                    SegmentId::sealed(id.first)..=SegmentId { first: id.first, generation: u32::MAX };
+                self.parts.range(generations).flat_map(|(_, table)| table.parts()).any(|part| part.id == id)
+            }
+        }
+    }
+
+    pub(crate) fn parts_of(&self, id: SegmentId) -> Option<&PartTable> {
+        self.parts.get(&id)
+    }
+
+    /// Returns the file that has a position of a segment's batches and index blocks, and the position at which that file starts.
+    pub(crate) fn locate(&self, id: SegmentId, position: u64) -> (FileId, u64) {
+        let part = self.parts_of(id).and_then(|table| table.at(position));
+        part.map_or((FileId::Segment(id), 0), |part| (FileId::Part(part.id), part.start))
     }
 
     /// Adds a merged segment, which replaces all segments within its slot range.
-    pub(crate) fn insert_merged(&mut self, id: SegmentId, trailer: Trailer) {
+    pub(crate) fn insert_merged(&mut self, id: SegmentId, trailer: Trailer, parts: PartTable) {
+        self.parts.extend(trailer.has_parts.then_some((id, parts)));
         self.merged.insert(id, trailer);
     }
 
-    /// Removes a merged segment from the catalog, and returns its trailer.
-    pub(crate) fn remove_merged(&mut self, id: SegmentId) -> Option<Trailer> {
-        self.merged.remove(&id)
+    /// Removes a merged segment from the catalog, and returns its trailer and its parts.
+    pub(crate) fn remove_merged(&mut self, id: SegmentId) -> Option<(Trailer, PartTable)> {
+        Some((self.merged.remove(&id)?, self.parts.remove(&id).unwrap_or_default()))
     }
 
     /// Returns all segments in slot order, each with a flag that is true if a merge replaced it.

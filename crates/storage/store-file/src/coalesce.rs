@@ -7,6 +7,8 @@ use std::ops::Range;
 
 use klamm_store::SegmentId;
 
+use crate::format::name::FileId;
+
 /// A gap of up to this size is always read, because entry and record headers lie between neighboring batches.
 const ALWAYS_READ_GAP_BYTES: u64 = 512;
 /// Copying a larger gap costs more than another system call.
@@ -17,6 +19,8 @@ const READ_BYTES_MAX: u64 = 5 << 20;
 /// The location of a batch to read.
 pub(crate) struct BatchLocation {
     pub(crate) id: SegmentId,
+    pub(crate) file: FileId,
+    /// The position in `file`.
     pub(crate) position: u64,
     pub(crate) bytes: u64,
     /// The batch's index in the caller's list.
@@ -26,6 +30,7 @@ pub(crate) struct BatchLocation {
 /// One call of [`klamm_env::File::read_ranges`].
 pub(crate) struct CoalescedRead {
     pub(crate) id: SegmentId,
+    pub(crate) file: FileId,
     /// The byte ranges to read. They are sorted, and there is at least one.
     pub(crate) ranges: Vec<Range<u64>>,
     /// The batches, each with the index of its range.
@@ -57,15 +62,16 @@ impl CoalescedRead {
 
 /// Groups these batches into read calls.
 pub(crate) fn coalesce(mut locations: Vec<BatchLocation>) -> Vec<CoalescedRead> {
-    locations.sort_unstable_by_key(|location| (location.id, location.position));
+    locations.sort_unstable_by_key(|location| (location.file, location.position));
     let mut reads: Vec<CoalescedRead> = Vec::new();
     for location in locations {
         if reads
             .last()
-            .is_none_or(|read| read.id != location.id || read.bytes + location.bytes > READ_BYTES_MAX)
+            .is_none_or(|read| read.file != location.file || read.bytes + location.bytes > READ_BYTES_MAX)
         {
             reads.push(CoalescedRead {
                 id: location.id,
+                file: location.file,
                 ranges: Vec::new(),
                 locations: Vec::new(),
                 bytes: 0,
@@ -85,7 +91,8 @@ mod tests {
     /// Coalesces batches given as (file, position, bytes), and returns the number of ranges and the bytes of each call.
     fn calls(batches: impl IntoIterator<Item = (u64, u64, u64)>) -> Vec<(usize, u64)> {
         let locations = batches.into_iter().enumerate().map(|(request_index, (file, position, bytes))| {
-            BatchLocation { id: SegmentId::sealed(Slot(file)), position, bytes, request_index }
+            let id = SegmentId::sealed(Slot(file));
+            BatchLocation { id, file: FileId::Segment(id), position, bytes, request_index }
         });
         let reads = coalesce(locations.collect());
         for read in &reads {

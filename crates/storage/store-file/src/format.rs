@@ -6,6 +6,7 @@ pub(crate) mod deleted;
 pub(crate) mod file_header;
 pub(crate) mod head;
 pub(crate) mod name;
+pub(crate) mod parts;
 pub(crate) mod trailer;
 
 use klamm_model::NEWER_RELEASE_PHRASE;

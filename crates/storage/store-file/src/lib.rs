@@ -11,7 +11,7 @@
 //! - `preallocation` allocates space ahead of the writer, and `ahead` decides how much.
 //! - `catalog` and `keys` are the in-memory index, which can be rebuilt.
 //! - `driver`, `segments` and `snapshots` implement the internal traits of `klamm-store`.
-//! - `merge` writes the needed batches of several segments into one. `reorder` uses it to sort a cold segment by partition.
+//! - `merge` writes the needed batches of several segments into one, with a part for each lifetime. `reorder` uses it to sort a cold segment by partition.
 //! - `deletions` records which segments were deleted, to tell them from lost ones.
 //! - `read` reads bytes, in the ranges that `coalesce` plans. `read_ahead` loads a partition's next batches from merged segments.
 //! - [`offline`] reads and encodes single files for repairs.

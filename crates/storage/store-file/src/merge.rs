@@ -1,32 +1,37 @@
-//! Merges adjacent segments by writing the batches that are still needed into one file. The file is ordered by partition, and each
-//! partition's index block follows its batches. Writing is throttled, so that puts and reads can proceed.
+//! Merges adjacent segments by writing the batches that are still needed into one file, or into a part for each group of topics. A merge of
+//! one multipart segment takes its unchanged parts over (`docs/adr/0092`).
 //!
-//! Invariant: a file gets the name of a merged segment only when all of it is durable, and its inputs are deleted only after that. A crash
-//! therefore leaves either the inputs, or the merged segment and perhaps some inputs that it replaced. Opening the shard removes those
-//! inputs.
+//! Invariant: a file gets the name of a merged segment only when all of it and its parts are durable, and its inputs are deleted only after
+//! that. A crash therefore leaves either the inputs, or the merged segment and perhaps some inputs that it replaced. Opening the shard
+//! removes those inputs, and the parts that no segment has.
 
-use std::{io, io::IoSlice, path::PathBuf, sync::Arc, time::Duration};
+mod writer;
 
-use async_trait::async_trait;
-use bytes::Bytes;
-use klamm_env::{File, OpenMode};
-use klamm_model::PartitionId;
-use klamm_store::{
-    BatchAt, Extent, Merge, MergeSink, Place, SegmentError, SegmentId, SegmentInfo,
-    index::{encode_blocks, encode_directory},
-    internal::SegmentStoreError,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
 };
 
-use crate::{FileStore, error::is_disk_full, format::trailer::Trailer, shared::Shared};
+use klamm_model::PartitionId;
+use klamm_store::{
+    Extent, Merge, SegmentError, SegmentId, SegmentInfo,
+    index::encode_directory,
+    internal::{PartGroup, SegmentRead as _, SegmentStoreError},
+};
+use tokio::sync::OwnedMutexGuard;
 
-/// The name of a merged file while it is being written. Opening the shard removes it, like all temporary files.
-const TEMPORARY_FILE: &str = "merge.tmp";
-/// The bytes written between two syncs. A single sync of the complete file would delay the journal's syncs.
-const BYTES_PER_SYNC: u64 = 4 << 20;
-/// The most index bytes that are written before yielding to other tasks.
-const INDEX_BYTES_PER_YIELD: usize = 256 << 10;
-/// A merge sleeps this long after each write, which leaves disk bandwidth to the journal.
-const THROTTLE_DELAY: Duration = Duration::from_millis(1);
+use self::writer::MergeWriter;
+use crate::{
+    FileStore,
+    format::{
+        name::{FileId, PartId},
+        parts::PartTable,
+        trailer::Trailer,
+    },
+    shared::Shared,
+};
+
 /// Reordering reads, or writes and syncs, this many bytes at a time.
 pub(crate) const REORDER_STEP_BYTES: u64 = 1 << 20;
 /// The pause after each such step. It limits reordering to 65 MB/s of reads and writes together.
@@ -49,54 +54,100 @@ pub(crate) fn require_ample_space(shared: &Shared) -> Result<(), SegmentError> {
     }
 }
 
+/// Exclusive access to the temporary file and the names of new parts. A task that renames a file holds it, so that it outlasts a caller
+/// that stops waiting.
+type MergeGuard = Arc<OwnedMutexGuard<()>>;
+
+/// The parts and the extents of a merge's result so far.
+#[derive(Default)]
+struct MergeOutput {
+    table: PartTable,
+    extents: Vec<Extent>,
+}
+
+impl MergeOutput {
+    /// Adds a part. The positions of its `extents` count from `base`.
+    fn push(&mut self, id: PartId, bytes: u64, extents: &[Extent], base: u64) {
+        let start = self.table.push(id, bytes);
+        let moved =
+            extents.iter().map(|extent| Extent { index_at: extent.index_at - base + start, ..*extent });
+        self.extents.extend(moved);
+    }
+}
+
 impl FileStore {
     pub(crate) async fn merge_segments(
         &self,
         merge: &Merge,
         purpose: MergePurpose,
     ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
-        let guard = Arc::clone(&self.merge_lock).lock_owned().await;
+        let guard = Arc::new(Arc::clone(&self.merge_lock).lock_owned().await);
         if let Some(reason) = self.shared.writer.lock().stop_reason.clone() {
             return Err(SegmentError::Io(reason).into());
         }
-        let inputs = self.read_input_infos(merge).await?;
-        let path = self.shared.journal_dir().join(TEMPORARY_FILE);
-        let mut writer =
-            MergeWriter::create(Arc::clone(&self.shared), path, merge.output()?, purpose).await?;
-        let copied = match merge.copy_from(self, &inputs, &mut writer).await {
-            Ok(()) => writer.write_partition_index_block().await.map_err(SegmentStoreError::from),
-            error => error,
-        };
-        if copied.is_err() || writer.directory.is_empty() {
-            writer.remove().await;
-            return copied.map(|()| None);
+        self.delete_unused_parts().await?;
+        let merged = self.write_merged(merge, purpose, &guard).await;
+        if merged.is_err() {
+            // The next merge or deletion retries this.
+            let _ = self.delete_unused_parts().await;
         }
+        merged
+    }
+
+    async fn write_merged(
+        &self,
+        merge: &Merge,
+        purpose: MergePurpose,
+        guard: &MergeGuard,
+    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
+        let (id, inputs) = (merge.output()?, self.read_input_infos(merge).await?);
+        let mut output = self.reuse_unchanged_parts(merge, &inputs).await?;
+        let groups = self.group_partitions(merge, &inputs, &output);
+        let mut writer;
+        if output.table.parts().is_empty() && groups.len() <= 1 {
+            writer = self.copy_batches(merge, &inputs, purpose).await?;
+            output.extents = writer.take_extents();
+        } else {
+            for (number, partitions) in (0..).zip(groups.values()) {
+                let part = PartId { first: id.first, generation: id.generation, number };
+                let mut writer = self.copy_batches(merge, &select(&inputs, partitions), purpose).await?;
+                let extents = writer.take_extents();
+                if extents.is_empty() {
+                    writer.remove().await;
+                    continue;
+                }
+                output.push(part, writer.bytes(), &extents, 0);
+                self.unused_parts.lock().insert(part);
+                writer.commit(FileId::Part(part), Arc::clone(guard), |_| ()).await?;
+            }
+            output.extents.sort_unstable_by_key(|extent| extent.partition);
+            writer = MergeWriter::create(&self.shared, id, purpose).await?;
+        }
+        let MergeOutput { table, extents } = output;
+        if extents.is_empty() {
+            writer.remove().await;
+            return Ok(None);
+        }
+        let (has_parts, entries_end) = (!table.parts().is_empty(), writer.bytes());
+        let (parts, directory) =
+            (if has_parts { table.encode() } else { Vec::new() }, encode_directory(&extents));
         let slots = inputs[0].slots.start..inputs[inputs.len() - 1].slots.end;
-        let extents = std::mem::take(&mut writer.directory);
-        let directory = encode_directory(&extents);
         let trailer = Trailer {
             shard: self.shared.shard,
             slots: slots.clone(),
-            generation: writer.id.generation,
-            entries_end: writer.end,
-            directory_at: writer.end,
+            generation: id.generation,
+            has_parts,
+            entries_end,
+            directory_at: entries_end + parts.len() as u64,
             directory_bytes: directory.len() as u64,
         };
-        let (id, bytes) = (writer.id, trailer.file_bytes());
-        let finished = match writer.write(&directory).await {
-            Ok(()) => writer.write(&trailer.encode()).await,
-            error => error,
-        };
-        if let Err(error) = finished {
+        let bytes = table.bytes() + trailer.file_bytes();
+        if let Err(error) = writer.write(&[&parts[..], &directory, &trailer.encode()].concat()).await {
             writer.remove().await;
             return Err(error.into());
         }
-        // Commit in a separate task, so that the caller can't cancel between the file's rename and its insertion into the catalog.
-        let committed = tokio::spawn(async move {
-            let _guard = guard;
-            writer.commit(trailer).await
-        });
-        committed.await.unwrap_or_else(|_| Err(SegmentError::Io("the store is closed".to_owned())))?;
+        let register = move |shared: &Shared| shared.catalog.lock().insert_merged(id, trailer, table);
+        writer.commit(FileId::Segment(id), Arc::clone(guard), register).await?;
         Ok(Some(SegmentInfo { id, slots, bytes, extents }))
     }
 
@@ -111,162 +162,136 @@ impl FileStore {
         Ok(inputs)
     }
 
-    pub(crate) async fn delete_merged(&self, id: SegmentId) -> Result<(), SegmentError> {
-        let Some(trailer) = self.shared.catalog.lock().remove_merged(id) else { return Ok(()) };
-        self.reader.evict_handle(id);
-        let path = self.shared.segment_path(id);
-        if let Err(error) = self.shared.disk.remove(&path).await {
-            self.shared.catalog.lock().insert_merged(id, trailer);
-            return Err(SegmentError::Io(format!("cannot remove {}: {error}", path.display())));
+    /// Starts the result with the parts that the merge leaves as they are. A partition's batches are in one file, so a merge of several
+    /// segments reuses nothing.
+    async fn reuse_unchanged_parts(
+        &self,
+        merge: &Merge,
+        inputs: &[SegmentInfo],
+    ) -> Result<MergeOutput, SegmentStoreError> {
+        let mut output = MergeOutput::default();
+        let [input] = inputs else { return Ok(output) };
+        let table = self.shared.catalog.lock().parts_of(input.id).cloned().unwrap_or_default();
+        let joined_bytes_max = self.lifetimes.lock().joined_bytes_max(merge, table.parts().len());
+        'parts: for part in table.parts().iter().filter(|part| part.bytes >= joined_bytes_max) {
+            let positions = part.start..part.start + part.bytes;
+            let extents: Vec<Extent> =
+                input.extents.iter().filter(|extent| positions.contains(&extent.index_at)).copied().collect();
+            for extent in &extents {
+                if !self.is_unchanged(merge, input.id, extent).await? {
+                    continue 'parts;
+                }
+            }
+            output.push(part.id, part.bytes, &extents, part.start);
         }
+        Ok(output)
+    }
+
+    /// Returns true if the merge keeps all batches of an extent as they are. A log can start within its first batch.
+    async fn is_unchanged(
+        &self,
+        merge: &Merge,
+        id: SegmentId,
+        extent: &Extent,
+    ) -> Result<bool, SegmentStoreError> {
+        let partition = extent.partition;
+        if merge.copies_unchanged(extent) {
+            return Ok(true);
+        }
+        if merge.rewrite.contains_key(&partition)
+            || !merge.needs(partition, extent.base_offset, extent.last_offset)
+        {
+            return Ok(false);
+        }
+        let batches = self.index(id, extent).await?;
+        Ok(batches.iter().all(|batch| merge.needs(partition, batch.base_offset, batch.last_offset)))
+    }
+
+    /// Divides the needed partitions that `reused` lacks into the groups that share a part.
+    fn group_partitions(
+        &self,
+        merge: &Merge,
+        inputs: &[SegmentInfo],
+        reused: &MergeOutput,
+    ) -> BTreeMap<PartGroup, BTreeSet<PartitionId>> {
+        let extents = || inputs.iter().flat_map(|input| &input.extents);
+        let topics = self.lifetimes.lock().groups_for_merge(merge, extents().copied());
+        let reused: BTreeSet<PartitionId> = reused.extents.iter().map(|extent| extent.partition).collect();
+        let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
+        for &Extent { partition, base_offset, last_offset, .. } in extents() {
+            if merge.needs(partition, base_offset, last_offset) && !reused.contains(&partition) {
+                groups.entry(topics.of(partition.topic)).or_default().insert(partition);
+            }
+        }
+        groups
+    }
+
+    /// Writes the needed batches of `inputs` with their index blocks to the temporary file.
+    async fn copy_batches(
+        &self,
+        merge: &Merge,
+        inputs: &[SegmentInfo],
+        purpose: MergePurpose,
+    ) -> Result<MergeWriter, SegmentStoreError> {
+        let mut writer = MergeWriter::create(&self.shared, merge.output()?, purpose).await?;
+        let copied = match merge.copy_from(self, inputs, &mut writer).await {
+            Ok(()) => writer.write_partition_index_block().await.map_err(SegmentStoreError::from),
+            error => error,
+        };
+        if let Err(error) = copied {
+            writer.remove().await;
+            return Err(error);
+        }
+        Ok(writer)
+    }
+
+    /// Deletes a merged segment, and then its parts that no other segment has.
+    pub(crate) async fn delete_merged(&self, id: SegmentId) -> Result<(), SegmentError> {
+        let removed = self.shared.catalog.lock().remove_merged(id);
+        if let Some((trailer, table)) = removed {
+            if let Err(error) = self.delete_file(FileId::Segment(id)).await {
+                self.shared.catalog.lock().insert_merged(id, trailer, table);
+                return Err(error);
+            }
+            self.unused_parts.lock().extend(table.parts().iter().map(|part| part.id));
+        }
+        if self.unused_parts.lock().is_empty() {
+            return Ok(());
+        }
+        let _guard = self.merge_lock.lock().await;
+        self.delete_unused_parts().await
+    }
+
+    /// Deletes those of `unused_parts` that no segment has. The caller holds `merge_lock`.
+    async fn delete_unused_parts(&self) -> Result<(), SegmentError> {
+        let candidates = self.unused_parts.lock().clone();
+        for part in candidates {
+            if !self.shared.catalog.lock().contains(FileId::Part(part)) {
+                self.delete_file(FileId::Part(part)).await?;
+            }
+            self.unused_parts.lock().remove(&part);
+        }
+        Ok(())
+    }
+
+    /// Deletes a file that has left the catalog.
+    pub(crate) async fn delete_file(&self, file: FileId) -> Result<(), SegmentError> {
+        self.reader.evict_handle(file);
+        let path = self.shared.file_path(file);
+        let removed = self.shared.disk.remove(&path).await;
+        removed.map_err(|error| SegmentError::Io(format!("cannot remove {}: {error}", path.display())))?;
         self.shared.options.measure_soon();
         self.shared.allocation_retry.notify_one();
         Ok(())
     }
 }
 
-/// Writes one merged segment to a temporary file.
-struct MergeWriter {
-    shared: Arc<Shared>,
-    id: SegmentId,
-    purpose: MergePurpose,
-    path: PathBuf,
-    file: Arc<dyn File>,
-    end: u64,
-    synced: u64,
-    /// The batches of the current partition, with their positions in the new file.
-    run: Vec<(PartitionId, BatchAt)>,
-    directory: Vec<Extent>,
-}
-
-impl MergeWriter {
-    async fn create(
-        shared: Arc<Shared>,
-        path: PathBuf,
-        id: SegmentId,
-        purpose: MergePurpose,
-    ) -> Result<Self, SegmentError> {
-        let created = async {
-            shared.disk.remove(&path).await?; // left by an interrupted merge
-            shared.disk.open(&path, OpenMode::Create).await
-        };
-        let file = created
-            .await
-            .map_err(|error| SegmentError::Io(format!("cannot make {}: {error}", path.display())))?;
-        Ok(Self {
-            shared,
-            id,
-            purpose,
-            path,
-            file,
-            end: 0,
-            synced: 0,
-            run: Vec::new(),
-            directory: Vec::new(),
-        })
-    }
-
-    /// Converts a write or sync error. A full disk is only reported to the caller; any other error also stops the process.
-    fn handle_write_error(&self, error: &io::Error) -> SegmentError {
-        let message = format!("cannot write {}: {error}", self.path.display());
-        if is_disk_full(error) {
-            return SegmentError::Io(format!(
-                "{message}; merging needs space for the retained records, and will be retried"
-            ));
-        }
-        self.shared.stop_with_fatal_error(message.clone());
-        SegmentError::Io(message)
-    }
-
-    async fn write(&mut self, bytes: &[u8]) -> Result<(), SegmentError> {
-        for piece in bytes.chunks(INDEX_BYTES_PER_YIELD) {
-            let written = self.file.write_at(self.end, &mut [IoSlice::new(piece)]);
-            written.map_err(|error| self.handle_write_error(&error))?;
-            self.record_write_and_throttle(piece.len()).await?;
-        }
-        Ok(())
-    }
-
-    async fn record_write_and_throttle(&mut self, bytes: usize) -> Result<(), SegmentError> {
-        self.end += bytes as u64;
-        self.shared.options.consumed(bytes as u64);
-        if self.purpose == MergePurpose::Reorder && self.end - self.synced >= REORDER_STEP_BYTES {
-            require_ample_space(&self.shared)?;
-            self.sync().await?;
-            tokio::time::sleep(REORDER_STEP_PAUSE).await;
-        } else if self.end - self.synced >= BYTES_PER_SYNC {
-            self.sync().await?;
-        }
-        tokio::time::sleep(THROTTLE_DELAY).await;
-        Ok(())
-    }
-
-    async fn sync(&mut self) -> Result<(), SegmentError> {
-        self.file.sync_data().await.map_err(|error| self.handle_write_error(&error))?;
-        self.synced = self.end;
-        Ok(())
-    }
-
-    /// Writes the index block of the current partition.
-    async fn write_partition_index_block(&mut self) -> Result<(), SegmentError> {
-        let run = std::mem::take(&mut self.run);
-        let (block, extents) = encode_blocks(self.end, &run);
-        self.directory.extend(extents);
-        self.write(&block).await
-    }
-
-    /// Syncs the file, renames it to the segment's name, and adds it to the catalog.
-    async fn commit(mut self, trailer: Trailer) -> Result<(), SegmentError> {
-        if let Err(error) = self.sync().await {
-            self.remove().await;
-            return Err(error);
-        }
-        let path = self.shared.segment_path(self.id);
-        if let Err(error) = self.shared.disk.rename(&self.path, &path).await {
-            // The rename may have taken effect. Remove the file, because a later merge of some of the same inputs does not expect it.
-            if let Err(error) = self.shared.disk.remove(&path).await {
-                self.shared.stop_with_fatal_error(format!("cannot remove {}: {error}", path.display()));
-            }
-            return Err(self.handle_write_error(&error));
-        }
-        self.shared.catalog.lock().insert_merged(self.id, trailer);
-        Ok(())
-    }
-
-    /// Removes the temporary file. If that fails, the next merge or the next start removes it.
-    async fn remove(self) {
-        drop(self.file);
-        if let Err(error) = self.shared.disk.remove(&self.path).await {
-            let file = self.path.display();
-            tracing::warn!(shard = self.shared.shard.0, %file, %error, "can't remove an unfinished merged file; the next start \
-             removes it");
-        }
-        self.shared.allocation_retry.notify_one();
-    }
-}
-
-#[async_trait]
-impl MergeSink for MergeWriter {
-    async fn put(
-        &mut self,
-        partition: PartitionId,
-        batches: &[BatchAt],
-        values: Vec<Bytes>,
-    ) -> Result<(), SegmentError> {
-        if self.run.last().is_some_and(|(last, _)| *last != partition) {
-            self.write_partition_index_block().await?;
-        }
-        let mut position = self.end;
-        for batch in batches {
-            let place = Place::Segment { id: self.id, position };
-            self.run.push((partition, BatchAt { place, ..*batch }));
-            position += u64::from(batch.bytes);
-        }
-        let mut slices: Vec<_> = values.iter().map(|value| IoSlice::new(value)).collect();
-        let written = self.file.write_at(self.end, &mut slices);
-        written.map_err(|error| self.handle_write_error(&error))?;
-        self.record_write_and_throttle(values.iter().map(Bytes::len).sum()).await?;
-        assert_eq!(self.end, position, "each batch has the size that its index records");
-        Ok(())
-    }
+/// Returns the segments with only the extents of these partitions.
+fn select(segments: &[SegmentInfo], partitions: &BTreeSet<PartitionId>) -> Vec<SegmentInfo> {
+    let select = |SegmentInfo { id, slots, bytes, extents }: &SegmentInfo| {
+        let extents =
+            extents.iter().filter(|extent| partitions.contains(&extent.partition)).copied().collect();
+        SegmentInfo { id: *id, slots: slots.clone(), bytes: *bytes, extents }
+    };
+    segments.iter().map(select).collect()
 }

@@ -8,6 +8,7 @@ mod encode;
 mod raw_file;
 
 use std::{
+    collections::BTreeMap,
     io,
     ops::Range,
     path::{Path, PathBuf},
@@ -28,7 +29,9 @@ use crate::{
     OpenError,
     deletions::find_lost_slots,
     format::{
-        FormatError, chunk, head, name,
+        FormatError, chunk, head,
+        name::{self, PartId},
+        parts::PartTable,
         trailer::{self, TRAILER_BYTES, Trailer},
     },
 };
@@ -45,12 +48,25 @@ pub struct ListedFile {
     /// The shard whose directory contains the file.
     pub shard: ShardId,
     trailer: Option<Trailer>,
+    /// False if only the segment's parts are left.
+    exists: bool,
+    /// The parts in the directory that the segment may have.
+    parts: Vec<PartId>,
+    /// The parts that a [`RawFile`] has loaded, and whether it had to do without the segment's table of them.
+    loaded: PartTable,
+    has_lost_table: bool,
 }
 
 impl ListedFile {
     /// Returns the exclusive end of the file's slot range; None if the file has no valid trailer.
     pub fn sealed_end(&self) -> Option<Slot> {
         self.trailer.as_ref().map(|trailer| trailer.slots.end)
+    }
+
+    /// Returns the paths of the segment's remaining files, relative to its shard's directory.
+    pub fn journal_paths(&self) -> Vec<String> {
+        let parts = self.parts.iter().map(|part| format!("journal/{}", part.file_name()));
+        self.exists.then(|| journal_path(self.id)).into_iter().chain(parts).collect()
     }
 }
 
@@ -65,7 +81,8 @@ pub fn chunk_path(name: &str) -> String {
     format!("snapshots/{}", chunk::file_name(name).expect("checkpoints give short names"))
 }
 
-/// Lists the journal files and merged segments in a shard's directory, sorted by id. A missing directory counts as empty.
+/// Lists the journal files and merged segments in a shard's directory, sorted by id. A missing directory counts as empty. A lost
+/// segment is listed if it has left parts.
 pub async fn list_files(
     disk: &dyn Disk,
     folder: &Path,
@@ -75,6 +92,10 @@ pub async fn list_files(
     let mut ids: Vec<_> = names.iter().filter_map(|file| name::segment_id(file)).collect();
     ids.sort_unstable();
     let mut files = Vec::with_capacity(ids.len());
+    let mut parts = BTreeMap::<Slot, Vec<PartId>>::new();
+    for part in names.iter().filter_map(|file| PartId::parse(file)) {
+        parts.entry(part.first).or_default().push(part);
+    }
     for id in ids {
         let path = folder.join(journal_path(id));
         let file = disk.open(&path, OpenMode::Read).await.map_err(OpenError::io("open", &path))?;
@@ -96,8 +117,36 @@ pub async fn list_files(
         let is_own = |found: &Trailer| {
             (found.shard, found.slots.start, found.generation) == (shard, id.first, id.generation)
         };
-        files.push(ListedFile { id, path, shard, trailer: found.filter(is_own) });
+        let mut own = parts.get(&id.first).cloned().unwrap_or_default();
+        own.retain(|part| part.generation <= id.generation);
+        files.push(ListedFile {
+            id,
+            path,
+            shard,
+            trailer: found.filter(is_own),
+            exists: true,
+            parts: own,
+            loaded: PartTable::default(),
+            has_lost_table: false,
+        });
     }
+    let lost = list_lost_slots(disk, folder, &files).await?.unwrap_or_default();
+    for (first, parts) in
+        parts.into_iter().filter(|(first, _)| lost.iter().any(|slots| slots.contains(first)))
+    {
+        let id = SegmentId { first, generation: parts.iter().map(|part| part.generation).fold(1, u32::max) };
+        files.push(ListedFile {
+            id,
+            path: folder.join(journal_path(id)),
+            shard,
+            trailer: None,
+            exists: false,
+            parts,
+            loaded: PartTable::default(),
+            has_lost_table: false,
+        });
+    }
+    files.sort_by_key(|file| file.id);
     Ok(files)
 }
 

@@ -27,7 +27,7 @@ use crate::{
         head::{self, Heads},
     },
     keys::KeyIndex,
-    open_merged::open_merged,
+    open_merged::{delete_unused_parts, open_merged},
     scan::{ScanError, ScanResult, entry_bytes, is_takeover, scan},
     store::RecoveredState,
 };
@@ -88,8 +88,8 @@ impl FileStore {
         }
         let heads = read_heads(&disk, folder).await?;
         let head = heads.last_key_value().map(|(slot, _)| *slot);
-        let ids = segment_ids(&disk, &journal, shard).await?;
-        let (merged, replaced) = open_merged(&disk, &journal, shard, head, &ids).await?;
+        let (ids, parts) = segment_ids(&disk, &journal, shard).await?;
+        let (merged, replaced) = open_merged(&disk, &journal, shard, head, &ids, &parts).await?;
         let files = inspect_journal_files(&disk, &journal, shard, ids.difference(&replaced)).await?;
         check_slot_coverage(&files, head, &journal)?;
 
@@ -100,7 +100,7 @@ impl FileStore {
             ..OpenReport::default()
         };
         let (mut catalog, mut active, mut next) = (Catalog::default(), None, Slot(0));
-        merged.into_iter().for_each(|(id, trailer)| catalog.insert_merged(id, trailer));
+        merged.into_iter().for_each(|(id, trailer, parts)| catalog.insert_merged(id, trailer, parts));
         for (number, file) in files.iter().enumerate() {
             let following = files.get(number + 1).map(|file| file.first);
             let slots_end = file.trailer.as_ref().map(|trailer| trailer.slots.end).or(following);
@@ -115,6 +115,8 @@ impl FileStore {
         if head.is_some() {
             check_segments(&*disk, folder, catalog.slot_ranges_except(None)).await?;
         }
+        // Only now is it known that no segment is lost, whose parts these could be.
+        delete_unused_parts(&disk, &journal, &catalog, parts).await?;
         let writer = match active {
             Some((file, handle, scan)) => resume_active_file(&disk, file, handle, &scan, &options).await?,
             None => create_active_file(&disk, &journal, shard, next, &options, &mut catalog).await?,

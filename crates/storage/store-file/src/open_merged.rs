@@ -8,8 +8,10 @@ use klamm_store::SegmentId;
 
 use crate::{
     OpenError,
+    catalog::Catalog,
     format::{
-        name::file_name,
+        name::{FileId, PartId, file_name},
+        parts::{self, PartTable},
         trailer::{self, TRAILER_BYTES, Trailer},
     },
     look::inspect_all,
@@ -22,7 +24,8 @@ pub(crate) async fn open_merged(
     shard: ShardId,
     head: Option<Slot>,
     ids: &BTreeSet<SegmentId>,
-) -> Result<(Vec<(SegmentId, Trailer)>, BTreeSet<SegmentId>), OpenError> {
+    parts: &BTreeSet<PartId>,
+) -> Result<(Vec<(SegmentId, Trailer, PartTable)>, BTreeSet<SegmentId>), OpenError> {
     let inspections = ids
         .iter()
         .filter(|id| id.generation > 0)
@@ -32,15 +35,35 @@ pub(crate) async fn open_merged(
     let is_replaced = |id: &SegmentId| {
         merged
             .iter()
-            .any(|(other, trailer)| other.generation > id.generation && trailer.slots.contains(&id.first))
+            .any(|(other, trailer, _)| other.generation > id.generation && trailer.slots.contains(&id.first))
     };
     let replaced: BTreeSet<SegmentId> = ids.iter().copied().filter(is_replaced).collect();
-    merged.retain(|(id, _)| !replaced.contains(id));
+    merged.retain(|(id, ..)| !replaced.contains(id));
+    if let Some(lost) =
+        merged.iter().flat_map(|(.., table)| table.parts()).find(|part| !parts.contains(&part.id))
+    {
+        let what = "this part of a segment is missing; put it back if you can".to_owned();
+        return Err(OpenError::Damaged { path: journal.join(lost.id.file_name()), position: 0, what });
+    }
     for id in &replaced {
         let path = journal.join(file_name(*id));
         disk.remove(&path).await.map_err(OpenError::io("remove", &path))?;
     }
     Ok((merged, replaced))
+}
+
+/// Deletes the parts that a crash has left behind, during a merge or a deletion.
+pub(crate) async fn delete_unused_parts(
+    disk: &Arc<dyn Disk>,
+    journal: &Path,
+    catalog: &Catalog,
+    parts: BTreeSet<PartId>,
+) -> Result<(), OpenError> {
+    for part in parts.into_iter().filter(|part| !catalog.contains(FileId::Part(*part))) {
+        let path = journal.join(part.file_name());
+        disk.remove(&path).await.map_err(OpenError::io("remove", &path))?;
+    }
+    Ok(())
 }
 
 async fn read_merged_trailer(
@@ -49,7 +72,7 @@ async fn read_merged_trailer(
     shard: ShardId,
     head: Option<Slot>,
     id: SegmentId,
-) -> Result<(SegmentId, Trailer), OpenError> {
+) -> Result<(SegmentId, Trailer, PartTable), OpenError> {
     let path = journal.join(file_name(id));
     let file = disk.open(&path, OpenMode::Read).await.map_err(OpenError::io("open", &path))?;
     let size = file.size().await.map_err(OpenError::io("read the size of", &path))?;
@@ -62,8 +85,15 @@ async fn read_merged_trailer(
             "it is the segment of another shard or of other slots"
         } else if head.is_none_or(|head| trailer.slots.end > head) {
             "it has slots that were never trimmed; is the file head from an older backup than the segments?"
+        } else if trailer.has_parts {
+            let bytes =
+                file.read_at(0, trailer.directory_at as usize).await.map_err(OpenError::io("read", &path))?;
+            let table = PartTable::decode(&bytes, id.first).map_err(|error| {
+                OpenError::format(path.clone(), 0, "the table of parts", parts::VERSION, error)
+            })?;
+            return Ok((id, trailer, table));
         } else {
-            return Ok((id, trailer));
+            return Ok((id, trailer, PartTable::default()));
         };
     Err(OpenError::Damaged { path, position: at, what: what.to_owned() })
 }

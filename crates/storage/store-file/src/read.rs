@@ -27,6 +27,7 @@ use crate::{
     FileStore, Options,
     coalesce::{BatchLocation, CoalescedRead, coalesce},
     error::is_resource_exhausted,
+    format::name::FileId,
     shared::Shared,
 };
 
@@ -50,7 +51,7 @@ impl Weighter<(SegmentId, u64), Bytes> for IndexBlockWeighter {
 /// The caches of the read path: open file handles, the read-ahead buffer and index blocks.
 pub(crate) struct ReadCaches {
     /// Open handles of sealed files, most recently used first.
-    handles: Mutex<VecDeque<(SegmentId, Arc<dyn File>)>>,
+    handles: Mutex<VecDeque<(FileId, Arc<dyn File>)>>,
     handles_max: usize,
     ahead: Mutex<Option<ReadAheadBuffer>>,
     blocks: IndexBlockCache,
@@ -94,18 +95,18 @@ impl ReadCaches {
         }
     }
 
-    pub(crate) fn cache_handle(&self, id: SegmentId, file: Arc<dyn File>) {
+    pub(crate) fn cache_handle(&self, id: FileId, file: Arc<dyn File>) {
         let mut handles = self.handles.lock();
         handles.retain(|(other, _)| *other != id);
         handles.push_front((id, file));
         handles.truncate(self.handles_max);
     }
 
-    pub(crate) fn evict_handle(&self, id: SegmentId) {
+    pub(crate) fn evict_handle(&self, id: FileId) {
         self.handles.lock().retain(|(other, _)| *other != id);
     }
 
-    fn handle(&self, id: SegmentId) -> Option<Arc<dyn File>> {
+    fn handle(&self, id: FileId) -> Option<Arc<dyn File>> {
         let mut handles = self.handles.lock();
         let at = handles.iter().position(|(other, _)| *other == id)?;
         let found = handles.remove(at)?;
@@ -114,21 +115,22 @@ impl ReadCaches {
     }
 
     /// Returns a handle for a file, and opens the file if no handle is cached.
-    pub(crate) async fn open(&self, shared: &Shared, id: SegmentId) -> Result<Arc<dyn File>, ReadError> {
+    pub(crate) async fn open(&self, shared: &Shared, id: FileId) -> Result<Arc<dyn File>, ReadError> {
         {
             let catalog = shared.catalog.lock();
             if !catalog.contains(id) {
                 return Err(ReadError::Gone);
             }
-            let file = catalog.get(id.first).filter(|_| id.generation == 0);
-            if let Some(handle) = file.and_then(|file| file.handle.as_ref()) {
+            if let FileId::Segment(SegmentId { first, generation: 0 }) = id
+                && let Some(handle) = catalog.get(first).and_then(|file| file.handle.as_ref())
+            {
                 return Ok(Arc::clone(handle));
             }
         }
         if let Some(handle) = self.handle(id) {
             return Ok(handle);
         }
-        let path = shared.segment_path(id);
+        let path = shared.file_path(id);
         let message = |error: &io::Error| format!("cannot open {}: {error}", path.display());
         let file = open_segment(shared, id, &path).await.map_err(|error| match error.kind() {
             // A deletion removes the segment from the catalog first.
@@ -150,9 +152,9 @@ impl ReadCaches {
 }
 
 /// Opens a segment's file for reading. In a merged segment, the kernel's read-ahead would run into the next partition's batches.
-async fn open_segment(shared: &Shared, id: SegmentId, path: &Path) -> io::Result<Arc<dyn File>> {
+async fn open_segment(shared: &Shared, id: FileId, path: &Path) -> io::Result<Arc<dyn File>> {
     let file = shared.disk.open(path, OpenMode::Read).await?;
-    if id.generation > 0 {
+    if !id.is_journal_file() {
         file.disable_read_ahead();
     }
     Ok(file)
@@ -160,7 +162,7 @@ async fn open_segment(shared: &Shared, id: SegmentId, path: &Path) -> io::Result
 
 impl FileStore {
     /// See [`ReadCaches::open`].
-    pub(crate) async fn handle(&self, id: SegmentId) -> Result<Arc<dyn File>, ReadError> {
+    pub(crate) async fn handle(&self, id: FileId) -> Result<Arc<dyn File>, ReadError> {
         self.reader.open(&self.shared, id).await
     }
 
@@ -180,7 +182,7 @@ impl FileStore {
         {
             return Ok(Bytes::copy_from_slice(&ahead.bytes[from as usize..(from + bytes) as usize]));
         }
-        let file = self.handle(SegmentId::sealed(first)).await?;
+        let file = self.handle(FileId::Segment(SegmentId::sealed(first))).await?;
         let read_bytes =
             if bytes > READ_AHEAD_BYTES / 2 { bytes } else { READ_AHEAD_BYTES.min(end - position) };
         let read = file.read_at(position, read_bytes as usize).await;
@@ -198,29 +200,36 @@ impl FileStore {
         Ok(entry)
     }
 
-    /// Returns a verified index block, from the cache if possible. `directory_at` is the position of the file's directory.
-    pub(crate) async fn read_index_block(
+    /// Reads and verifies an extent's index block, unless it is cached.
+    pub(crate) async fn read_index(
         &self,
         id: SegmentId,
         extent: &Extent,
-        directory_at: u64,
-    ) -> Result<Bytes, SegmentStoreError> {
-        let name = (id, extent.index_at);
-        if let Some(block) = self.reader.blocks.get(&name) {
-            return Ok(block);
+    ) -> Result<Vec<BatchAt>, SegmentStoreError> {
+        let (batches_end, (file, start)) = {
+            let catalog = self.shared.catalog.lock();
+            let trailer = catalog.segment(id).ok_or(SegmentError::Gone(id))?;
+            (
+                if trailer.has_parts { extent.index_at } else { trailer.directory_at },
+                catalog.locate(id, extent.index_at),
+            )
+        };
+        if let Some(block) = self.reader.blocks.get(&(id, extent.index_at)) {
+            return Ok(decode_block_at(id, &block, start));
         }
-        let bytes = index::block_bytes(extent) as usize;
-        let file = self.handle(id).await.map_err(|error| segment_error(id, error))?;
-        let block = file.read_at(extent.index_at, bytes).await;
-        let block = block.map_err(|error| {
-            let path = self.shared.segment_path(id);
-            SegmentError::Io(format!("cannot read {} at byte {}: {error}", path.display(), extent.index_at))
+        let (at, bytes) = (extent.index_at - start, index::block_bytes(extent) as usize);
+        let handle = self.handle(file).await.map_err(|error| segment_error(id, error))?;
+        let block = handle.read_at(at, bytes).await.map_err(|error| {
+            SegmentError::Io(format!(
+                "cannot read {} at byte {at}: {error}",
+                self.shared.file_path(file).display()
+            ))
         })?;
-        index::check_block(extent, &block, directory_at).map_err(|error| {
+        index::check_block(extent, &block, batches_end - start).map_err(|error| {
             SegmentStoreError::of_index(id, &format!("its index block at byte {}", extent.index_at), &error)
         })?;
         self.reader.cache_index_block(id, extent, block.clone());
-        Ok(block)
+        Ok(decode_block_at(id, &block, start))
     }
 
     /// Reads batches, and returns their bytes in the given order.
@@ -258,17 +267,18 @@ impl FileStore {
                     (id, found.position + at)
                 }
             };
-            locations.push(BatchLocation { id, position, bytes, request_index });
+            let (file, start) = catalog.locate(id, position);
+            locations.push(BatchLocation { id, file, position: position - start, bytes, request_index });
         }
         Ok(locations)
     }
 
     /// Performs one read call, and returns each batch's bytes with its index in the caller's list.
     async fn read_coalesced(&self, read: CoalescedRead) -> Result<Vec<(usize, Bytes)>, SegmentError> {
-        let CoalescedRead { id, ranges, locations, .. } = read;
-        let file = self.handle(id).await.map_err(|error| segment_error(id, error))?;
-        let pieces = file.read_ranges(&ranges).await.map_err(|error| {
-            let (path, from) = (self.shared.segment_path(id), ranges[0].start);
+        let CoalescedRead { id, file, ranges, locations, .. } = read;
+        let handle = self.handle(file).await.map_err(|error| segment_error(id, error))?;
+        let pieces = handle.read_ranges(&ranges).await.map_err(|error| {
+            let (path, from) = (self.shared.file_path(file), ranges[0].start);
             SegmentError::Io(format!("cannot read {} at byte {from}: {error}", path.display()))
         })?;
         for (range, piece) in ranges.iter().zip(&pieces) {
@@ -283,6 +293,17 @@ impl FileStore {
         };
         Ok(locations.into_iter().map(slice).collect())
     }
+}
+
+/// Decodes a verified index block of a file that starts at position `start` of its segment.
+pub(crate) fn decode_block_at(id: SegmentId, block: &Bytes, start: u64) -> Vec<BatchAt> {
+    let mut batches = index::decode_block(id, block);
+    for batch in &mut batches {
+        if let Place::Segment { position, .. } = &mut batch.place {
+            *position += start;
+        }
+    }
+    batches
 }
 
 pub(crate) fn segment_error(id: SegmentId, error: ReadError) -> SegmentError {

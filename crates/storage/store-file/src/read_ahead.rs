@@ -67,11 +67,15 @@ impl Chunk {
         if !queue.requested.lock().contains(&self.key()) {
             return None;
         }
-        let file = caches.open(shared, self.id).await.ok()?;
-        let bytes = file.read_ranges(std::slice::from_ref(&self.range)).await.ok()?.pop()?;
+        let (file, start) = shared.catalog.lock().locate(self.id, self.extent.index_at);
+        let (file, range) = (
+            caches.open(shared, file).await.ok()?,
+            self.range.start.checked_sub(start)?..self.range.end - start,
+        );
+        let bytes = file.read_ranges(std::slice::from_ref(&range)).await.ok()?.pop()?;
         if self.range.end > self.extent.index_at {
             let block = bytes.get((self.extent.index_at - self.range.start) as usize..)?;
-            index::check_block(&self.extent, block, self.extent.index_at).ok()?;
+            index::check_block(&self.extent, block, self.extent.index_at - start).ok()?;
             // A slice would pin the whole chunk.
             caches.cache_index_block(self.id, &self.extent, Bytes::copy_from_slice(block));
         }

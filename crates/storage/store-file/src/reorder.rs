@@ -9,6 +9,7 @@ use klamm_store::{Merge, SegmentError, SegmentId, SegmentInfo, internal::Segment
 
 use crate::{
     FileStore,
+    format::name::FileId,
     merge::{MergePurpose, REORDER_STEP_BYTES, REORDER_STEP_PAUSE, require_ample_space},
     read::segment_error,
 };
@@ -44,7 +45,7 @@ impl FileStore {
     async fn load_into_page_cache(&self, id: SegmentId) -> Result<(), SegmentError> {
         let end = self.shared.catalog.lock().segment(id).map(|trailer| trailer.directory_at);
         let end = end.ok_or(SegmentError::Gone(id))?;
-        let file = self.handle(id).await.map_err(|error| segment_error(id, error))?;
+        let file = self.handle(FileId::Segment(id)).await.map_err(|error| segment_error(id, error))?;
         for position in (0..end).step_by(REORDER_STEP_BYTES as usize) {
             require_ample_space(&self.shared)?;
             // The merge reports a read error, if it needs these bytes.

@@ -18,7 +18,7 @@ use klamm_store::{
     BatchAt, CompressedSegment, Extent, ManifestEntry, ManifestStream, Merge, Place, SegmentError, SegmentId,
     SegmentInfo, StorageCheck, Tiering, Value,
     entry::HEADER_BYTES,
-    index::{decode_block, decode_directory, encode_blocks, encode_directory},
+    index::{decode_directory, encode_blocks, encode_directory},
     internal::{
         MayRepair, MergeKind, SegmentCatalog, SegmentHints, SegmentMaintain, SegmentMerge, SegmentRead,
         SegmentSeal, SegmentSpace, SegmentStoreError,
@@ -30,7 +30,7 @@ use crate::{
     FileStore,
     catalog::{Catalog, JournalFile},
     error::is_disk_full,
-    format::trailer::Trailer,
+    format::{name::FileId, parts::PartTable, trailer::Trailer},
     merge::MergePurpose,
     read::ReadError,
 };
@@ -43,9 +43,7 @@ const CONCURRENT_DIRECTORY_READS_MAX: usize = 16;
 
 impl SegmentRead for FileStore {
     async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentStoreError> {
-        let directory_at = self.shared.catalog.lock().segment(id).map(|trailer| trailer.directory_at);
-        let block = self.read_index_block(id, extent, directory_at.ok_or(SegmentError::Gone(id))?).await?;
-        Ok(decode_block(id, &block))
+        self.read_index(id, extent).await
     }
 
     async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
@@ -107,6 +105,7 @@ impl SegmentSeal for FileStore {
             shard: self.shared.shard,
             slots: slots.clone(),
             generation: 0,
+            has_parts: false,
             entries_end,
             directory_at,
             directory_bytes,
@@ -125,7 +124,7 @@ impl SegmentSeal for FileStore {
             sealed.sealed = Some(trailer);
             sealed.handle = None;
         }
-        self.reader.cache_handle(id, file);
+        self.reader.cache_handle(FileId::Segment(id), file);
         self.shared.allocation_retry.notify_one();
         Ok(SegmentInfo { id, slots, bytes, extents })
     }
@@ -216,15 +215,9 @@ impl SegmentMerge for FileStore {
                 }
             }
         };
-        self.reader.evict_handle(id);
-        let path = self.shared.path(first);
-        if let Err(error) = self.shared.disk.remove(&path).await {
-            self.shared.catalog.lock().insert(first, file);
-            return Err(SegmentError::Io(format!("cannot remove {}: {error}", path.display())));
-        }
-        self.shared.options.measure_soon();
-        self.shared.allocation_retry.notify_one();
-        Ok(())
+        self.delete_file(FileId::Segment(id))
+            .await
+            .inspect_err(|_| self.shared.catalog.lock().insert(first, file))
     }
 }
 
@@ -326,18 +319,23 @@ impl FileStore {
         trailer: Trailer,
     ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
         let damaged = |what| SegmentError::Damaged { id, what };
-        let file = match self.handle(id).await {
+        let parts_bytes = match self.shared.catalog.lock().parts_of(id).map(PartTable::bytes) {
+            None if trailer.has_parts => return Ok(None),
+            bytes => bytes.unwrap_or(0),
+        };
+        let file = match self.handle(FileId::Segment(id)).await {
             Ok(file) => file,
             Err(ReadError::Gone) => return Ok(None),
             Err(ReadError::Exhausted(what)) => return Err(SegmentError::Io(what).into()),
             Err(ReadError::Io(what)) => return Err(damaged(what).into()),
         };
         let read = file.read_at(trailer.directory_at, trailer.directory_bytes as usize).await;
-        let path = self.shared.segment_path(id);
+        let path = self.shared.file_path(FileId::Segment(id));
         let bytes = read.map_err(|error| damaged(format!("cannot read {}: {error}", path.display())))?;
-        let extents = decode_directory(&bytes, trailer.directory_at)
-            .map_err(|error| SegmentStoreError::of_index(id, "its directory", &error))?;
-        let bytes = trailer.file_bytes();
+        let extents =
+            decode_directory(&bytes, if trailer.has_parts { parts_bytes } else { trailer.directory_at })
+                .map_err(|error| SegmentStoreError::of_index(id, "its directory", &error))?;
+        let bytes = parts_bytes + trailer.file_bytes();
         Ok(Some(SegmentInfo { id, slots: trailer.slots, bytes, extents }))
     }
 }

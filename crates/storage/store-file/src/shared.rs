@@ -20,7 +20,7 @@ use crate::{
     FatalHandler, Options,
     catalog::Catalog,
     error::{exhaustion_advice, is_resource_exhausted},
-    format::{file_header::FILE_HEADER_BYTES, head::Heads, name::file_name},
+    format::{file_header::FILE_HEADER_BYTES, head::Heads, name::FileId},
     writer::{SyncResponse, SyncWaiter, Writer},
 };
 
@@ -76,12 +76,11 @@ impl Shared {
 
     /// Returns the path of the journal file that starts at slot `first`.
     pub(crate) fn path(&self, first: Slot) -> PathBuf {
-        self.segment_path(SegmentId::sealed(first))
+        self.file_path(FileId::Segment(SegmentId::sealed(first)))
     }
 
-    /// Returns the path of a segment's file.
-    pub(crate) fn segment_path(&self, id: SegmentId) -> PathBuf {
-        self.journal_dir().join(file_name(id))
+    pub(crate) fn file_path(&self, file: FileId) -> PathBuf {
+        self.journal_dir().join(file.file_name())
     }
 
     /// Returns the open handle of an unsealed file, for reading.

@@ -1,6 +1,7 @@
 //! `FileStore` and its options: construction, the background tasks, and shutdown.
 
 use std::{
+    collections::BTreeSet,
     ops::Range,
     path::Path,
     sync::{
@@ -11,12 +12,20 @@ use std::{
 
 use klamm_env::{Disk, Gate};
 use klamm_model::{ShardId, Slot};
+use klamm_store::internal::Lifetimes;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
-    DiskSpace, catalog::Catalog, flush, format::head::Heads, preallocation, read::ReadCaches,
-    read_ahead::ReadAheadQueue, shared::Shared, writer::Writer,
+    DiskSpace,
+    catalog::Catalog,
+    flush,
+    format::{head::Heads, name::PartId},
+    preallocation,
+    read::ReadCaches,
+    read_ahead::ReadAheadQueue,
+    shared::Shared,
+    writer::Writer,
 };
 
 /// The handler that is called with the reason when the process must stop, because the state on disk can no longer be trusted.
@@ -83,6 +92,9 @@ pub struct FileStore {
     pub(crate) seal_lock: tokio::sync::Mutex<()>,
     pub(crate) snapshot_lock: tokio::sync::Mutex<()>,
     pub(crate) merge_lock: Arc<tokio::sync::Mutex<()>>,
+    /// The parts that no segment may have: those of deleted segments and of merges, which may have failed.
+    pub(crate) unused_parts: Mutex<BTreeSet<PartId>>,
+    pub(crate) lifetimes: Mutex<Arc<Lifetimes>>,
     /// The slots that this process last wrote to the record of deletions.
     pub(crate) recorded_deletions: Mutex<Option<Vec<Range<Slot>>>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
@@ -140,9 +152,17 @@ impl FileStore {
             seal_lock: tokio::sync::Mutex::default(),
             snapshot_lock: tokio::sync::Mutex::default(),
             merge_lock: Arc::default(),
+            unused_parts: Mutex::default(),
+            lifetimes: Mutex::default(),
             recorded_deletions: Mutex::default(),
             tasks: Mutex::new(tasks),
         }
+    }
+
+    /// Lets merges store topics of different lifetimes in separate parts. It is not a stable interface.
+    #[doc(hidden)]
+    pub fn set_lifetimes(&self, lifetimes: Arc<Lifetimes>) {
+        *self.lifetimes.lock() = lifetimes;
     }
 
     /// Returns the number of journal syncs since the store was opened.

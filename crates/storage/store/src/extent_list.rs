@@ -14,7 +14,7 @@ use std::{
     sync::Arc,
 };
 
-use klamm_model::{Offset, Slot};
+use klamm_model::{Offset, PartitionId, Slot};
 
 use self::codec::{Entry, PageDecoder};
 use crate::{Extent, SegmentId};
@@ -158,6 +158,21 @@ impl ExtentList {
         for (_, extent) in self.iter_pages(at) {
             if position < start + extent.bytes {
                 return Some(start..start + extent.bytes);
+            }
+            start += extent.bytes;
+        }
+        None
+    }
+
+    /// Returns a partition's extent in a segment's list, and the total size of the extents before it.
+    pub fn find_partition(&self, partition: PartitionId) -> Option<(u64, Extent)> {
+        let is_reached =
+            |page: &ExtentPage| page.entries().next().is_some_and(|(_, first)| first.partition <= partition);
+        let at = self.pages.partition_point(is_reached).saturating_sub(1);
+        let mut start: u64 = self.pages.range(..at).map(|page| page.bytes).sum();
+        for (_, extent) in self.iter_pages(at).take_while(|(_, extent)| extent.partition <= partition) {
+            if extent.partition == partition {
+                return Some((start, extent));
             }
             start += extent.bytes;
         }

@@ -8,12 +8,14 @@
 mod adapter;
 mod chunks;
 mod journal;
+mod lifetimes;
 mod read_only;
 mod segments;
 
 pub use adapter::Adapter;
 pub use chunks::{ChunkStore, ChunkStoreError};
 pub use journal::{JournalAppend, JournalRead, JournalStore, JournalTrim};
+pub use lifetimes::{Lifetime, Lifetimes, PartGroup, PartGroups};
 pub use read_only::{JournalSource, ReadOnlyDriver};
 pub use segments::{
     MayRepair, MergeKind, SegmentCatalog, SegmentHints, SegmentMaintain, SegmentMerge, SegmentRead,

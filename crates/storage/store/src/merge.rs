@@ -102,6 +102,14 @@ impl Merge {
         needed.into_iter().any(|offsets| offsets.start <= last && first < offsets.end)
     }
 
+    /// Returns true if the merge retains all offsets of an extent, and does not rewrite its partition. It is not a stable interface.
+    #[doc(hidden)]
+    pub fn copies_unchanged(&self, extent: &Extent) -> bool {
+        let mut kept = self.keep.get(&extent.partition).into_iter().flatten();
+        kept.any(|offsets| offsets.start <= extent.base_offset && extent.last_offset < offsets.end)
+            && !self.rewrite.contains_key(&extent.partition)
+    }
+
     /// Returns the inputs' extents that contain retained offsets, sorted by partition and offset.
     fn extents(&self, inputs: &[SegmentInfo]) -> Vec<(SegmentId, Extent)> {
         let all = inputs.iter().flat_map(|info| info.extents.iter().map(|extent| (info.id, *extent)));

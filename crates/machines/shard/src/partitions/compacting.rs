@@ -148,7 +148,7 @@ impl Partitions {
     }
 
     /// Finds the extents in which the rules change a batch. This reads the partition's batches only, while a rewrite also copies
-    /// those of all other partitions in the segment.
+    /// those of the partitions that share its part.
     pub async fn plan_compaction(
         &self,
         view: &PartitionView,
@@ -232,7 +232,7 @@ impl Partitions {
         current.at = end;
         let mut rewrite = BTreeMap::<_, Arc<dyn Rewrite>>::new();
         for (id, compaction) in &current.partitions {
-            if let Some(view) = self.get(*id) {
+            if let Some(view) = self.get(*id).filter(|_| next_of(*id, compaction) == Some(segment)) {
                 for layer in &view.state.lock().layers {
                     rewrite
                         .insert(layer.stored_id, Arc::new(CompactionRewriter(Arc::clone(&compaction.rules))));
@@ -254,7 +254,7 @@ impl Partitions {
     }
 }
 
-/// One step of a compaction pass: a segment, and the rewriter of each partition in it.
+/// One step of a compaction pass: a segment, and the rewriter of each partition that changes in it.
 pub(super) struct CompactionStep {
     pub(super) segment: SegmentId,
     pub(super) rewrite: BTreeMap<PartitionId, Arc<dyn Rewrite>>,

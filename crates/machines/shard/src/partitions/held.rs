@@ -291,7 +291,7 @@ impl SegmentTracker {
         {
             let eligible = self.tracked.iter().take_while(|(_, segment)| segment.slots.end <= below);
             let (ids, candidates): (Vec<_>, Vec<_>) =
-                eligible.map(|(id, segment)| (*id, segment.candidate())).unzip();
+                eligible.map(|(id, segment)| (*id, segment.candidate(*id))).unzip();
             let run = match self.merge_bytes_max {
                 Some(bytes_max) => {
                     policy::choose_run_under_space_pressure(&candidates, file_bytes, bytes_max)
@@ -363,8 +363,13 @@ impl SegmentTracker {
 }
 
 impl TrackedSegment {
-    fn candidate(&self) -> MergeCandidate {
-        MergeCandidate { bytes: self.bytes, needed: self.live.needed(), is_damaged: self.is_damaged }
+    fn candidate(&self, id: SegmentId) -> MergeCandidate {
+        MergeCandidate {
+            bytes: self.bytes,
+            needed: self.live.needed(),
+            is_damaged: self.is_damaged,
+            is_merged: id.generation > 0,
+        }
     }
 }
 

@@ -15,6 +15,8 @@ pub(super) struct MergeCandidate {
     pub(super) needed: u64,
     /// True if the segment is damaged. It can't be merged, and no merge can span it.
     pub(super) is_damaged: bool,
+    /// True if a merge has written the segment. Its topics are then in separate parts, which a merge with a neighbor would copy again.
+    pub(super) is_merged: bool,
 }
 
 /// Merging starts when the segments use more than this many tenths of the space that their live data needs.
@@ -36,6 +38,11 @@ impl MergeCandidate {
 
     fn is_worth_rewriting(&self) -> bool {
         self.garbage() * REWRITE_GARBAGE_DIVISOR >= self.bytes
+    }
+
+    /// Returns true if the segment is merged only on its own: it was merged before, and what remains of it is not small.
+    fn stays_alone(&self, file_bytes: u64) -> bool {
+        self.is_merged && !is_joinable(self.needed, file_bytes)
     }
 
     /// Returns true if this segment has a higher share of garbage than `other`.
@@ -104,11 +111,15 @@ fn index_with_most_garbage(segments: &[MergeCandidate]) -> Option<usize> {
 /// anyway. A neighbor of the second kind at least doubles in size, so each byte is rewritten this way only a few times.
 fn extend_run(segments: &[MergeCandidate], seed: usize, file_bytes: u64) -> Range<usize> {
     let mut run = seed..seed + 1;
+    if segments[seed].stays_alone(file_bytes) {
+        return run;
+    }
     let mut needed = segments[seed].needed;
     loop {
         let fits = |index: &usize| {
             let neighbor = &segments[*index];
             !neighbor.is_damaged
+                && !neighbor.stays_alone(file_bytes)
                 && needed + neighbor.needed <= file_bytes
                 && (neighbor.is_worth_rewriting() || neighbor.needed <= needed)
         };
@@ -153,8 +164,8 @@ mod tests {
     /// Checks the choice among segments given as (bytes, needed), for a file size of 100. A segment of 0 bytes stands for a damaged one.
     fn check(segments: &[(u64, u64)], expected: Option<Range<usize>>) {
         let candidate = |(bytes, needed): &(u64, u64)| match bytes {
-            0 => MergeCandidate { bytes: 100, needed: 10, is_damaged: true },
-            _ => MergeCandidate { bytes: *bytes, needed: *needed, is_damaged: false },
+            0 => MergeCandidate { bytes: 100, needed: 10, is_damaged: true, is_merged: false },
+            _ => MergeCandidate { bytes: *bytes, needed: *needed, is_damaged: false, is_merged: false },
         };
         let candidates: Vec<_> = segments.iter().map(candidate).collect();
         assert_eq!(choose(&candidates, 100), expected, "{segments:?}");
@@ -175,6 +186,7 @@ mod tests {
                 bytes: bytes << 20,
                 needed: needed << 20,
                 is_damaged: false,
+                is_merged: false,
             };
             choose_run_under_space_pressure(
                 &Vec::from_iter(segments.iter().map(candidate)),
@@ -204,6 +216,23 @@ mod tests {
         check(&[(100, 30), (30, 30), (20, 20)], Some(0..3));
         check(&[(100, 30), (31, 31), (20, 20)], Some(0..1));
         check(&[(100, 30), (30, 30), (41, 41)], Some(0..2));
+    }
+
+    #[test]
+    fn a_merged_segment_joins_others_only_once_it_is_small() {
+        let choose_among = |segments: &[(u64, u64)]| {
+            let candidate = |&(bytes, needed): &(u64, u64)| MergeCandidate {
+                bytes,
+                needed,
+                is_damaged: false,
+                is_merged: bytes < 100,
+            };
+            choose(&Vec::from_iter(segments.iter().map(candidate)), 100)
+        };
+        assert_eq!(choose_among(&[(30, 30), (100, 30)]), Some(1..2));
+        assert_eq!(choose_among(&[(12, 12), (100, 30)]), Some(0..2));
+        assert_eq!(choose_among(&[(90, 20), (100, 30)]), Some(0..1));
+        assert_eq!(choose_among(&[(90, 10), (100, 30)]), Some(0..2));
     }
 
     #[test]
@@ -253,6 +282,7 @@ mod tests {
                             bytes: *bytes,
                             needed: needed(parts),
                             is_damaged: false,
+                            is_merged: *bytes != FILE,
                         })
                         .collect();
                     let Some(run) = choose(&candidates, FILE) else {

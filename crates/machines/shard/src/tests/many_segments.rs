@@ -29,6 +29,8 @@ const FILE_BYTES: u64 = 1500;
 /// A blob store that records which indexes, segments and snapshot chunks are read.
 #[derive(Default)]
 struct RecordingBlobs {
+    /// A shard reads the index of an extent with one batch only from a local store.
+    is_local: bool,
     inner: MemoryBlobs,
     indexes: Mutex<BTreeSet<String>>,
     parts: Mutex<BTreeSet<String>>,
@@ -67,6 +69,9 @@ impl Blobs for RecordingBlobs {
         }
         self.inner.get_range(name, range).await
     }
+    fn is_local(&self, _: &str) -> bool {
+        self.is_local
+    }
     async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
         self.inner.list(folder).await
     }
@@ -94,7 +99,8 @@ fn value(number: i64) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn look_ups_read_only_the_indexes_that_they_need() {
-    let (journal, blobs) = (Arc::<MemoryStore>::default(), Arc::<RecordingBlobs>::default());
+    let (journal, blobs) =
+        (Arc::<MemoryStore>::default(), Arc::new(RecordingBlobs { is_local: true, ..Default::default() }));
     let running = serve(&open(&journal, &blobs), FILE_BYTES, 0).await;
     running.create(1).await;
     for number in 0..SEGMENTS {

@@ -288,7 +288,7 @@ async fn a_read_replica_follows_a_combination() {
     assert_eq!(follower.view(1).bytes(), owner.view(1).bytes());
 }
 
-fn parse_batch(bytes: &Bytes) -> Option<klamm_store::BatchAt> {
+pub(super) fn parse_batch(bytes: &Bytes) -> Option<klamm_store::BatchAt> {
     let batch = validate(klamm_records::batches(bytes).next()?.ok()?, &Limits::broker()).ok()?;
     let header = batch.header();
     Some(klamm_store::BatchAt {

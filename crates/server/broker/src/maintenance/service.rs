@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use klamm_env::Env;
+use klamm_model::TopicId;
+use klamm_shard::Lifetime;
 use parking_lot::Mutex;
 
 use crate::{
@@ -49,5 +51,17 @@ impl MaintenanceService {
             produce: Arc::clone(produce),
             cleanup_waits: Mutex::default(),
         }
+    }
+
+    /// Returns when and how these jobs remove a topic's records, or None if there is no such topic. It is not a stable interface.
+    #[doc(hidden)]
+    pub fn lifetime_of(&self, topic: TopicId) -> Option<Lifetime> {
+        let (image, tunables) = (self.local_shards.image.load(), self.configs.tunables());
+        let log = tunables.log.with(&image.topic(topic)?.configs);
+        Some(Lifetime::new(
+            log.cleanup_compact.then_some(log.compaction_lag_max_ms),
+            log.retention_ms.filter(|_| log.cleanup_delete),
+            log.cleanup_delete && log.retention_bytes.is_some(),
+        ))
     }
 }

@@ -192,6 +192,8 @@ impl Klamm {
             Arc::clone(&process) as _,
         );
         let broker = Arc::new(broker);
+        let maintenance = Arc::downgrade(&broker.maintenance);
+        stores.lifetimes.set_lookup(move |topic| maintenance.upgrade()?.lifetime_of(topic));
         tasks.spawn(Arc::clone(&broker.limits).track_limits());
         if logins.http_requires_login {
             tasks.spawn(Arc::clone(&broker.access).close_revoked_connections());

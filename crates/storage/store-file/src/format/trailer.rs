@@ -1,5 +1,5 @@
 //! The last bytes of a segment, version 2. The trailer is the same as in version 1, but the directory before it is
-//! different (`klamm_store::index`).
+//! different (`klamm_store::index`). Version 3 marks a multipart segment, whose file has a table of parts in place of entries.
 //!
 //! A journal file is sealed if and only if its trailer is valid: everything before the trailer was durable when the
 //! trailer was written. A merged segment always has a valid trailer, because it gets its name only when all of it is
@@ -14,8 +14,9 @@ use super::{FormatError, append_frame_checksum, begin_frame, validated_frame_bod
 
 /// The size of a trailer.
 pub(crate) const TRAILER_BYTES: usize = 64;
-/// The version that this release writes.
-pub(crate) const VERSION: u8 = 2;
+/// The newest version.
+pub(crate) const VERSION: u8 = 3;
+const SINGLE_FILE_VERSION: u8 = 2;
 const MAGIC: u32 = 0x4b4c_5452; // "KLTR"
 
 /// The trailer of a segment file. It locates the file's sections, which are in this order: entries, index blocks, directory, trailer.
@@ -27,6 +28,8 @@ pub(crate) struct Trailer {
     pub(crate) slots: Range<Slot>,
     /// 0 for a sealed journal file, or the generation of a merged segment.
     pub(crate) generation: u32,
+    /// True if the bytes before the directory are a [`super::parts::PartTable`].
+    pub(crate) has_parts: bool,
     /// The position where the entries end and the index blocks start. In a merged segment, the index blocks lie between the batches
     /// instead.
     pub(crate) entries_end: u64,
@@ -48,7 +51,8 @@ impl Trailer {
     }
 
     pub(crate) fn encode(&self) -> [u8; TRAILER_BYTES] {
-        let mut out = begin_frame(MAGIC, VERSION, TRAILER_BYTES);
+        let version = if self.has_parts { VERSION } else { SINGLE_FILE_VERSION };
+        let mut out = begin_frame(MAGIC, version, TRAILER_BYTES);
         out.put_bytes(0, 3);
         out.put_u32(self.shard.0);
         out.put_u64(self.slots.start.0);
@@ -73,10 +77,12 @@ impl Trailer {
             directory_at: body.get_u64(),
             directory_bytes: body.get_u64(),
             generation: body.get_u32(),
+            has_parts: bytes[4] > SINGLE_FILE_VERSION,
         };
         let end = trailer.directory_at.checked_add(trailer.directory_bytes);
         if end.and_then(|end| end.checked_add(TRAILER_BYTES as u64)) != Some(file_bytes)
             || trailer.entries_end > trailer.directory_at
+            || (trailer.has_parts && trailer.generation == 0)
             || trailer.slots.start >= trailer.slots.end
         {
             return Err(FormatError::Damaged("its positions do not fit the file"));
@@ -95,6 +101,7 @@ mod tests {
             shard: ShardId(1),
             slots: Slot(5)..Slot(9),
             generation: 3,
+            has_parts: false,
             entries_end: 1000,
             directory_at: 1500,
             directory_bytes: 300,

@@ -62,6 +62,7 @@ pub fn encode_segment(
         shard,
         slots,
         generation: id.generation,
+        has_parts: false,
         entries_end: end,
         directory_at: end,
         directory_bytes: directory.len() as u64,

@@ -16,7 +16,7 @@ use crate::{
     format::{
         FormatError,
         file_header::{self, FILE_HEADER_BYTES, FileHeader},
-        name::{file_name, segment_id},
+        name::{PartId, file_name, segment_id},
         trailer::{self, TRAILER_BYTES, Trailer},
     },
     look::inspect_all,
@@ -35,24 +35,25 @@ pub(super) struct DiscoveredFile {
     pub(super) bad_trailer: bool,
 }
 
-/// Lists the ids of the journal files and the merged segments.
+/// Lists the ids of the journal files and the merged segments, and those of the parts.
 pub(super) async fn segment_ids(
     disk: &Arc<dyn Disk>,
     journal: &Path,
     shard: ShardId,
-) -> Result<BTreeSet<SegmentId>, OpenError> {
-    let mut ids = BTreeSet::new();
+) -> Result<(BTreeSet<SegmentId>, BTreeSet<PartId>), OpenError> {
+    let (mut ids, mut parts) = (BTreeSet::new(), BTreeSet::new());
     for name in disk.list(journal).await.map_err(OpenError::io("list", journal))? {
-        match segment_id(&name) {
-            Some(id) => drop(ids.insert(id)),
-            None if journal.join(&name).ends_with(DELETIONS_FILE) => {}
-            None => {
+        match (segment_id(&name), PartId::parse(&name)) {
+            (Some(id), _) => drop(ids.insert(id)),
+            (_, Some(part)) => drop(parts.insert(part)),
+            _ if journal.join(&name).ends_with(DELETIONS_FILE) => {}
+            _ => {
                 let folder = journal.display();
                 tracing::warn!(shard = shard.0, %folder, name, "ignoring a file that does not belong to the journal");
             }
         }
     }
-    Ok(ids)
+    Ok((ids, parts))
 }
 
 /// Inspects the journal files, and returns them in slot order, with the trailers of those that are sealed.

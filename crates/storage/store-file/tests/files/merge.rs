@@ -1,5 +1,6 @@
 //! Tests merging under faults: a crash after any step, a full disk, damage, and files of other releases.
 
+mod parts;
 mod reordering;
 
 use std::{
@@ -400,11 +401,11 @@ async fn damaged_and_foreign_segments_are_refused() {
     }
     let mut bytes = original.clone();
     let at = original.len() - 64;
-    bytes[at + 4] = 3;
+    bytes[at + 4] = 4;
     let crc = klamm_store::entry::crc32c([&bytes[at..at + 60]]);
     bytes[at + 60..].copy_from_slice(&crc.to_be_bytes());
     std::fs::write(&path, &bytes).unwrap();
-    refused("the trailer has version 3; this release reads up to 2").await;
+    refused("the trailer has version 4; this release reads up to 3").await;
     std::fs::write(&path, &original).unwrap();
     let other = path.with_file_name("00000000000000000000-2.seg");
     std::fs::rename(&path, &other).unwrap();

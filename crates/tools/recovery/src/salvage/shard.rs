@@ -159,9 +159,8 @@ impl ShardFiles {
         let location = |path: &str| (folder, format!("{}/{path}", shard_directory_name(shard)));
         exchange.move_aside.extend(obsolete.iter().map(|path| location(path)));
         for segment in segments.into_iter().filter(SalvagedSegment::is_rewritten) {
-            exchange
-                .move_aside
-                .extend(segment.listed.as_ref().map(|listed| location(&journal_path(listed.id))));
+            let paths = segment.listed.iter().flat_map(ListedFile::journal_paths);
+            exchange.move_aside.extend(paths.map(|path| location(&path)));
             if !segment.is_empty() {
                 exchange.install.push((
                     location(&journal_path(segment.replacement_id())),
