@@ -10,8 +10,9 @@ use cli::CliError;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// The maximum number of blocking threads, which limits concurrent disk operations.
-const DISK_THREADS_MAX: usize = 64;
+/// The blocking threads limit concurrent disk operations. The cold reads of four disks leave half of them.
+const DISK_THREADS_PER_CORE: usize = 16;
+const DISK_THREADS_MIN: usize = 64;
 /// Unoptimised frames are much larger, so input within the nesting limits would overflow the default stack.
 const DEVELOPMENT_STACK_BYTES: usize = 32 << 20;
 
@@ -28,7 +29,12 @@ fn main() -> ExitCode {
     if cfg!(debug_assertions) {
         builder.thread_stack_size(DEVELOPMENT_STACK_BYTES);
     }
-    let runtime = match builder.enable_all().max_blocking_threads(DISK_THREADS_MAX).build() {
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let runtime = match builder
+        .enable_all()
+        .max_blocking_threads(DISK_THREADS_MIN.max(cores * DISK_THREADS_PER_CORE))
+        .build()
+    {
         Ok(runtime) => runtime,
         Err(error) => return CliError::failed(format!("can't start threads: {error}")).print(),
     };

@@ -1,10 +1,11 @@
 //! The operating system's disk. Calls that may wait for the device run on tokio's blocking threads.
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     io::{IoSlice, Write as _},
     ops::Range,
-    os::unix::fs::PermissionsExt as _,
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
     sync::Arc,
     time::Instant,
@@ -12,6 +13,7 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
 
 use crate::{
@@ -27,7 +29,8 @@ pub struct OsDisk {
     platform: &'static dyn Platform,
     folders: FolderHandles,
     syncs: Arc<LatencyHistogram>,
-    reader: RangeReader,
+    /// The reader of each device.
+    readers: Arc<Mutex<BTreeMap<u64, RangeReader>>>,
 }
 
 impl Default for OsDisk {
@@ -154,15 +157,20 @@ impl Disk for OsDisk {
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let (folders, path): (FolderHandles, PathBuf) = (self.folders.clone(), path.to_owned());
-        let (platform, syncs, reader) = (self.platform, Arc::clone(&self.syncs), self.reader.clone());
+        let (platform, syncs, readers) = (self.platform, Arc::clone(&self.syncs), Arc::clone(&self.readers));
         run_blocking(move || {
+            let wrap = |file: fs::File| {
+                let device = file.metadata()?.dev();
+                let reader =
+                    readers.lock().entry(device).or_insert_with(|| RangeReader::new(platform)).clone();
+                Ok(Arc::new(OsFile { platform, file: Arc::new(file), syncs, reader }) as Arc<dyn File>)
+            };
             if mode == OpenMode::Create {
                 // Open the directory first, so that no file is created if there is no descriptor left to sync the directory.
                 folders.open(parent(&path))?;
             }
             if mode == OpenMode::Append {
-                let file = Arc::new(platform.open_for_blocks(&path)?);
-                return Ok(Arc::new(OsFile { platform, file, syncs, reader }) as Arc<dyn File>);
+                return wrap(platform.open_for_blocks(&path)?);
             }
             let file = fs::OpenOptions::new()
                 .read(true)
@@ -176,7 +184,7 @@ impl Disk for OsDisk {
                 OpenMode::Write => platform.disable_read_ahead(&file)?,
                 OpenMode::Read | OpenMode::Append => {}
             }
-            Ok(Arc::new(OsFile { platform, file: Arc::new(file), syncs, reader }) as Arc<dyn File>)
+            wrap(file)
         })
         .await
     }
@@ -208,12 +216,7 @@ impl Disk for OsDisk {
 
 impl OsDisk {
     fn on(platform: &'static dyn Platform) -> Self {
-        Self {
-            platform,
-            folders: FolderHandles::default(),
-            syncs: Arc::default(),
-            reader: RangeReader::new(platform),
-        }
+        Self { platform, folders: FolderHandles::default(), syncs: Arc::default(), readers: Arc::default() }
     }
 
     /// Removes a directory recursively, and succeeds if it does not exist. This is for the temporary directories of tools. It is not part

@@ -4,7 +4,7 @@
 //! small batch. From the first range that would wait for the device, one blocking task reads the rest. Only that task reports errors
 //! and the end of the file, because kernels and file systems disagree on what a failed `RWF_NOWAIT` returns.
 
-use std::{fs, io, ops::Range, os::unix::fs::FileExt as _, sync::Arc};
+use std::{fs, io, num::NonZero, ops::Range, os::unix::fs::FileExt as _, sync::Arc};
 
 use bytes::Bytes;
 use tokio::sync::Semaphore;
@@ -20,13 +20,14 @@ const YIELD_AFTER_BYTES: usize = 512 << 10;
 const SMALL_READ_BYTES: usize = 32 << 10;
 /// The cost of one system call, as the number of bytes that could be copied in the same time.
 const SYSCALL_COST_BYTES: usize = 4 << 10;
-/// The maximum number of concurrent reads that miss the page cache. They share the device's queue with syncs.
-const COLD_READS_MAX: usize = 8;
+/// The bounds of a device's concurrent reads that miss the page cache. They share its queue with syncs.
+const COLD_READS_RANGE: (usize, usize) = (8, 32);
+const COLD_READS_PER_CORE: usize = 2;
 /// Ranges up to this size are announced to the kernel, which then reads them in parallel. Larger ones are left to its read-ahead,
 /// which caches them in large folios that are cheaper to copy from.
 const READAHEAD_RANGE_BYTES_MAX: usize = 64 << 10;
 
-/// The buffer pool and the limit on cold reads, which all files of a disk share. Cheap to clone.
+/// The buffer pool and the limit on cold reads, which all files of a device share. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct RangeReader {
     platform: &'static dyn Platform,
@@ -56,7 +57,9 @@ impl ReadTarget {
 
 impl RangeReader {
     pub(crate) fn new(platform: &'static dyn Platform) -> Self {
-        Self { platform, pool: BufferPool::default(), cold_reads: Arc::new(Semaphore::new(COLD_READS_MAX)) }
+        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        let cold_reads = (cores * COLD_READS_PER_CORE).clamp(COLD_READS_RANGE.0, COLD_READS_RANGE.1);
+        Self { platform, pool: BufferPool::default(), cold_reads: Arc::new(Semaphore::new(cold_reads)) }
     }
 
     /// See [`crate::File::read_ranges`].
