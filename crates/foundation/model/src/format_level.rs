@@ -88,6 +88,8 @@ impl FormatLevel {
     pub const LIFETIME_PARTS: Self = Self(4);
     /// Snapshots with the producers of a partition in pages (`docs/adr/0093`).
     pub const PRODUCER_PAGES: Self = Self(4);
+    /// The table of a broker's data directories for replicas (`docs/adr/0094`).
+    pub const REPLICA_DIRECTORIES: Self = Self(4);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///

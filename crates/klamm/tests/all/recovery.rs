@@ -1,6 +1,7 @@
 //! Tests of `klamm storage salvage` and `klamm cluster recover`, on data directories that real brokers have written.
 
 mod cluster;
+mod directories;
 mod guards;
 mod page;
 mod parts;

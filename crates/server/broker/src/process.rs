@@ -1,6 +1,6 @@
 //! The interface through which a broker reaches the process that runs it.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use klamm_model::ShardId;
 use klamm_shard::Staging;
@@ -17,6 +17,9 @@ pub trait Process: Send + Sync {
 
     /// Returns the entry of [`crate::BrokerConfig::log_dirs`] that holds a shard, if its storage class can have several directories.
     fn shard_dir(&self, shard: ShardId) -> Option<&str>;
+
+    /// Returns the directories that hold replicas, beside [`crate::BrokerConfig::replica_dir`].
+    fn further_replica_dirs(&self) -> &[PathBuf];
 
     /// Returns true if some journals are in an object store, with or without a put budget.
     fn has_object_store(&self) -> bool;
@@ -62,6 +65,10 @@ impl Process for BareProcess {
 
     fn shard_dir(&self, _: ShardId) -> Option<&str> {
         None
+    }
+
+    fn further_replica_dirs(&self) -> &[PathBuf] {
+        &[]
     }
 
     fn has_object_store(&self) -> bool {

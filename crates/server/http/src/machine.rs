@@ -20,6 +20,10 @@ pub trait HostMetrics: Send + Sync {
     fn memory(&self) -> Vec<(&'static str, u64, u64)>;
     /// Returns the number of certificate reloads that failed because the certificate was unreadable or invalid.
     fn refused_certificates(&self) -> u64;
+    /// Returns the number of data directories that had failed when the broker started, and that it does without.
+    fn offline_directories(&self) -> usize {
+        0
+    }
 }
 
 pub(crate) fn encode(host: &dyn HostMetrics, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -55,6 +59,12 @@ pub(crate) fn encode(host: &dyn HostMetrics, out: &mut DescriptorEncoder<'_>) ->
             one(saturating_i64(space.total as usize)),
         )?;
     }
+    gauges(
+        out,
+        "klamm_offline_directories",
+        "Data directories that have failed and are not used",
+        one(saturating_i64(host.offline_directories())),
+    )?;
     counters(
         out,
         "klamm_certificate_reload_errors",

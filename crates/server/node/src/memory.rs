@@ -19,6 +19,7 @@ const CONCURRENT_SEGMENTS_MAX: u64 = 1024;
 
 /// The shares of the memory budget. They add up to more than the whole, because no broker fills all of them.
 pub(crate) struct MemoryBudget {
+    pub(crate) total_bytes: u64,
     /// The memory for the tails and the unsealed entries of all shards.
     pub(crate) records: RecordsMemory,
     /// The memory for the newest entries of all Raft groups.
@@ -86,6 +87,7 @@ impl MemoryBudget {
             (None, None) => usize::MAX,
         };
         Self {
+            total_bytes: total,
             #[cfg(feature = "iceberg")]
             iceberg_bytes: sixteenths(4),
             #[cfg(feature = "iceberg")]

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    path::PathBuf,
     sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
@@ -19,6 +20,7 @@ pub(crate) struct NodeProcess {
     pub(crate) zone_map: Option<ZoneMap>,
     pub(crate) external_registry: Option<Arc<dyn ExternalRegistry>>,
     pub(crate) bundling_backends: Vec<Arc<BundlingBackend>>,
+    pub(crate) further_replica_dirs: Vec<PathBuf>,
     /// Set once the cluster's format level allows proxies. A broker with a rack must then run read replicas.
     pub(crate) staging: OnceLock<Arc<dyn Staging>>,
     pub(crate) shard_dirs: OnceLock<BTreeMap<ShardId, String>>,
@@ -39,6 +41,10 @@ impl Process for NodeProcess {
 
     fn shard_dir(&self, shard: ShardId) -> Option<&str> {
         self.shard_dirs.get()?.get(&shard).map(String::as_str)
+    }
+
+    fn further_replica_dirs(&self) -> &[PathBuf] {
+        &self.further_replica_dirs
     }
 
     fn has_object_store(&self) -> bool {

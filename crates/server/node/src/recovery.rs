@@ -53,7 +53,7 @@ pub async fn salvage(config: &Config, env: &Env) -> Result<Option<Repair>, Recov
 /// If the directory is in use, belongs to a single broker or was written by a later release, or if the disk is damaged or lacks the
 /// metadata.
 pub async fn recover(config: &Config, env: &Env) -> Result<Option<Repair>, RecoveryError> {
-    let plan = plan_of(config)?;
+    let plan = plan_of(&Config { cluster_data_dirs: String::new(), ..config.clone() })?;
     let is_replicated = |location: &StoreLocation| location.class() == StorageClass::Replicated;
     let data = match (&plan.cluster, &plan.meta) {
         (Some(cluster), meta) if is_replicated(meta) && is_replicated(&plan.index) => &cluster.folder,
@@ -67,5 +67,5 @@ pub async fn recover(config: &Config, env: &Env) -> Result<Option<Repair>, Recov
     };
     let is_tiered = plan.classes()[0] == StorageClass::Tiered;
     let class = if is_tiered { StorageClass::Tiered } else { StorageClass::Replicated };
-    klamm_recovery::recover(env, data, class).await
+    klamm_recovery::recover_directories(env, data, &config.further_data_directories(), class).await
 }

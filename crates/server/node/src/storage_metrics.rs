@@ -41,6 +41,10 @@ impl HostMetrics for StorageMetrics {
         self.refused_certificates.load(Relaxed)
     }
 
+    fn offline_directories(&self) -> usize {
+        self.stores.failed_replica_folders()
+    }
+
     fn space(&self) -> Option<Space> {
         *self.disk_space.lock()
     }

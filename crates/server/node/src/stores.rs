@@ -9,6 +9,7 @@ mod marks;
 mod optional;
 mod plan;
 mod read_only;
+mod replicas;
 mod replication;
 mod roles;
 pub(crate) mod shard_count;
@@ -41,16 +42,13 @@ use klamm_store_raft::Replicas;
 pub(crate) use klamm_store_raft::Seed;
 use tokio::{sync::watch, time::timeout};
 
-use crate::{
-    Config,
-    listen_hint::{PEER_SETTING, with_listen_hint},
-    memory::MemoryBudget,
-};
+use crate::{Config, memory::MemoryBudget};
 
 use labels::LabelState;
 pub use plan::PlanError;
 pub(crate) use plan::{StoreLocation, StorePlan, without_secrets};
 pub(crate) use read_only::ReadOnlyStores;
+use replicas::ReplicaFolder;
 use replication::RaftClusterConfig;
 pub(crate) use replication::seed_listen_address;
 use shard_folders::ShardFolders;
@@ -219,74 +217,6 @@ async fn start_space_monitor(env: &Env, folder: &DataFolder, config: &Config) ->
     SpaceMonitor::start(env, folder.path(), threshold_bytes, config.klamm_journal_file_bytes).await
 }
 
-/// Opens this broker's data directory, Raft log and replicas, for a cluster on the brokers' own disks.
-async fn open_replicas(
-    env: &Env,
-    plan: &StorePlan,
-    config: &Config,
-    memory: &MemoryBudget,
-    failure: &watch::Sender<Option<String>>,
-) -> Result<(DataFolder, SpaceMonitor, Arc<Adapter<FileStore>>, Arc<Replicas>), StoreError> {
-    let cluster = plan.cluster.as_ref().expect("a plan with replicas has a cluster");
-    let folder = DataFolder::open(&env.disk, &config.data).await?;
-    let names = env.disk.list(folder.path()).await.unwrap_or_default();
-    if names.iter().any(|name| name.starts_with("shard-")) {
-        return Err(StoreError::Refused(format!(
-            "{} has the topics of a single broker; start it without --cluster and --seeds, or choose another directory with --data. \
-             An empty cluster.seeds (KLAMM_CLUSTER_SEEDS=) keeps it alone despite Kafka's controller.quorum keys",
-            folder.path().display()
-        )));
-    }
-    let path = folder.path().join(REPLICAS_DIRECTORY);
-    let monitor = start_space_monitor(env, &folder, config).await;
-    let options = Options {
-        file_bytes: config.klamm_journal_file_bytes,
-        space: Some(monitor.space()),
-        ..Options::default()
-    };
-    let shard = klamm_store_raft::SHARED_LOG_SHARD_ID;
-    let log =
-        FileStore::open(Arc::clone(&env.disk), &path.join("log"), shard, options, fatal_handler(failure))
-            .await?;
-    let peer_listen = &cluster.listen;
-    let listener = env.net.listen(peer_listen).await.map_err(|error| {
-        let error = with_listen_hint(error, PEER_SETTING);
-        StoreError::Refused(format!(
-            "can't listen for the other brokers of the cluster on {peer_listen}: {error}"
-        ))
-    })?;
-    let settings = klamm_store_raft::Settings {
-        address: cluster.address.clone(),
-        seeds: cluster.seeds.clone(),
-        expected_brokers: cluster.expected_brokers,
-        broker_id: cluster.broker_id,
-        rack: config.broker_rack.clone(),
-        secret: config.cluster_secret.clone(),
-        file_bytes: config.klamm_journal_file_bytes,
-        copy_rate: config.follower_replication_throttled_rate,
-        verify: verify::is_blob_intact,
-        index_name: verify::index_blob_name,
-        on_copied: Box::new({
-            let space = monitor.space();
-            move |bytes| space.consumed(bytes)
-        }),
-        scrub_interval: Duration::from_millis(config.klamm_scrub_interval_ms),
-        scrub_rate: config.klamm_scrub_bytes_per_second,
-        entries_memory: Arc::clone(&memory.replica_entries),
-        copies_max: memory.copies_max,
-        on_fatal: Box::new({
-            let on_fatal = fatal_handler(failure);
-            move |reason| on_fatal(reason)
-        }),
-    };
-    let opened = klamm_store_raft::open(env.clone(), &path, log.store, listener, settings).await;
-    let replicas = opened.map_err(connect_to_store_error)?;
-    let space = monitor.space();
-    replicas.reserve_free_bytes(move || space.free_bytes_min());
-    replicas.set_erasure_interval(Duration::from_millis(config.klamm_erase_interval_ms));
-    Ok((folder, monitor, log.files, replicas))
-}
-
 impl Stores {
     /// Returns `env` with a network on which the broker's peer listener shares the port that its Raft replicas already use.
     pub(crate) fn with_peer_port(&self, mut env: Env) -> Env {
@@ -354,11 +284,13 @@ impl Stores {
             if let Entry::Vacant(vacant) = backends.entry(url) {
                 let backend = match location.class() {
                     StorageClass::Replicated => {
-                        let (folder, monitor, files, backend) =
-                            open_replicas(env, &plan, config, &memory, &failure).await?;
-                        monitors.insert(folder.path().to_owned(), monitor);
-                        folders.insert(folder.path().to_owned(), folder);
-                        opened.push(files);
+                        let (own_folders, backend) =
+                            replicas::open_replicas(env, &plan, config, &memory, &failure).await?;
+                        for ReplicaFolder { folder, monitor, log, .. } in own_folders {
+                            monitors.insert(folder.path().to_owned(), monitor);
+                            folders.insert(folder.path().to_owned(), folder);
+                            opened.push(log.files);
+                        }
                         own_replicas = Some(Arc::clone(&backend));
                         backend
                     }
@@ -527,6 +459,18 @@ impl Stores {
 
     fn shard_folders(&self) -> MutexGuard<'_, ShardFolders> {
         self.shard_folders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the directories of `cluster.data.dirs` that are in use.
+    pub(crate) fn further_replica_folders(&self) -> Vec<PathBuf> {
+        let further = self.plan.cluster.iter().flat_map(|cluster| &cluster.further_folders);
+        further.filter(|folder| self.folders.contains_key(*folder)).cloned().collect()
+    }
+
+    /// Returns the number of data directories for replicas that this broker has left out, because they had failed.
+    pub(crate) fn failed_replica_folders(&self) -> usize {
+        let all = self.plan.cluster.iter().flat_map(|cluster| cluster.folders());
+        all.filter(|folder| !self.folders.contains_key(*folder)).count()
     }
 
     /// Returns the free-space measurements of a data directory's disk.

@@ -70,7 +70,7 @@ pub(crate) struct Introduction {
     /// The sender's disk, or `NO_DISK` if the sender is a seed or only requests the status.
     pub(crate) disk: u64,
     pub(crate) info: NodeInfo,
-    /// The durable end of the sender's shared log: all slots below it are durable.
+    /// See [`crate::directories::Directories::durable_position`].
     pub(crate) durable: u64,
     /// The broker addresses that the sender knows.
     pub(crate) known_addresses: Vec<String>,
@@ -132,12 +132,9 @@ impl DiskIdentity {
         }
     }
 
-    /// Creates the identity file of a new disk, with a random disk number.
-    pub(crate) async fn create(env: &Env, folder: &Path) -> io::Result<Self> {
-        env.disk.create_folder(folder).await?;
-        let identity =
-            Self { disk: env.entropy.u64().max(1), cluster: None, peer_durable_slots: BTreeMap::new() };
-        identity.save(env, folder).await.map(|()| identity)
+    /// Returns the identity of a new disk, with a random disk number.
+    pub(crate) fn new(env: &Env) -> Self {
+        Self { disk: env.entropy.u64().max(1), cluster: None, peer_durable_slots: BTreeMap::new() }
     }
 
     pub(crate) async fn save(&self, env: &Env, folder: &Path) -> io::Result<()> {

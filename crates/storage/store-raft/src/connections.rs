@@ -24,8 +24,8 @@ pub(crate) struct Connections {
     unbound: Peers,
     /// Carries votes, heartbeats and other small calls, so that they do not wait behind entries.
     pub(crate) control: Peers,
-    /// Carries entries and values.
-    pub(crate) bulk: Peers,
+    /// Carry entries and values. Each group uses one of them, which keeps its calls in order.
+    bulk: Vec<Peers>,
     /// The address of each disk, as reported directly by its broker. The cluster's membership records a new address only once there is a
     /// leader.
     pub(crate) reported_addresses: Mutex<BTreeMap<u64, String>>,
@@ -35,12 +35,18 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
-    pub(crate) fn new(env: &Env, secret: &str, join_state: watch::Sender<JoinState>) -> Self {
+    pub(crate) fn new(
+        env: &Env,
+        secret: &str,
+        bulk_connections: usize,
+        join_state: watch::Sender<JoinState>,
+    ) -> Self {
         let identity = peer_identity(secret);
         if let Some(cluster) = join_state.borrow().cluster() {
             identity.cluster.bind(cluster.id);
         }
-        let [control, bulk] = [(); 2].map(|()| Peers::new(env.clone(), identity.clone()));
+        let connect = || Peers::new(env.clone(), identity.clone());
+        let (control, bulk) = (connect(), (0..bulk_connections.max(1)).map(|_| connect()).collect());
         Self {
             clock: Arc::clone(&env.clock),
             identity,
@@ -51,6 +57,11 @@ impl Connections {
             pressure_reports: PressureReports::default(),
             join_state,
         }
+    }
+
+    /// Returns the connections for a group's entries and values.
+    pub(crate) fn bulk(&self, group: u32) -> &Peers {
+        &self.bulk[group as usize % self.bulk.len()]
     }
 
     /// Returns the status of the process at `address`, whichever cluster it belongs to. That process learns nothing about this broker.
@@ -85,7 +96,9 @@ impl Connections {
         time_limit: Duration,
     ) -> Result<C::Response, PeerError> {
         let body = C::encode_request(request);
-        C::decode_response(self.call_encoded(disk, Some(info), C::KIND, body, time_limit).await?)
+        C::decode_response(
+            self.call_encoded(GroupHeader { group: 0, disk }, Some(info), C::KIND, body, time_limit).await?,
+        )
     }
 
     /// Sends a call about a group to one of its replicas.
@@ -98,12 +111,12 @@ impl Connections {
         time_limit: Duration,
     ) -> Result<C::Response, PeerError> {
         let body = flatten(to.encode_with(call, request));
-        C::decode_response(self.call_encoded(to.disk, info, C::KIND, body, time_limit).await?)
+        C::decode_response(self.call_encoded(to, info, C::KIND, body, time_limit).await?)
     }
 
     async fn call_encoded(
         &self,
-        disk: u64,
+        GroupHeader { group, disk }: GroupHeader,
         info: Option<&NodeInfo>,
         kind: u16,
         body: Bytes,
@@ -111,7 +124,7 @@ impl Connections {
     ) -> Result<Bytes, PeerError> {
         let address = self.address(disk, info)?;
         let peers =
-            if Kind::from_number(kind).is_some_and(Kind::is_bulk) { &self.bulk } else { &self.control };
+            if Kind::from_number(kind).is_some_and(Kind::is_bulk) { self.bulk(group) } else { &self.control };
         let response = peers.call(&peer_at(&address), kind, body, time_limit).await;
         response.inspect_err(|error| self.forget_unreachable_address(disk, &address, error))
     }

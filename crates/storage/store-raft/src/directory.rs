@@ -1,4 +1,4 @@
-//! Opens the replicas' directory, and checks that no part of it is missing.
+//! Opens one of the replicas' directories, and checks that no part of it is missing.
 //!
 //! The parts come into being in this order: the log's first entry, the `values` directory, an identity with a cluster, the groups' records.
 //! So each proves that the earlier ones existed, and a part is created only if no later one is there.
@@ -46,18 +46,18 @@ pub(crate) enum DirectoryError {
 
 /// The contents of the replicas' directory.
 pub(crate) struct Directory {
-    pub(crate) identity: DiskIdentity,
     pub(crate) storage: ValueStorage,
     pub(crate) groups: BTreeMap<u32, GroupIndex>,
 }
 
 impl Directory {
-    /// Opens `folder`, whose shared log is in `store`.
+    /// Opens `folder`, whose shared log is in `store`, without the groups that are elsewhere. A new directory gets the broker's identity.
     pub(crate) async fn open(
         env: &Env,
         folder: &Path,
         store: ShardStore,
         file_bytes: u64,
+        (broker_identity, is_elsewhere): (&DiskIdentity, &(dyn Fn(u32) -> bool + Sync)),
     ) -> Result<Self, DirectoryError> {
         let log_error = |error: LogError| match error.is_damage(&store) {
             true => DirectoryError::DamagedLog(error),
@@ -73,7 +73,7 @@ impl Directory {
         let claim = claim(SHARED_LOG_SHARD_ID, 0, env.entropy.bytes16(), env.clock.wall_ms());
         let log = SharedLog::open(store.clone(), claim, file_bytes, |slot, record| {
             let (group, record) = split_group_id(record)?;
-            groups.entry(group).or_default().replay(slot, record)
+            if is_elsewhere(group) { Ok(()) } else { groups.entry(group).or_default().replay(slot, record) }
         });
         let log = log.await.map_err(log_error)?;
         if !groups.is_empty() {
@@ -89,10 +89,11 @@ impl Directory {
         {
             return Err(DirectoryError::MissingEntry { shard, index });
         }
-        let identity = match identity {
-            Some(identity) => identity,
-            None => DiskIdentity::create(env, folder).await?,
-        };
+        // A crash can have left this copy without the cluster, which the groups' records will require.
+        if identity.is_none() || has_cluster != broker_identity.cluster.is_some() {
+            env.disk.create_folder(folder).await?;
+            broker_identity.save(env, folder).await?;
+        }
         let storage = ValueStorage {
             log: Arc::new(log),
             files: ValueFiles::open(env, &folder.join(VALUES_FOLDER)).await?,
@@ -100,7 +101,7 @@ impl Directory {
             relocation: Arc::default(),
             deletion_lock: Arc::default(),
         };
-        Ok(Self { identity, storage, groups })
+        Ok(Self { storage, groups })
     }
 }
 

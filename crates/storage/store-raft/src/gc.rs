@@ -1,4 +1,4 @@
-//! Garbage collection: frees space in the log that all groups share, and erases the bytes of deleted values from it.
+//! Garbage collection: frees space in the log that a directory's groups share, and erases the bytes of deleted values from it.
 //!
 //! When an old file is retired from the log, either its live values are copied and it is deleted, or it stays on disk as a *kept file*.
 //!
@@ -15,7 +15,9 @@ use std::{
 use klamm_model::Slot;
 use tokio::time::{sleep, timeout};
 
-use crate::{Replicas, group::Group, log::LogError, node::Node};
+use crate::{
+    Replicas, directories::ReplicaDirectory, group::Group, log::LogError, machine::ValueStorage, node::Node,
+};
 
 /// The interval between garbage collection passes.
 const GC_INTERVAL: Duration = Duration::from_secs(2);
@@ -25,8 +27,8 @@ const FULL_DISK_GC_INTERVAL: Duration = Duration::from_millis(500);
 const IDLE_GC_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// For every this many files that values use, the shared log may grow by one more file between two snapshots.
 const USED_FILES_PER_EXTRA_LOG_FILE: usize = 16_384;
-/// The number of complete files that the shared log retains. Older ones are retired, after their live values have been relocated.
-const RETAINED_LOG_FILES_MAX: usize = 4;
+/// The number of complete files that the shared log always retains. Older ones are retired, after their live values have been relocated.
+const RETAINED_LOG_FILES_MIN: usize = 4;
 /// One sweep may empty at least this many kept files together. Their values are copied before any of the files is deleted.
 const SWEEP_BATCH_FILES_MIN: usize = 8;
 /// The longest delay before the first erasure. Without it, a broker that restarts within every interval would never erase.
@@ -36,7 +38,9 @@ impl Replicas {
     /// Sets the interval at which the bytes of deleted values are erased from this disk. Zero disables erasure. To allow it, each live
     /// value is moved once to a value file.
     pub fn set_erasure_interval(&self, interval: Duration) {
-        self.node.storage.relocation.lock().erase_interval = interval;
+        for directory in &self.node.directories.all {
+            directory.storage.relocation.lock().erase_interval = interval;
+        }
     }
 }
 
@@ -88,8 +92,8 @@ fn files_per_gc_batch(used_files: usize) -> usize {
 }
 
 /// Returns how many of the `complete` files to retire from the shared log, or None while they would be fewer than `batch_files`.
-fn files_to_retire(complete: usize, batch_files: usize) -> Option<usize> {
-    complete.checked_sub(RETAINED_LOG_FILES_MAX).filter(|count| *count >= batch_files)
+fn files_to_retire(complete: usize, retained: usize, batch_files: usize) -> Option<usize> {
+    complete.checked_sub(retained).filter(|count| *count >= batch_files)
 }
 
 fn count_used_files(group: &Group) -> usize {
@@ -99,11 +103,41 @@ fn count_used_files(group: &Group) -> usize {
 }
 
 impl Node {
-    /// Runs garbage collection of the shared log for as long as the node lives.
-    pub(crate) async fn run_gc(self: Arc<Self>) {
-        let Ok(_) = self.cluster().await else { return };
+    /// Runs garbage collection of a directory's shared log for as long as the node lives.
+    pub(crate) async fn run_gc(self: Arc<Self>, directory: usize) {
+        let directory = &self.directories.all[directory];
+        Collector { node: &self, directory, storage: &directory.storage }.run().await;
+    }
+}
+
+/// The garbage collector of one directory.
+struct Collector<'a> {
+    node: &'a Arc<Node>,
+    directory: &'a ReplicaDirectory,
+    storage: &'a ValueStorage,
+}
+
+impl Collector<'_> {
+    fn running_groups(&self) -> Vec<Arc<Group>> {
+        let mut groups = self.node.running_groups();
+        groups.retain(|group| Arc::ptr_eq(&group.machine.storage.log, &self.storage.log));
+        groups
+    }
+
+    /// Returns the number of complete `files` to retain. More than the minimum stay only for a follower that lacks their entries.
+    fn retained_files(&self, files: &[(Range<Slot>, u64)], groups: &[Arc<Group>]) -> usize {
+        let needed = groups.iter().filter_map(|group| group.first_unreplicated_slot()).min();
+        let needed =
+            files.iter().filter(|(slots, _)| needed.is_some_and(|needed| needed < slots.end)).count();
+        let is_affordable =
+            needed <= self.node.scale.catch_up_files_max && self.storage.log.pressure().is_none();
+        if is_affordable { needed.max(RETAINED_LOG_FILES_MIN) } else { RETAINED_LOG_FILES_MIN }
+    }
+
+    async fn run(&self) {
+        let Ok(_) = self.node.cluster().await else { return };
         let mut erasure = ErasureProgress {
-            started: self.env.clock.monotonic(),
+            started: self.node.env.clock.monotonic(),
             below: Slot(0),
             next_file: (Slot(0), Duration::ZERO),
             applied: None,
@@ -112,7 +146,7 @@ impl Node {
         loop {
             sleep(if self.is_disk_full() { FULL_DISK_GC_INTERVAL } else { GC_INTERVAL }).await;
             if self.is_disk_full() {
-                self.reclaim_space_of_paused_replicas().await;
+                self.node.reclaim_space_of_paused_replicas().await;
                 self.roll_if_much_garbage(&mut rolled_at).await;
             }
             let durable = self.storage.log.durable();
@@ -152,7 +186,7 @@ impl Node {
             bytes.saturating_sub(groups.iter().map(|group| group.value_bytes_in_slots(&slots)).sum());
         let applied = groups.iter().map(|group| group.last_applied()).sum();
         if let Some(group) = groups.first()
-            && garbage > self.settings.file_bytes.min(self.copy_bytes_max()) / 4
+            && garbage > self.node.settings.file_bytes.min(self.copy_bytes_max()) / 4
             && std::mem::replace(rolled_at, applied) != applied
         {
             self.storage.log.roll();
@@ -173,7 +207,8 @@ impl Node {
     /// Starts an erasure if one is due, by rolling the active file. An idle broker writes nothing. Returns the time until the next erasure
     /// is due, assuming that nothing is written.
     fn erase_if_due(&self, last: &mut ErasureProgress) -> Duration {
-        let (now, interval) = (self.env.clock.monotonic(), self.storage.relocation.lock().erase_interval);
+        let (now, interval) =
+            (self.node.env.clock.monotonic(), self.storage.relocation.lock().erase_interval);
         let wait = if last.applied.is_some() { interval } else { interval.min(FIRST_ERASURE_DELAY_MAX) };
         if interval.is_zero() {
             return Duration::MAX;
@@ -197,13 +232,13 @@ impl Node {
     /// Returns the kept file to empty now, within the copy rate limit. All are emptied, because after a restart it is not known which ones
     /// contain deleted records. Files take turns, so that an unreadable one does not block the others.
     fn next_file_to_erase(&self, erasure: &mut ErasureProgress) -> Option<Slot> {
-        let (now, (from, not_before)) = (self.env.clock.monotonic(), erasure.next_file);
+        let (now, (from, not_before)) = (self.node.env.clock.monotonic(), erasure.next_file);
         if now < not_before || !self.storage.log.has_kept_file_below(erasure.below) {
             return None;
         }
         let files = self.storage.log.kept_files().into_iter().filter(|file| *file < erasure.below);
         let file = files.min_by_key(|file| (*file < from, *file))?;
-        let pause = self.settings.file_bytes.checked_div(self.settings.copy_rate).unwrap_or(0);
+        let pause = self.node.settings.file_bytes.checked_div(self.node.settings.copy_rate).unwrap_or(0);
         erasure.next_file = (file.next(), now + Duration::from_secs(pause));
         Some(file)
     }
@@ -225,8 +260,11 @@ impl Node {
         } else {
             files_per_gc_batch(groups.iter().map(|group| count_used_files(group)).sum())
         };
-        let retired_count =
-            if is_full { Some(files.len()) } else { files_to_retire(files.len(), batch_files) };
+        let retired_count = if is_full {
+            Some(files.len())
+        } else {
+            files_to_retire(files.len(), self.retained_files(&files, &groups), batch_files)
+        };
         if let old @ [.., (last, _)] = &files[..retired_count.unwrap_or(0)] {
             horizon = horizon.max(last.end);
             let is_kept = |slots: &Range<Slot>| {
@@ -253,13 +291,12 @@ impl Node {
         let groups = self.running_groups();
         let horizon = self.storage.relocation.lock().horizon;
         let mut needed = groups.iter().filter_map(|group| group.first_needed_slot()).fold(horizon, Slot::min);
-        let indexes: Vec<_> =
-            self.indexes.lock().iter().map(|(id, index)| (*id, Arc::clone(index))).collect();
+        let indexes = self.node.indexes_in(self.directory);
         for (id, index) in indexes.into_iter().filter(|(id, _)| groups.iter().all(|group| group.id != *id)) {
             if !index.lock().is_deleted {
                 return Ok(false); // this group has not started, so the slots that it needs are unknown
             }
-            let log = self.group_log(id, Arc::clone(&index));
+            let log = self.node.group_log(id, Arc::clone(&index), self.storage);
             if index.lock().first_needed_slot().is_some_and(|slot| slot < horizon) {
                 log.rewrite_tombstone().await?;
             }
@@ -276,7 +313,7 @@ impl Node {
             group.staged.discard_if_obsolete(group.last_applied());
         }
         let (roots, erased) = (GcRoots::of(log.start(), &groups), self.next_file_to_erase(erasure));
-        let slack_bytes = (batch_files as u64 - 1) * self.settings.file_bytes;
+        let slack_bytes = (batch_files as u64 - 1) * self.node.settings.file_bytes;
         if is_full
             || erased.is_some()
             || swept.as_ref().is_none_or(|swept| swept.differs(&roots, slack_bytes))
@@ -308,7 +345,7 @@ impl Node {
             });
         }
         self.storage.files.keep_only(&files).await?;
-        let file_bytes = self.settings.file_bytes;
+        let file_bytes = self.node.settings.file_bytes;
         let live_max = if self.is_disk_full() { file_bytes - file_bytes / 10 } else { file_bytes / 2 };
         let mut sparse = BTreeSet::new();
         for file in log.kept_files() {
@@ -354,20 +391,26 @@ mod tests {
     #[test]
     fn snapshots_are_rare_in_proportion_to_their_size() {
         for used in [0, 1000, 100_000, 10_000_000] {
-            let (mut complete, mut listed) = (RETAINED_LOG_FILES_MAX, 0);
+            let (mut complete, mut listed) = (RETAINED_LOG_FILES_MIN, 0);
             for _ in 0..10_000 {
                 complete += 1;
-                if let Some(retired) = files_to_retire(complete, files_per_gc_batch(used)) {
+                if let Some(retired) =
+                    files_to_retire(complete, RETAINED_LOG_FILES_MIN, files_per_gc_batch(used))
+                {
                     complete -= retired;
                     listed += used;
-                    assert_eq!(complete, RETAINED_LOG_FILES_MAX);
+                    assert_eq!(complete, RETAINED_LOG_FILES_MIN);
                 }
             }
             assert!(listed / 10_000 <= USED_FILES_PER_EXTRA_LOG_FILE, "{used}: {listed}");
-            assert!(complete < RETAINED_LOG_FILES_MAX + files_per_gc_batch(used));
+            assert!(complete < RETAINED_LOG_FILES_MIN + files_per_gc_batch(used));
         }
         assert_eq!(
-            [4, 5, 7].map(|complete| files_to_retire(complete, files_per_gc_batch(1000))),
+            [4, 5, 7].map(|complete| files_to_retire(
+                complete,
+                RETAINED_LOG_FILES_MIN,
+                files_per_gc_batch(1000)
+            )),
             [None, Some(1), Some(3)]
         );
     }

@@ -429,6 +429,14 @@ impl Group {
             .min()
     }
 
+    /// Returns the first slot of the shared log with an entry that a follower lacks, if this replica leads. A follower that already needs a
+    /// snapshot does not count.
+    pub(crate) fn first_unreplicated_slot(&self) -> Option<Slot> {
+        let replication = self.raft.metrics().borrow_watched().replication.clone()?;
+        let index = self.machine.log.index.lock();
+        replication.values().filter_map(|matched| index.slot_of(matched.as_ref()?.index() + 1)).min()
+    }
+
     /// Returns whether this replica must take a new snapshot before the shared log can be trimmed to `horizon`.
     pub(crate) fn needs_snapshot(&self, horizon: Slot) -> bool {
         let state = self.machine.applied.lock().state.first_needed_slot();

@@ -158,6 +158,17 @@ pub(crate) fn as_journal_put(entry: &Entry) -> Option<(Key, &Value)> {
 }
 
 impl GroupIndex {
+    /// Returns the index of a replica whose records are lost. It may have had the entries up to `last`, and voted in that entry's term.
+    pub(crate) fn of_lost_replica(last: LogId) -> Self {
+        let vote = Some(Vote::new(**last.committed_leader_id(), NO_DISK));
+        Self { vote, last_log_id_before_deletion: Some(last), ..Self::default() }
+    }
+
+    /// Returns the slot of the entry with this index, unless it is purged.
+    pub(crate) fn slot_of(&self, index: u64) -> Option<Slot> {
+        self.entries.get(&index).map(|indexed| indexed.slot)
+    }
+
     /// Applies a record of the shared log to the index.
     pub(crate) fn replay(&mut self, slot: Slot, mut record: PayloadReader) -> Result<(), Corrupt> {
         let input = &mut record;

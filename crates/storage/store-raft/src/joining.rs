@@ -17,6 +17,7 @@ use crate::{
     cluster::{
         Cluster, DiskIdentity, Introduction, JoinState, JoinStep, PeerStatus, newest_cluster, next_join_step,
     },
+    directories::has_several_directories,
     discovery::{DISCOVERY_CALL_TIMEOUT, Discovered, SUPERSEDED_MESSAGE},
     error::{MembershipError, ReplicaError},
     node::Node,
@@ -94,6 +95,11 @@ impl Node {
         {
             let mut last_durable = self.peer_durable_slots.lock();
             let last_durable = last_durable.entry(other.disk).or_default();
+            if other.durable < *last_durable && has_several_directories(*last_durable) {
+                return "one of this broker's data directories is an old copy, or its disk lost what was durable; empty that \
+                        directory, and its replicas are copied again"
+                    .to_owned();
+            }
             if other.durable < *last_durable {
                 return format!(
                     "this data folder is an old copy, or its disk lost what was durable: the cluster knows {} entries of its log, \
@@ -223,7 +229,10 @@ impl Node {
             cluster,
             peer_durable_slots: self.peer_durable_slots.lock().clone(),
         };
-        identity.save(&self.env, &self.folder).await
+        for directory in &self.directories.all {
+            identity.save(&self.env, &directory.folder).await?;
+        }
+        Ok(())
     }
 
     /// Makes one attempt to rejoin the cluster after a restart. It succeeds once a majority of the brokers, counting this one, has accepted

@@ -24,10 +24,11 @@
 //! repair, scrub     verifies values, and replaces damaged ones from other replicas; verification: before a disk is retired
 //! pressure          which disks are short of space; full_replica: pauses a replica on such a disk
 //! relocation        moves values out of files that are being retired
-//! group_log, log    Raft's log of each group; all of them in one journal, so that one sync serves all
+//! group_log, log    Raft's log of each group; those of a directory in one journal, so that one sync serves all
 //! files, gc         files for large, long-lived values; garbage collection of the shared log
 //! cluster, joining  how brokers form a cluster; discovery: which addresses they trust
-//! directory         opens this disk, and refuses it if a part is missing
+//! directories       which data directory holds each group; directory: opens one, and refuses it if a part is missing
+//! rebuilding        copies the replicas of a lost directory again
 //! rollback          a disk that lost its last writes; election_floor: the candidates that it may vote for
 //! invariants        asserts Raft's safety rules
 //! seed              a process that only exchanges the brokers' addresses
@@ -52,6 +53,7 @@ mod cluster;
 mod codec;
 mod command;
 mod connections;
+mod directories;
 mod directory;
 mod discovery;
 mod driver;
@@ -88,6 +90,7 @@ mod pressure_reports;
 mod proposal;
 mod reader;
 mod readiness;
+mod rebuilding;
 mod reconciler;
 mod relocation;
 mod repair;
@@ -116,7 +119,12 @@ mod verification_progress;
 mod watching;
 mod wire;
 
-use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -130,7 +138,8 @@ use tokio::{task::JoinHandle, time::timeout};
 use crate::{
     blobs::RaftBlobs,
     cluster::JoinState,
-    directory::{Directory, DirectoryError},
+    directories::{OpenError, OpenedDirectories},
+    directory::DirectoryError,
     driver::RaftDriver,
     node::Node,
     replicas::RaftReplication,
@@ -145,6 +154,8 @@ pub use operator::{ClusterDisk, Operator, OperatorError, ReplicaMoveProgress, Ve
 pub use placement::policy::{Occasion, ShardDemand};
 pub use planner::{PlacementPlan, PlannedDisk};
 pub use seed::Seed;
+#[doc(hidden)]
+pub use survivor::DirectoryWrites;
 pub use survivor::{LocalReplica, RaftLogs, RecoveryWrites, Survivor};
 pub use verification_progress::Verification;
 
@@ -190,6 +201,26 @@ pub struct Settings {
     pub on_fatal: Box<dyn Fn(String) + Send + Sync>,
 }
 
+/// The limits that follow the size of the machine. It is not a stable interface.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Scale {
+    /// The number of connections to each peer that carry entries. There is at least one.
+    pub bulk_connections: usize,
+    /// The most files that a directory's log retains for a follower that is behind.
+    pub catch_up_files_max: usize,
+}
+
+/// A broker's directories for replicas. It is not a stable interface.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct ReplicaLogs {
+    /// Each directory, with its store for [`SHARED_LOG_SHARD_ID`].
+    pub opened: Vec<(PathBuf, ShardStore)>,
+    /// The directories whose store can't be opened, each with the reason.
+    pub failed: Vec<(PathBuf, String)>,
+}
+
 /// The replicas on this broker's disk.
 pub struct Replicas {
     node: Arc<Node>,
@@ -214,27 +245,53 @@ pub async fn open(
     listener: Box<dyn Listener>,
     settings: Settings,
 ) -> Result<Arc<Replicas>, ConnectError> {
-    let refused = |error: DirectoryError| {
-        ConnectError::Refused(format!("the replicas in {}: {error}", folder.display()))
-    };
+    let logs = ReplicaLogs { opened: vec![(folder.to_owned(), log)], failed: Vec::new() };
+    open_directories(env, logs, listener, settings, Scale::default()).await
+}
+
+/// Like [`open`], for several directories. It is not a stable interface.
+///
+/// # Errors
+/// If the directories do not belong together, or none of them tells what a failed one held.
+#[doc(hidden)]
+#[klamm_env::boxed]
+pub async fn open_directories(
+    env: Env,
+    logs: ReplicaLogs,
+    listener: Box<dyn Listener>,
+    settings: Settings,
+    scale: Scale,
+) -> Result<Arc<Replicas>, ConnectError> {
     runtime::seed(env.entropy.u64());
-    let Directory { identity, storage, groups } =
-        Directory::open(&env, folder, log, settings.file_bytes).await.map_err(refused)?;
-    let node = Node::new(env.clone(), folder.to_owned(), settings, identity, storage, groups);
+    let failures = logs.failed.into_iter().map(|(folder, reason)| OpenError::Directory {
+        folder,
+        error: DirectoryError::Io(std::io::Error::other(reason)),
+    });
+    let opened = OpenedDirectories::open(&env, logs.opened, failures.collect(), settings.file_bytes).await;
+    let node = Node::new(
+        env.clone(),
+        settings,
+        scale,
+        opened.map_err(|error| ConnectError::Refused(error.to_string()))?,
+    );
     let peer_identity = node.connections.identity.clone();
     let server =
         PeerServer::start_with_shared_port(&env, listener, peer_identity, RpcHandler(Arc::downgrade(&node)));
-    let (server, port) = server.map_err(|error| refused(error.into()))?;
+    let (server, port) = server
+        .map_err(|error| ConnectError::Refused(format!("the replicas can't serve their peers: {error}")))?;
     let server = Mutex::new(Some(server));
-    let tasks = vec![
+    let mut tasks = vec![
         tokio::spawn(Arc::clone(&node).join()),
         tokio::spawn(Arc::clone(&node).reconcile()),
         tokio::spawn(Arc::clone(&node).send_heartbeats()),
         tokio::spawn(Arc::clone(&node).replace_crashed_leaders()),
-        tokio::spawn(Arc::clone(&node).run_gc()),
-        tokio::spawn(Arc::clone(&node).report_pressure()),
-        tokio::spawn(Arc::clone(&node).run_scrub()),
     ];
+    for directory in 0..node.directories.all.len() {
+        tasks.push(tokio::spawn(Arc::clone(&node).run_gc(directory)));
+        tasks.push(tokio::spawn(Arc::clone(&node).report_pressure(directory)));
+    }
+    tasks.push(tokio::spawn(Arc::clone(&node).run_scrub()));
+    tasks.push(tokio::spawn(Arc::clone(&node).rebuild_lost_replicas()));
     Ok(Arc::new(Replicas { node, shards: Arc::default(), tasks, server, port, stalls: Mutex::default() }))
 }
 
@@ -243,6 +300,12 @@ impl Replicas {
     pub fn broker_id(&self) -> Option<BrokerId> {
         let cluster = self.node.known_cluster()?;
         cluster.nodes.get(&self.node.disk).map(|info| info.broker)
+    }
+
+    /// Returns the replicas' directories that are in use. It is not a stable interface.
+    #[doc(hidden)]
+    pub fn directories(&self) -> Vec<&Path> {
+        self.node.directories.all.iter().map(|directory| directory.folder.as_path()).collect()
     }
 
     /// Returns the number of brokers in the cluster that have a lower id than this one.

@@ -171,7 +171,8 @@ impl Transport for RaftClient {
 
         let address = connections.address(disk, Some(&self.info)).map_err(rpc_error)?;
         let body = self.to.encode_with(AppendEntries, request);
-        let peers = if self.is_for_heartbeats { &connections.control } else { &connections.bulk };
+        let peers =
+            if self.is_for_heartbeats { &connections.control } else { connections.bulk(self.to.group) };
         let queued = peers.send(&peer_at(&address), AppendEntries::KIND, body, time_limit).await;
         let call = queued
             .inspect_err(|error| connections.forget_unreachable_address(disk, &address, error))

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
     sync::{Arc, Weak, atomic::AtomicUsize},
     time::Duration,
 };
@@ -18,13 +17,14 @@ use tokio::{
 };
 
 use crate::{
-    Settings,
+    Scale, Settings,
     change_requests::ChangeRequests,
-    cluster::{Cluster, DiskIdentity, Introduction, JoinState},
+    cluster::{Cluster, Introduction, JoinState},
     connections::Connections,
+    directories::{Directories, OpenedDirectories, ReplicaDirectory},
     election_floor::ElectionFloor,
     error::closed,
-    group::Group,
+    group::{Group, indeterminate_failure},
     group_log::{GroupIndex, GroupLog},
     machine::ValueStorage,
     network::RaftClientFactory,
@@ -38,10 +38,10 @@ const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// This broker as a node of the Raft cluster: its replicas, storage, connections and membership state.
 pub(crate) struct Node {
     pub(crate) env: Env,
-    pub(crate) folder: PathBuf,
     pub(crate) disk: u64,
-    pub(crate) storage: ValueStorage,
+    pub(crate) directories: Directories,
     pub(crate) settings: Settings,
+    pub(crate) scale: Scale,
     pub(crate) throttle: Throttle,
     pub(crate) move_throttle: Throttle,
     /// The newest stored placement that this broker has read.
@@ -55,7 +55,7 @@ pub(crate) struct Node {
     pub(crate) awaited_addresses: Mutex<Vec<String>>,
     /// The founder's disk whose cluster this broker has promised to join, and the time at which that promise expires.
     pub(crate) promised: Mutex<Option<(u64, Duration)>>,
-    /// See [`DiskIdentity::peer_durable_slots`].
+    /// See [`crate::cluster::DiskIdentity::peer_durable_slots`].
     pub(crate) peer_durable_slots: Mutex<BTreeMap<u64, u64>>,
     /// The ends of the peers' logs when this broker started, by group. They include groups that this disk does not know.
     pub(crate) election_floors: Mutex<BTreeMap<u32, ElectionFloor>>,
@@ -79,28 +79,23 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn new(
-        env: Env,
-        folder: PathBuf,
-        settings: Settings,
-        identity: DiskIdentity,
-        storage: ValueStorage,
-        replayed: BTreeMap<u32, GroupIndex>,
-    ) -> Arc<Self> {
+    pub(crate) fn new(env: Env, settings: Settings, scale: Scale, opened: OpenedDirectories) -> Arc<Self> {
+        let OpenedDirectories { identity, directories, groups: replayed } = opened;
         let join_state = watch::Sender::new(match identity.cluster {
             Some(cluster) => JoinState::Rejoining(Arc::new(cluster)),
             None => JoinState::Discovering,
         });
-        let connections = Arc::new(Connections::new(&env, &settings.secret, join_state.clone()));
+        let connections =
+            Arc::new(Connections::new(&env, &settings.secret, scale.bulk_connections, join_state.clone()));
         let indexes = replayed.into_iter().map(|(id, index)| (id, Arc::new(Mutex::new(index)))).collect();
         let throttle = Throttle::new(Arc::clone(&env.clock), settings.copy_rate);
         Arc::new(Self {
             move_throttle: Throttle::new(Arc::clone(&env.clock), settings.copy_rate),
             placement: Mutex::default(),
             env,
-            folder,
             disk: identity.disk,
-            storage,
+            directories,
+            scale,
             join_state,
             expected_brokers: AtomicUsize::new(settings.expected_brokers),
             known_addresses: Mutex::new(settings.seeds.iter().cloned().collect()),
@@ -164,7 +159,7 @@ impl Node {
             }
             None => self.known_addresses.lock().iter().cloned().collect(),
         };
-        let durable = self.storage.log.durable().0;
+        let durable = self.directories.durable_position();
         Introduction { disk: self.disk, info: self.own_info(broker), durable, known_addresses }
     }
 
@@ -178,6 +173,9 @@ impl Node {
     /// Returns this broker's replica of a group, if it has one that is a member. Bootstraps the group if it has never been used.
     pub(crate) async fn local_group(self: &Arc<Self>, id: u32) -> Result<Option<Arc<Group>>, Failure> {
         let cluster = self.cluster().await?;
+        if self.directories.is_lost(id) {
+            return Ok(None);
+        }
         if id != ShardId::CLUSTER.0 {
             // A stale placement only makes for a longer route.
             let _ = self.refresh_placement().await;
@@ -217,8 +215,15 @@ impl Node {
 
     /// Returns this broker's replica of a group, and starts it if necessary.
     pub(crate) async fn get_or_start_replica(self: &Arc<Self>, id: u32) -> Result<Arc<Group>, Failure> {
+        if self.directories.is_lost(id) {
+            return Err(indeterminate_failure(format!(
+                "the replica of shard {id} was in a data directory that is missing"
+            )));
+        }
         let cell = Arc::clone(self.groups.lock().entry(id).or_default());
         let start = async {
+            let directory = self.directories.get_or_assign(&self.env, id).await;
+            let storage = &directory.map_err(|error| indeterminate_failure(error.to_string()))?.storage;
             // The index outlives this start. If the start is cancelled, the next one must know what the replica had voted for and written.
             let index = Arc::clone(self.indexes.lock().entry(id).or_default());
             let floor = self.election_floors.lock().get(&id).copied().unwrap_or_default();
@@ -226,20 +231,32 @@ impl Node {
             index.lock().is_deleted = false;
             index.lock().memory = Some(self.settings.entries_memory.lease());
             let network = self.network(id, Arc::clone(&index));
-            Group::start(self.group_log(id, index), self.storage.clone(), network).await
+            Group::start(self.group_log(id, index, storage), storage.clone(), network).await
         };
         cell.get_or_try_init(|| start).await.cloned()
     }
 
-    /// Creates the Raft log of a group, on top of this disk's shared log.
-    pub(crate) fn group_log(&self, id: u32, index: Arc<Mutex<GroupIndex>>) -> GroupLog {
-        let log = Arc::clone(&self.storage.log);
+    /// Creates the Raft log of a group, on top of its directory's shared log.
+    pub(crate) fn group_log(
+        &self,
+        id: u32,
+        index: Arc<Mutex<GroupIndex>>,
+        storage: &ValueStorage,
+    ) -> GroupLog {
+        let log = Arc::clone(&storage.log);
         GroupLog { group: id, disk: self.disk, log, index, saving: Arc::default() }
     }
 
     fn network(self: &Arc<Self>, id: u32, index: Arc<Mutex<GroupIndex>>) -> RaftClientFactory {
         let node: Weak<Self> = Arc::downgrade(self);
         RaftClientFactory { group: id, connections: Arc::downgrade(&self.connections), paused: node, index }
+    }
+
+    /// Returns the indexes of the groups whose records are in a directory.
+    pub(crate) fn indexes_in(&self, directory: &ReplicaDirectory) -> BTreeMap<u32, Arc<Mutex<GroupIndex>>> {
+        let mut indexes = self.indexes.lock().clone();
+        indexes.retain(|id, _| self.directories.of(*id).is_some_and(|holder| holder.id == directory.id));
+        indexes
     }
 
     pub(crate) fn running_groups(&self) -> Vec<Arc<Group>> {

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use crate::{
     Replicas,
     command::{Command, Outcome},
+    directories::ReplicaDirectory,
     error::ReplicaError,
     group::{Group, indeterminate_failure},
     node::Node,
@@ -87,14 +88,19 @@ impl Node {
         if disk != self.disk {
             return Err(ReplicaError::WrongDisk);
         }
-        let (log, durable) = (&self.storage.log, self.storage.log.durable());
-        if durable < log.next_slot() {
-            log.wait_durable(durable).await?;
+        // Replicas take turns among the directories, so the fullest one limits them all.
+        let mut free_bytes_min = u64::MAX;
+        for ReplicaDirectory { folder, storage, .. } in &self.directories.all {
+            let durable = storage.log.durable();
+            if durable < storage.log.next_slot() {
+                storage.log.wait_durable(durable).await?;
+            }
+            free_bytes_min = free_bytes_min.min(match self.env.disk.space(folder).await {
+                Err(error) if error.kind() == ErrorKind::Unsupported => UNREPORTED_FREE_BYTES,
+                space => space?.usable.saturating_sub(self.free_bytes_min.get().map_or(0, |bytes| bytes())),
+            });
         }
-        let free_bytes = match self.env.disk.space(&self.folder).await {
-            Err(error) if error.kind() == ErrorKind::Unsupported => UNREPORTED_FREE_BYTES,
-            space => space?.usable.saturating_sub(self.free_bytes_min.get().map_or(0, |bytes| bytes())),
-        };
+        let free_bytes = free_bytes_min.saturating_mul(self.directories.all.len() as u64);
         let replicas = self.running_groups().into_iter().map(|group| {
             let applied: u64 =
                 group.machine.applied.lock().state.values.values().map(|value| value.bytes()).sum();

@@ -31,7 +31,7 @@ fn quorum_pressure(mut disks: Vec<Option<SpacePressure>>, voters: usize) -> Opti
 impl Replicas {
     /// Returns whether this disk is below its minimum of free space.
     pub fn is_disk_full(&self) -> bool {
-        self.node.storage.log.pressure().is_some_and(|pressure| pressure.is_full)
+        self.node.directories.pressure().is_some_and(|pressure| pressure.is_full)
     }
 }
 
@@ -39,7 +39,7 @@ impl Node {
     /// Returns a disk's pressure: the measured one for the local disk, or a recently reported one for another.
     pub(crate) fn pressure_of_disk(&self, disk: u64) -> Option<SpacePressure> {
         if disk == self.disk {
-            return self.storage.log.pressure();
+            return self.directories.pressure();
         }
         let (pressure, received) = *self.connections.pressure_reports.by_disk.lock().get(&disk)?;
         (self.env.clock.monotonic() < received + REPORT_LIFETIME).then_some(pressure)
@@ -47,7 +47,7 @@ impl Node {
 
     /// Returns the space pressure that applies to a group's writes.
     pub(crate) fn pressure_of_group(&self, id: u32) -> Option<SpacePressure> {
-        let own = self.storage.log.pressure();
+        let own = self.directories.pressure();
         let mut reports = self.connections.pressure_reports.by_disk.lock();
         reports.retain(|_, (_, received)| self.env.clock.monotonic() < *received + REPORT_LIFETIME);
         if own.is_none() && reports.is_empty() {
@@ -78,12 +78,12 @@ impl Node {
         Some(pressure)
     }
 
-    /// Reports this disk's pressure for as long as the node lives. An idle broker with enough space does not wake up for it.
-    pub(crate) async fn report_pressure(self: Arc<Self>) {
-        let (log, clock) = (&self.storage.log, &self.env.clock);
+    /// Reports this disk's pressure after writes to a directory, for as long as the node lives. An idle broker with enough space does not wake up for it.
+    pub(crate) async fn report_pressure(self: Arc<Self>, directory: usize) {
+        let (log, clock) = (&self.directories.all[directory].storage.log, &self.env.clock);
         let (mut was_full, mut reported_at, mut handover) = (None, clock.monotonic(), None);
         loop {
-            let (durable, pressure) = (log.durable(), log.pressure());
+            let (durable, pressure) = (log.durable(), self.directories.pressure());
             let is_full = pressure.map(|pressure| pressure.is_full);
             if is_full != was_full || is_full.is_some() && clock.monotonic() >= reported_at + REPORT_INTERVAL
             {

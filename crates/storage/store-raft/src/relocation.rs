@@ -29,7 +29,9 @@ const SMALL_BLOBS_PER_FILE: u64 = 8;
 impl Replicas {
     /// Allows the replicas to write the formats of this level. Call it once the data directory has that level.
     pub fn set_format_level(&self, level: FormatLevel) {
-        self.node.storage.relocation.lock().format_level = level;
+        for directory in &self.node.directories.all {
+            directory.storage.relocation.lock().format_level = level;
+        }
     }
 }
 

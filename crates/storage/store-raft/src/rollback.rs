@@ -26,7 +26,9 @@ impl Node {
             });
             let index = index.lock();
             let committed = applied.max(index.snapshot_log_id());
-            ends.push(LogEnd { group: id, last: index.last_log_id(), committed, acknowledged });
+            // A replica that is being rebuilt vouches for the entries that it had.
+            let last = index.highest_log_id().filter(|_| !index.is_deleted);
+            ends.push(LogEnd { group: id, last, committed, acknowledged });
         }
         ends
     }

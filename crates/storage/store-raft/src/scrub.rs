@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use crate::{
     command::ValueName,
+    directories::ReplicaDirectory,
     group::Group,
     node::Node,
     pieces::{Location, Piece},
@@ -42,7 +43,9 @@ struct ScrubPassStats {
 impl Node {
     /// Runs periodic scrubs for as long as the node lives.
     pub(crate) async fn run_scrub(self: Arc<Self>) {
-        self.repair_missing_files().await;
+        for directory in &self.directories.all {
+            self.repair_missing_files(directory).await;
+        }
         let interval = self.settings.scrub_interval;
         if interval.is_zero() {
             return;
@@ -65,16 +68,16 @@ impl Node {
     }
 
     /// Repairs the values whose files are missing at startup. Finding them takes no reads, so they need not wait for a scrub.
-    async fn repair_missing_files(self: &Arc<Self>) {
-        let indexes = self.indexes.lock().clone();
+    async fn repair_missing_files(self: &Arc<Self>, directory: &ReplicaDirectory) {
+        let (indexes, storage) = (self.indexes_in(directory), &directory.storage);
         let snapshots = Vec::from_iter(
             indexes.iter().filter_map(|(id, index)| Some((*id, index.lock().saved_snapshot.clone()?))),
         );
         // Garbage collection reports a directory that can't be listed.
-        let Ok(files) = self.storage.files.list().await else { return };
+        let Ok(files) = storage.files.list().await else { return };
         let is_missing = |piece: &Piece| match piece.location {
             Location::Log { .. } => false,
-            Location::Kept { file, .. } => !self.storage.log.has_kept_file(file),
+            Location::Kept { file, .. } => !storage.log.has_kept_file(file),
             Location::File { number, .. } | Location::Table { number, .. } => !files.contains(&number),
         };
         for (id, saved) in snapshots {

@@ -101,7 +101,7 @@ impl Group {
         for (name, bytes) in values {
             if node.is_replica_paused(self.id, node.disk)
                 && missing_bytes
-                    > node.storage.log.pressure().map_or(0, |pressure| pressure.rewrite_bytes_max())
+                    > self.machine.storage.log.pressure().map_or(0, |pressure| pressure.rewrite_bytes_max())
             {
                 return Err(SnapshotError::DiskFull.into());
             }

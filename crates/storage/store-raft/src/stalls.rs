@@ -8,13 +8,16 @@ use openraft::async_runtime::WatchReceiver as _;
 use crate::{Replicas, SHARED_LOG_SHARD_ID};
 
 impl Replicas {
-    /// Returns the monotonic time since which this disk has completed none of its pending writes.
+    /// Returns the monotonic time since which one of the directories has completed none of its pending writes.
     pub fn stalled_since(&self) -> Option<Duration> {
-        let durable = self.node.storage.log.durable();
-        self.waits_since(
-            SHARED_LOG_SHARD_ID,
-            (durable < self.node.storage.log.next_slot()).then_some(durable.0),
-        )
+        let waits = (0..).zip(&self.node.directories.all).filter_map(|(number, directory)| {
+            let (log, durable) = (&directory.storage.log, directory.storage.log.durable());
+            self.waits_since(
+                ShardId(SHARED_LOG_SHARD_ID.0 - number),
+                (durable < log.next_slot()).then_some(durable.0),
+            )
+        });
+        waits.min()
     }
 
     /// Returns the groups that this broker leads and that commit none of their pending entries, each with the start of that wait.

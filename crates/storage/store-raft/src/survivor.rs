@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    path::Path,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
@@ -24,11 +24,12 @@ use crate::{
     cluster::{self, Cluster, DiskIdentity},
     codec::RaftFormat,
     command::ValueName,
+    directories::table::{DirectoryTable, TABLE_FILE, TableFile},
     files::ValueFiles,
     founding::FOUNDERS_BLOB_PREFIX,
     group_log::{
         GroupIndex,
-        forced::{OfflineLogReader, ReplayedGroup, snapshot_records, value_record},
+        forced::{OfflineLogReader, ReplayedGroup, snapshot_records, tombstone_record, value_record},
         split_group_id,
     },
     piece_table::PieceTables,
@@ -47,16 +48,50 @@ const LOG_INDEX_GAP: u64 = 1 << 32;
 
 /// The Raft logs of all groups on a disk, which are rebuilt by replaying its shared log.
 #[derive(Debug, Default)]
-pub struct RaftLogs(BTreeMap<u32, GroupIndex>);
+pub struct RaftLogs {
+    groups: BTreeMap<u32, GroupIndex>,
+    /// The directory's number, and the broker's newest table.
+    table: Option<TableFile>,
+}
 
 impl RaftLogs {
+    /// Returns empty logs for each of a broker's directories for replicas, or None for one that was never used. It is not a stable
+    /// interface.
+    ///
+    /// # Errors
+    /// If a table of the directories can't be read, or the broker has more directories than these.
+    #[doc(hidden)]
+    pub async fn of_directories(env: &Env, folders: &[PathBuf]) -> io::Result<Vec<Option<Self>>> {
+        let mut files = Vec::new();
+        for folder in folders {
+            files.push(TableFile::find(env, folder).await?);
+        }
+        let Some(table) = DirectoryTable::newest(files.iter().flatten()) else {
+            return Ok((0..folders.len()).map(|at| (at == 0).then(Self::default)).collect());
+        };
+        if table.members.len() > folders.len() {
+            return Err(io::Error::other(format!(
+                "its broker has {} data directories; name the others in cluster.data.dirs, and an empty directory for each lost one",
+                table.members.len()
+            )));
+        }
+        let logs = |file: TableFile| Self {
+            groups: BTreeMap::new(),
+            table: Some(TableFile { table: table.clone(), ..file }),
+        };
+        Ok(files.into_iter().map(|file| file.map(logs)).collect())
+    }
+
     /// Replays the payload of the shared log's next entry of the kind `Records`.
     ///
     /// # Errors
     /// If this release can't decode it.
     pub fn replay(&mut self, slot: Slot, payload: Bytes) -> Result<(), Corrupt> {
         let (group, record) = split_group_id(payload)?;
-        self.0.entry(group).or_default().replay(slot, record)
+        if self.table.as_ref().is_some_and(|own| own.table.is_elsewhere(group, own.directory)) {
+            return Ok(());
+        }
+        self.groups.entry(group).or_default().replay(slot, record)
     }
 }
 
@@ -67,8 +102,24 @@ pub struct Survivor {
     cluster: Cluster,
     placement: PlacementTable,
     groups: BTreeMap<u32, ReplayedGroup>,
+    directories: Vec<SurvivingDirectory>,
+    /// The index of each group's directory.
+    holders: BTreeMap<u32, usize>,
+}
+
+struct SurvivingDirectory {
     log: Arc<dyn OfflineLogReader>,
     files: Arc<ValueFiles>,
+    table: Option<TableFile>,
+}
+
+/// The data to write to one of several directories. It is not a stable interface.
+#[doc(hidden)]
+pub struct DirectoryWrites {
+    /// The payloads of the entries to append to the shared log.
+    pub records: Vec<Value>,
+    /// The name and the new contents of each file that changes, beside the log. The identity is last.
+    pub files: Vec<(&'static str, Bytes)>,
 }
 
 /// The data to write so that a surviving disk becomes a cluster of its own.
@@ -93,25 +144,50 @@ impl Survivor {
         logs: RaftLogs,
         log: Arc<dyn OfflineLogReader>,
     ) -> io::Result<Self> {
-        let identity = DiskIdentity::read(env, folder).await;
-        let identity =
-            identity.map_err(|error| io::Error::other(format!("its identity can't be read: {error}")))?;
+        Self::read_directories(env, vec![(folder.to_owned(), logs, log)]).await
+    }
+
+    /// Like [`Self::read`], for all directories of a broker. It is not a stable interface.
+    ///
+    /// # Errors
+    /// As [`Self::read`], or if the directories belong to different brokers.
+    #[doc(hidden)]
+    pub async fn read_directories(
+        env: &Env,
+        all: Vec<(PathBuf, RaftLogs, Arc<dyn OfflineLogReader>)>,
+    ) -> io::Result<Self> {
+        let (mut identities, mut groups, mut holders, mut directories) =
+            (Vec::new(), BTreeMap::new(), BTreeMap::new(), Vec::new());
+        for (folder, logs, log) in all {
+            let identity = DiskIdentity::read(env, &folder).await;
+            identities.push(
+                identity.map_err(|error| io::Error::other(format!("its identity can't be read: {error}")))?,
+            );
+            for (id, index) in &logs.groups {
+                groups.insert(*id, index.apply_all(&*log).await?);
+                holders.insert(*id, directories.len());
+            }
+            let files = Arc::new(ValueFiles::open_read_only(env, &folder.join("values")));
+            directories.push(SurvivingDirectory { log, files, table: logs.table });
+        }
+        if identities.windows(2).any(|pair| pair[0].disk != pair[1].disk) {
+            return Err(io::Error::other("its data directories belong to different brokers"));
+        }
+        let identity = identities
+            .into_iter()
+            .max_by_key(|identity| identity.cluster.as_ref().map(|cluster| cluster.version));
+        let identity = identity.ok_or_else(|| io::Error::other("it has no replicas"))?;
         let cluster = identity.cluster.ok_or_else(|| io::Error::other("it has never been in a cluster"))?;
         let info = cluster.nodes.get(&identity.disk).cloned();
         let info = info.ok_or_else(|| io::Error::other("it was removed from its cluster"))?;
-        let mut groups = BTreeMap::new();
-        for (id, index) in &logs.0 {
-            groups.insert(*id, index.apply_all(&*log).await?);
-        }
-        let files = Arc::new(ValueFiles::open_read_only(env, &folder.join("values")));
         let mut survivor = Self {
             disk: identity.disk,
             info,
             cluster,
             placement: PlacementTable::default(),
             groups,
-            log,
-            files,
+            directories,
+            holders,
         };
         let metadata = survivor.replica(ShardId::CLUSTER);
         // The placement only names brokers in the recovery's report, so a damaged one must not stop it.
@@ -168,17 +244,36 @@ impl Survivor {
     /// Returns this disk's replica of a shard, or an empty replica if it has none.
     pub fn replica(&self, shard: ShardId) -> LocalReplica {
         let state = self.groups.get(&shard.0).map(|group| group.state.clone()).unwrap_or_default();
-        LocalReplica { state, log: Arc::clone(&self.log), files: Arc::clone(&self.files) }
+        let SurvivingDirectory { log, files, .. } = &self.directories[self.holder(shard.0)];
+        LocalReplica { state, log: Arc::clone(log), files: Arc::clone(files) }
+    }
+
+    /// Returns the index of a group's directory. A group without a replica gets the first one.
+    fn holder(&self, group: u32) -> usize {
+        self.holders.get(&group).copied().unwrap_or(0)
     }
 
     /// Builds the writes that make this disk the only member of all groups, and that append `journals` to their shards. A shard that has no
     /// replica here gets one. The first record must go to the slot `first` of the shared log.
     pub fn force_single_member(
-        mut self,
+        self,
         env: &Env,
         first: Slot,
         journals: &BTreeMap<ShardId, Vec<Entry>>,
     ) -> RecoveryWrites {
+        let DirectoryWrites { records, mut files } =
+            self.force_directories(env, &[first], journals).swap_remove(0);
+        RecoveryWrites { records, identity: files.pop().expect("there is an identity").1 }
+    }
+
+    /// Like [`Self::force_single_member`], with a first slot and a result for each directory. It is not a stable interface.
+    #[doc(hidden)]
+    pub fn force_directories(
+        mut self,
+        env: &Env,
+        firsts: &[Slot],
+        journals: &BTreeMap<ShardId, Vec<Entry>>,
+    ) -> Vec<DirectoryWrites> {
         let (disk, info) = (env.entropy.u64().max(1), NodeInfo { is_leaving: false, ..self.info.clone() });
         let nodes = Nodes::from([(disk, info.clone())]);
         let mut superseded = self.nodes();
@@ -209,19 +304,52 @@ impl Survivor {
         metadata.state.values.retain(|name, _| !matches!(name, ValueName::Blob(name) if is_stale(name)));
         let version = metadata.index + LOG_INDEX_GAP;
 
-        let mut records = Vec::new();
+        let mut records = vec![Vec::new(); self.directories.len()];
+        let mut table = self.directories[0].table.clone().map(|file| file.table);
+        if table.is_some() {
+            // The first directory may have outdated records of a group that it gets now.
+            records[0].extend(
+                self.groups
+                    .keys()
+                    .filter(|id| !self.holders.contains_key(id))
+                    .map(|id| tombstone_record(*id)),
+            );
+        }
         for (id, name, value) in values {
-            let (record, stored) = value_record(id, Slot(first.0 + records.len() as u64), &value);
+            let at = self.holder(id);
+            let (record, stored) = value_record(id, Slot(firsts[at].0 + records[at].len() as u64), &value);
             self.groups.entry(id).or_default().state.values.insert(name, stored);
-            records.push(record);
+            records[at].push(record);
         }
         for (id, group) in &self.groups {
             let term_and_index = (group.term + 1, group.index + LOG_INDEX_GAP);
-            records.extend(snapshot_records(*id, &group.state, term_and_index, (disk, &info)));
+            records[self.holder(*id)].extend(snapshot_records(
+                *id,
+                &group.state,
+                term_and_index,
+                (disk, &info),
+            ));
+        }
+        let numbers = Vec::from_iter(
+            self.directories.iter().filter_map(|directory| Some(directory.table.as_ref()?.directory)),
+        );
+        if let Some(table) = &mut table {
+            table.version += 1;
+            table.groups = self.groups.keys().map(|id| (*id, numbers[self.holder(*id)])).collect();
         }
         let cluster = Cluster { id: env.entropy.bytes16(), founders: superseded, nodes, version };
-        let identity = DiskIdentity { disk, cluster: Some(cluster), peer_durable_slots: BTreeMap::new() };
-        RecoveryWrites { records, identity: identity.encode() }
+        let identity =
+            DiskIdentity { disk, cluster: Some(cluster), peer_durable_slots: BTreeMap::new() }.encode();
+        let writes = |(at, records)| {
+            let table = table
+                .clone()
+                .map(|table| (TABLE_FILE, TableFile { directory: numbers[at], table }.encode().into()));
+            DirectoryWrites {
+                records,
+                files: table.into_iter().chain([(Self::IDENTITY_FILE, identity.clone())]).collect(),
+            }
+        };
+        records.into_iter().enumerate().map(writes).collect()
     }
 }
 

@@ -1,20 +1,24 @@
 //! Plans the recovery of a cluster from one of its disks.
 //!
-//! Each shard is read from this disk's replica, which may lack the newest entries. One new file of the shared Raft log holds both the
+//! Each shard is read from this disk's replica, which may lack the newest entries. One new file of each shared Raft log holds both the
 //! records that reconcile the shards, and the snapshots that make this disk the only member of every Raft group. The disk also gets a new
 //! identity.
 
 mod replica;
 mod shared_log;
 
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use klamm_cluster::{Cluster, ClusterRecord, ShardRole};
 use klamm_env::Env;
 use klamm_model::{Replica, ShardId, StorageClass};
-use klamm_store::{EntryKind, SegmentId, Tail};
+use klamm_store::{EntryHash, EntryKind, Key, SegmentId, Tail};
 use klamm_store_file::offline::{encode_journal, journal_path};
-use klamm_store_raft::{SHARED_LOG_SHARD_ID, Survivor};
+use klamm_store_raft::{DirectoryWrites, RaftLogs, SHARED_LOG_SHARD_ID, Survivor};
 
 use self::shared_log::SharedLog;
 use crate::{
@@ -39,22 +43,54 @@ const RAFT_STORAGE_CLASSES: [StorageClass; 2] = [StorageClass::Replicated, Stora
 /// the metadata.
 #[klamm_env::boxed]
 pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Option<Repair>, RecoveryError> {
-    let folder = DataDirectory::open(env, data).await?;
-    if folder.has(&RepairKind::Recover.marker_file_name()) {
-        return Repair::resume(env, RepairKind::Recover, vec![folder]).await.map(Some);
+    recover_directories(env, data, &[], class).await
+}
+
+/// Like [`recover`], for a broker with `further` data directories. It is not a stable interface.
+///
+/// # Errors
+/// As [`recover`], or if the broker has more directories.
+#[doc(hidden)]
+#[klamm_env::boxed]
+pub async fn recover_directories(
+    env: &Env,
+    data: &Path,
+    further: &[PathBuf],
+    class: StorageClass,
+) -> Result<Option<Repair>, RecoveryError> {
+    let mut folders = vec![DataDirectory::open(env, data).await?];
+    for path in further {
+        folders.push(DataDirectory::open(env, path).await?);
     }
-    if !folder.has(REPLICAS_DIRECTORY) {
-        let is_empty = folder.shards().is_empty();
+    if folders[0].has(&RepairKind::Recover.marker_file_name()) {
+        return Repair::resume(env, RepairKind::Recover, folders).await.map(Some);
+    }
+    if !folders.iter().any(|folder| folder.has(REPLICAS_DIRECTORY)) {
+        let is_empty = folders[0].shards().is_empty();
         return Err(if is_empty {
             RecoveryError::NoData(data.to_owned())
         } else {
             RecoveryError::NotReplicated(data.to_owned())
         });
     }
-    let replicas = data.join(REPLICAS_DIRECTORY);
-    let (log, raft_logs) = SharedLog::read(env, data, &replicas.join("log")).await?;
-    let (next, hash, is_taken) = (log.next, log.hash, log.has_file(log.next.slot));
-    let survivor = Survivor::read(env, &replicas, raft_logs, Arc::new(log)).await;
+    let replicas = Vec::from_iter(folders.iter().map(|folder| folder.path.join(REPLICAS_DIRECTORY)));
+    let raft_logs = RaftLogs::of_directories(env, &replicas)
+        .await
+        .map_err(|error| RecoveryError::survivor(data, error))?;
+    let (mut directories, mut ends) = (Vec::new(), Vec::new());
+    for (number, raft_logs) in raft_logs.into_iter().enumerate() {
+        let Some(raft_logs) = raft_logs else { continue };
+        let (log, raft_logs) =
+            SharedLog::read(env, &folders[number].path, &replicas[number].join("log"), raft_logs).await?;
+        ends.push(LogEnd {
+            folder: number,
+            next: log.next,
+            hash: log.hash,
+            is_taken: log.has_file(log.next.slot),
+        });
+        directories.push((replicas[number].clone(), raft_logs, Arc::new(log) as _));
+    }
+    let survivor = Survivor::read_directories(env, directories).await;
     let survivor = survivor.map_err(|error| RecoveryError::survivor(data, error))?;
     if survivor.other_disks().is_empty() {
         return Ok(None);
@@ -71,27 +107,49 @@ pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Opti
         journals.insert(shard, chain.entries);
     }
 
-    let mut chain = EntryChain::take_over(
-        SHARED_LOG_SHARD_ID,
-        RepairOwner { epoch: next.epoch.next(), ..owner },
-        next,
-        hash,
-    );
-    let forced = survivor.force_single_member(env, next.slot.next(), &journals);
-    forced.records.into_iter().for_each(|record| chain.push(EntryKind::Records, record));
-    let file = (0, format!("{REPLICAS_DIRECTORY}/log/{}", journal_path(SegmentId::sealed(next.slot))));
+    let firsts = Vec::from_iter(ends.iter().map(|end| end.next.slot.next()));
     let mut exchange = FileReplacementPlan::default();
-    // If a file with the new file's name exists, it has no entries, so move it aside.
-    exchange.move_aside.extend(is_taken.then(|| file.clone()));
-    exchange
-        .install
-        .push((file, FileContents::Bytes(encode_journal(SHARED_LOG_SHARD_ID, next.slot, &chain.entries))));
-    exchange.replace_startup_file(
-        (0, format!("{REPLICAS_DIRECTORY}/{}", Survivor::IDENTITY_FILE)),
-        true,
-        forced.identity.to_vec(),
-    );
-    Repair::plan(env, RepairKind::Recover, vec![folder], exchange, report).await.map(Some)
+    for (end, writes) in ends.iter().zip(survivor.force_directories(env, &firsts, &journals)) {
+        end.plan_writes(writes, owner, &mut exchange);
+    }
+    Repair::plan(env, RepairKind::Recover, folders, exchange, report).await.map(Some)
+}
+
+/// The end of one directory's shared log.
+struct LogEnd {
+    /// The index of the data directory.
+    folder: usize,
+    next: Key,
+    hash: EntryHash,
+    /// True if a file starts at the next slot. It has no entries.
+    is_taken: bool,
+}
+
+impl LogEnd {
+    fn plan_writes(&self, writes: DirectoryWrites, owner: RepairOwner, exchange: &mut FileReplacementPlan) {
+        let Self { folder, next, hash, is_taken } = *self;
+        let mut chain = EntryChain::take_over(
+            SHARED_LOG_SHARD_ID,
+            RepairOwner { epoch: next.epoch.next(), ..owner },
+            next,
+            hash,
+        );
+        writes.records.into_iter().for_each(|record| chain.push(EntryKind::Records, record));
+        let file =
+            (folder, format!("{REPLICAS_DIRECTORY}/log/{}", journal_path(SegmentId::sealed(next.slot))));
+        exchange.move_aside.extend(is_taken.then(|| file.clone()));
+        exchange.install.push((
+            file,
+            FileContents::Bytes(encode_journal(SHARED_LOG_SHARD_ID, next.slot, &chain.entries)),
+        ));
+        for (name, bytes) in writes.files {
+            exchange.replace_startup_file(
+                (folder, format!("{REPLICAS_DIRECTORY}/{name}")),
+                true,
+                bytes.to_vec(),
+            );
+        }
+    }
 }
 
 /// Loads all durable shards, and returns them with the tails of their journals. A shard without a replica on this disk is empty.

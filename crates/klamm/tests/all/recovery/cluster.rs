@@ -22,7 +22,7 @@ fn wait_until_settled(disks: &DiskCluster<'_>) {
 }
 
 /// Freezes all brokers before it kills them, so that none starts a failover in between.
-fn kill_together(brokers: Vec<Broker>) {
+pub(super) fn kill_together(brokers: Vec<Broker>) {
     brokers.iter().for_each(|broker| broker.process.freeze().unwrap());
     drop(brokers);
 }

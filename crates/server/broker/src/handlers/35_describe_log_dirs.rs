@@ -67,7 +67,7 @@ pub(crate) async fn handle<'a>(
         }
         let space = match (class, &service.config.replica_dir) {
             (StorageClass::Disk, _) => service.env.disk.space(Path::new(name)).await.ok(),
-            (StorageClass::Replicated, Some(dir)) => service.env.disk.space(dir).await.ok(),
+            (StorageClass::Replicated, Some(dir)) => replicas_space(service, dir).await,
             _ => None,
         };
         let to_i64 = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
@@ -81,6 +81,16 @@ pub(crate) async fn handle<'a>(
         });
     }
     Ok(DescribeLogDirsResponse { results, ..Default::default() })
+}
+
+/// Returns the total space of the directories that hold replicas.
+async fn replicas_space(service: &MetadataService, first: &Path) -> Option<klamm_env::Space> {
+    let mut sum = service.env.disk.space(first).await.ok()?;
+    for dir in service.process.further_replica_dirs() {
+        let space = service.env.disk.space(dir).await.ok()?;
+        (sum.total, sum.usable) = (sum.total + space.total, sum.usable + space.usable);
+    }
+    Some(sum)
 }
 
 /// Returns whether the log directory `name`, a store of `class`, holds the shard.

@@ -25,6 +25,7 @@ const FILE_TOO_LARGE_ADVICE: &str = "check that it is the right file, or shorten
 /// The keys of kind `Kind::Text` whose values are comma-separated lists.
 const KEYS_WITH_COMMA_SEPARATED_VALUES: &[&str] = &[
     "cluster.brokers",
+    "cluster.data.dirs",
     "cluster.seeds",
     "http.allowed.hosts",
     "klamm.mirror.allowed.aws.hosts",

@@ -283,6 +283,8 @@ keys! {
     cluster_brokers: String, "cluster.brokers" = "", Kind::Text;
     /// The peer addresses of some brokers of a cluster on local disks; the others are discovered.
     cluster_seeds: String, "cluster.seeds" = "", Kind::Text;
+    /// Further data directories for the replicas of a cluster's broker, beside data: /disk2,/disk3.
+    cluster_data_dirs: String, "cluster.data.dirs" = "", Kind::Text;
     /// How many brokers bootstrap the cluster of cluster.seeds. 0: join, or wait for klamm cluster init.
     cluster_bootstrap_expect: usize, "cluster.bootstrap.expect" = "0", Kind::Int { min: 0, max: 1000 };
     /// The shared secret of a cluster on local disks. Empty: anyone who reaches its brokers can join.
@@ -587,7 +589,7 @@ keys! {
     klamm_format_level_max: Option<i64>, "klamm.format.level.max" = "", Kind::Optional(&FORMAT_LEVELS);
     /// The core count that sets the number of shards. Empty: the cores available; 1 in an embedded broker.
     klamm_cores: Option<i64>, "klamm.cores" = "", Kind::Optional(&Kind::Int { min: 1, max: 4096 });
-    /// Shards of each durable class per broker. Empty: on local disks one per 4 cores, up to 8; else 1.
+    /// Shards of each durable class per broker. Empty: on local disks by cores and directories; else 1.
     klamm_shards_per_broker: Option<i64>, "klamm.shards.per.broker" = "", Kind::Optional(&Kind::Int { min: 1, max: 64 });
     /// The minimum number of shards of each durable storage class in a cluster. Empty: 3, or 1 on local disks.
     klamm_shards_min: Option<i64>, "klamm.shards.min" = "", Kind::Optional(&Kind::Int { min: 1, max: 1000 });

@@ -181,6 +181,7 @@ impl Klamm {
                 .clone()
                 .map(|registry| Arc::new(FilterSchemas(registry)) as _),
             bundling_backends: stores.bundling_backends(),
+            further_replica_dirs: stores.further_replica_folders(),
             ..NodeProcess::default()
         });
         let broker = Broker::new(
@@ -332,6 +333,7 @@ impl Klamm {
         tasks.spawn(broker.monitoring.keep_history(history_interval, http.is_some()));
         let (weak_server, weak_broker) = (Arc::downgrade(&server), Arc::downgrade(&broker));
         let folders = stores.plan.folder().into_iter().chain(stores.plan.log_folders().into_iter().skip(1));
+        let folders = folders.chain(stores.further_replica_folders());
         let folders = folders.map(|folder| (stores.disk_space(&folder), folder));
         let watch = Watchdog::start(env.clone(), folders.collect(), weak_server, weak_broker, disk_space);
         let failure = stores.failure();

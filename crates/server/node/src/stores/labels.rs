@@ -251,8 +251,9 @@ impl Stores {
 
     /// Returns the data directories that hold shards. The replicas' directory has an identity of its own.
     pub(super) fn shard_directories(&self) -> Vec<&Path> {
-        let replicas = self.plan.cluster.as_ref().map(|cluster| &cluster.folder);
-        self.folders.keys().filter(|folder| Some(*folder) != replicas).map(AsRef::as_ref).collect()
+        let has_replicas =
+            |folder| self.plan.cluster.iter().flat_map(|cluster| cluster.folders()).any(|own| own == folder);
+        self.folders.keys().filter(|folder| !has_replicas(*folder)).map(AsRef::as_ref).collect()
     }
 
     /// Reads a data directory's label. A damaged one counts as none, because the directory's shards can prove its cluster.

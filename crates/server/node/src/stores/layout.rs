@@ -105,7 +105,7 @@ impl From<LayoutError> for StoreError {
 
 /// Returns the local directories in which a broker stores data.
 fn data_directories(plan: &StorePlan) -> BTreeSet<&Path> {
-    let replicated = plan.cluster.as_ref().map(|cluster| cluster.folder.as_path());
+    let replicated = plan.cluster.iter().flat_map(|cluster| cluster.folders()).map(PathBuf::as_path);
     let locations = plan.logs.iter().chain([&plan.meta, &plan.index]);
     locations.filter_map(folder_of).chain(replicated).collect()
 }
@@ -140,7 +140,10 @@ pub(super) async fn check_folders(disk: &dyn Disk, plan: &StorePlan) -> Result<(
         if has("format") {
             DataFolder::reject_newer_format(disk, folder).await?;
         }
-        if has(REPLICAS_DIRECTORY) {
+        // A broker with several directories goes on without a damaged one.
+        if has(REPLICAS_DIRECTORY)
+            && plan.cluster.as_ref().is_none_or(|cluster| cluster.further_folders.is_empty())
+        {
             check_replicas_directory(disk, &folder.join(REPLICAS_DIRECTORY)).await?;
         }
         let later = names.iter().find(|name| {

@@ -263,11 +263,22 @@ impl StorePlan {
 
     /// Rejects a plan that a release with this format level could not open.
     pub(super) fn check_format_level(&self, level: FormatLevel) -> Result<(), PlanError> {
+        self.check_replica_directories(level)?;
         if self.log_folders().len() < 2 {
             return Ok(());
         }
         let allowed = level.require(FormatLevel::SCALE_OUT, "a second data directory for records");
         allowed.map_err(|error| PlanError(error.to_string()))
+    }
+
+    /// Like [`Self::check_format_level`], for `cluster.data.dirs` alone.
+    pub(super) fn check_replica_directories(&self, level: FormatLevel) -> Result<(), PlanError> {
+        if self.cluster.as_ref().is_none_or(|cluster| cluster.further_folders.is_empty()) {
+            return Ok(());
+        }
+        level
+            .require(FormatLevel::REPLICA_DIRECTORIES, "cluster.data.dirs")
+            .map_err(|error| PlanError(error.to_string()))
     }
 
     fn check(&self) -> Result<(), PlanError> {

@@ -1,6 +1,6 @@
 //! Derives this broker's settings for a Raft cluster on the brokers' own disks. This module does no I/O.
 
-use std::{net::IpAddr, path::PathBuf};
+use std::{collections::BTreeSet, net::IpAddr, path::PathBuf};
 
 use klamm_model::BrokerId;
 
@@ -18,6 +18,8 @@ const DEFAULT_PEER_PORT: u16 = 9093;
 pub(crate) struct RaftClusterConfig {
     /// The data directory that holds this broker's replicas.
     pub(crate) folder: PathBuf,
+    /// Further data directories for replicas.
+    pub(crate) further_folders: Vec<PathBuf>,
     /// The address advertised to the other brokers.
     pub(crate) address: String,
     /// The address that the peer listener binds.
@@ -34,6 +36,11 @@ impl RaftClusterConfig {
     /// Returns the host at which the other brokers reach this one.
     pub(crate) fn host(&self) -> Option<String> {
         host(&self.address)
+    }
+
+    /// Returns all data directories for replicas.
+    pub(crate) fn folders(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.folder].into_iter().chain(&self.further_folders)
     }
 
     /// Requires a long enough `cluster.secret` if other machines can reach the peer port. Without one, anyone who reaches the port or
@@ -61,7 +68,20 @@ impl RaftClusterConfig {
     pub(crate) fn of(config: &Config) -> Result<Option<Self>, PlanError> {
         let brokers = parse_addresses("cluster.brokers", &config.cluster_brokers)?;
         let seeds = parse_addresses("cluster.seeds", &config.cluster_seeds)?;
+        let mut folders = BTreeSet::from([config.data.clone()]);
+        if let Some(twice) =
+            config.further_data_directories().into_iter().find(|folder| !folders.insert(folder.clone()))
+        {
+            return Err(PlanError(format!(
+                "data and cluster.data.dirs name {} twice; keep one of them",
+                twice.display()
+            )));
+        }
         match (brokers.is_empty(), seeds.is_empty() && config.cluster_bootstrap_expect == 0) {
+            (true, true) if folders.len() > 1 => Err(PlanError(
+                "cluster.data.dirs is for a broker of a cluster on its own disks; a single broker takes several directories as \
+                 --store file:DIR,file:DIR".to_owned(),
+            )),
             (true, true) => Ok(None),
             (true, false) => Ok(Some(Self::from_seeds(config, seeds))),
             (false, true) => Self::from_broker_list(config, brokers).map(Some),
@@ -84,6 +104,7 @@ impl RaftClusterConfig {
         let port = listen.rsplit_once(':').map_or("", |(_, port)| port);
         Self {
             folder: config.data.clone(),
+            further_folders: config.further_data_directories(),
             address: format!("{own}:{port}"),
             listen,
             seeds,
@@ -122,8 +143,16 @@ impl RaftClusterConfig {
         let address = brokers[broker_id as usize - 1].clone();
         let listen = Some(config.peer_listen.clone()).filter(|listen| !listen.is_empty());
         let (listen, expected_brokers) = (listen.unwrap_or_else(|| address.clone()), brokers.len());
-        let folder = config.data.clone();
-        Ok(Self { folder, address, listen, seeds: brokers, expected_brokers, broker_id: Some(broker_id) })
+        let (folder, further_folders) = (config.data.clone(), config.further_data_directories());
+        Ok(Self {
+            folder,
+            further_folders,
+            address,
+            listen,
+            seeds: brokers,
+            expected_brokers,
+            broker_id: Some(broker_id),
+        })
     }
 }
 
@@ -134,6 +163,16 @@ pub(crate) fn seed_listen_address(config: &Config) -> Result<String, PlanError> 
 }
 
 impl Config {
+    /// Returns the directories of `cluster.data.dirs`.
+    pub(crate) fn further_data_directories(&self) -> Vec<PathBuf> {
+        self.cluster_data_dirs
+            .split(',')
+            .map(str::trim)
+            .filter(|folder| !folder.is_empty())
+            .map(PathBuf::from)
+            .collect()
+    }
+
     /// Returns the host at which other brokers reach this one, if it differs from the one that clients use.
     pub(crate) fn own_peer_host(&self) -> Option<String> {
         if !self.peer_host.is_empty() {

@@ -25,7 +25,8 @@ pub(crate) fn shards_per_broker(config: &Config, class: StorageClass) -> usize {
         }
         (None, _) => 1,
     };
-    count as usize
+    let has_directories = class.has_replicas() && config.klamm_shards_per_broker.is_none();
+    (count as usize).max(if has_directories { 1 + config.further_data_directories().len() } else { 1 })
 }
 
 /// Returns the minimum number of shards in the cluster.

@@ -90,6 +90,14 @@ pub(crate) fn value_record(group: u32, slot: Slot, value: &Value) -> (Value, Sto
     (out.finish(), StoredValue::new([piece]))
 }
 
+/// Builds a record that voids a group's earlier ones.
+pub(crate) fn tombstone_record(group: u32) -> Value {
+    let mut out = record(group, super::TOMBSTONE_RECORD_TAG);
+    RaftFormat::put(&mut out, &Vote::new(0, 0));
+    RaftFormat::put(&mut out, &None::<LogId>);
+    out.finish()
+}
+
 /// Builds the records of a snapshot at `term` and `index` whose only member is `disk`. The snapshot purges the log, so no old membership is
 /// applied again.
 pub(crate) fn snapshot_records(

@@ -41,6 +41,7 @@ impl SharedLog {
         env: &Env,
         data: &Path,
         folder: &Path,
+        mut raft_logs: RaftLogs,
     ) -> Result<(Self, RaftLogs), RecoveryError> {
         let disk = &*env.disk;
         let damaged = |path: &Path| {
@@ -57,7 +58,7 @@ impl SharedLog {
             epoch: head.key_epoch,
             slot: head.slot,
         });
-        let (start, mut raft_logs) = (next.slot, RaftLogs::default());
+        let start = next.slot;
         let mut log = Self {
             next,
             hash: EntryHash::default(),

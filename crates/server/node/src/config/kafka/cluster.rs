@@ -419,10 +419,7 @@ impl<'a> NodeTranslator<'a> {
         {
             self.ignore(key, "Klamm's own data or store takes the place of its further directories");
         } else if is_replicated || self.expects_several_brokers() {
-            self.block(
-                key,
-                "one directory, as each broker of a cluster has; join the disks in a RAID or a volume group",
-            );
+            self.apply(key, "cluster.data.dirs", all[1..].join(","));
         } else {
             self.apply(
                 key,

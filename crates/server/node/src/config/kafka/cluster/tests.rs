@@ -203,7 +203,8 @@ fn no_entry_of_log_dirs_is_silently_dropped() {
     let folders = |parts: &[&str]| StorePlan::of(&load(parts).unwrap()).unwrap().log_folders();
     assert_eq!(folders(&["KAFKA_LOG_DIRS=/a,/b,"]), ["/a", "/b"].map(std::path::PathBuf::from));
     assert_eq!(folders(&["KAFKA_LOG_DIRS=/a,/b KLAMM_DATA=/c"]), [std::path::PathBuf::from("/c")]);
-    assert_refused(&[COMBINED, VOTERS, "KAFKA_LOG_DIRS=/a,/b"], "one directory");
+    let replicated = load(&[COMBINED, VOTERS, "KAFKA_LOG_DIRS=/a,/b,/c"]).unwrap();
+    assert_eq!((replicated.data, &*replicated.cluster_data_dirs), ("/a".into(), "/b,/c"));
 }
 
 #[test]

@@ -131,13 +131,14 @@ fn messages_above_the_request_limit_start_with_a_caveat() {
 #[test]
 fn production_file_loads_once_blocking_settings_are_resolved() {
     let file = include_str!("production.properties");
-    assert_eq!(blocking(file), ["controller.quorum.voters", "log.dirs", "max.connection.creation.rate"]);
+    assert_eq!(blocking(file), ["controller.quorum.voters", "max.connection.creation.rate"]);
     let Summary { applied, harmless, blocking, .. } = Summary::of(&translate(file));
-    assert_eq!((applied, harmless, blocking), (27, 17, 3));
+    assert_eq!((applied, harmless, blocking), (28, 17, 2));
 
-    let decided = file.replace(",/data/2/kafka", "").replace("max.connection.creation.rate=200", "");
+    let decided = file.replace("max.connection.creation.rate=200", "");
     let environment = vec![("KLAMM_CLUSTER_SECRET".to_owned(), "0123456789abcdefghij".to_owned())];
     let container = Container::new(Some((Path::new("server.properties"), &decided)), &[]);
     let config = container.load(&crate::config::Inputs { environment, ..Default::default() }).unwrap();
     assert!(config.peer_ssl && config.cluster_bootstrap_expect == 3 && config.caveats().is_empty());
+    assert_eq!(config.cluster_data_dirs, "/data/2/kafka");
 }

@@ -1,0 +1,130 @@
+//! The data directories of a broker's replicas (`docs/adr/0094`). Each has a shared log of its own, and together they are one disk of the
+//! cluster.
+//!
+//! Invariant: a group is in the table of every open directory before it writes a record. So the remaining directories know what a lost one
+//! held, and such a replica does not start as if it were new.
+
+mod open;
+pub(crate) mod table;
+
+use std::{io, path::PathBuf};
+
+use klamm_env::Env;
+use klamm_store::SpacePressure;
+use parking_lot::Mutex;
+
+pub(crate) use self::open::{OpenError, OpenedDirectories};
+use self::table::{DirectoryTable, TABLE_FILE, TableFile};
+use crate::machine::ValueStorage;
+
+/// The bits of [`Directories::durable_position`] that hold the slots. The table's epoch is above them.
+const DURABLE_SLOT_BITS: u32 = 48;
+
+/// Returns true if this [`Directories::durable_position`] is that of a broker with a table.
+pub(crate) fn has_several_directories(durable_position: u64) -> bool {
+    durable_position >> DURABLE_SLOT_BITS > 0
+}
+
+/// One open directory.
+pub(crate) struct ReplicaDirectory {
+    pub(crate) id: u64,
+    pub(crate) folder: PathBuf,
+    pub(crate) storage: ValueStorage,
+}
+
+/// The open directories, of which there is at least one.
+pub(crate) struct Directories {
+    pub(crate) all: Vec<ReplicaDirectory>,
+    /// None if there has never been a second directory.
+    table: Mutex<Option<DirectoryTable>>,
+    /// Serializes changes of the table.
+    changing: tokio::sync::Mutex<()>,
+}
+
+impl Directories {
+    /// Returns a group's directory. Returns None if the group has none yet, or has lost it.
+    pub(crate) fn of(&self, group: u32) -> Option<&ReplicaDirectory> {
+        match &*self.table.lock() {
+            Some(table) => self.all.iter().find(|directory| table.groups.get(&group) == Some(&directory.id)),
+            None => self.all.first(),
+        }
+    }
+
+    /// Returns true if a group's replica was in a directory that is not open.
+    pub(crate) fn is_lost(&self, group: u32) -> bool {
+        self.table.lock().as_ref().is_some_and(|table| table.is_lost(group))
+    }
+
+    pub(crate) fn lost_groups(&self) -> Vec<u32> {
+        let table = self.table.lock();
+        table
+            .iter()
+            .flat_map(|table| table.groups.keys().copied().filter(|group| table.is_lost(*group)))
+            .collect()
+    }
+
+    /// Returns the directory that a new replica of this group should get. One with ample space is preferred.
+    pub(crate) fn choose(&self, group: u32) -> &ReplicaDirectory {
+        let ample = self.all.iter().filter(|directory| directory.storage.log.pressure().is_none());
+        let mut ids: Vec<u64> = ample.map(|directory| directory.id).collect();
+        if ids.is_empty() {
+            ids.extend(self.all.iter().map(|directory| directory.id));
+        }
+        let chosen = self.table.lock().as_ref().map(|table| table.choose(group, &ids));
+        self.all.iter().find(|directory| Some(directory.id) == chosen).unwrap_or(&self.all[0])
+    }
+
+    /// Returns a group's directory, and first gives it one if it has none. The group must not be lost.
+    pub(crate) async fn get_or_assign(&self, env: &Env, group: u32) -> io::Result<&ReplicaDirectory> {
+        if let Some(directory) = self.of(group) {
+            return Ok(directory);
+        }
+        let directory = self.choose(group);
+        self.assign(env, group, directory).await.map(|()| directory)
+    }
+
+    /// Records in all directories that a group is in this one.
+    pub(crate) async fn assign(&self, env: &Env, group: u32, directory: &ReplicaDirectory) -> io::Result<()> {
+        let _guard = self.changing.lock().await;
+        // A failed attempt uses up its version, because some directories may have it.
+        let Some(mut table) = self.table.lock().as_mut().map(|table| {
+            table.version += 1;
+            table.clone()
+        }) else {
+            return Ok(());
+        };
+        table.groups.insert(group, directory.id);
+        save_table(env, &table, &self.all).await?;
+        *self.table.lock() = Some(table);
+        Ok(())
+    }
+
+    /// Returns a number that only rises, unless a directory is replaced by an older copy of itself. With one directory, it is the durable
+    /// end of the log.
+    pub(crate) fn durable_position(&self) -> u64 {
+        let epoch = self.table.lock().as_ref().map_or(0, |table| table.epoch);
+        (epoch << DURABLE_SLOT_BITS)
+            + self.all.iter().map(|directory| directory.storage.log.durable().0).sum::<u64>()
+    }
+
+    /// Returns the space pressure of the fullest directory.
+    pub(crate) fn pressure(&self) -> Option<SpacePressure> {
+        let all = self.all.iter().filter_map(|directory| directory.storage.log.pressure());
+        all.min_by_key(|pressure| (!pressure.is_full, pressure.available_bytes))
+    }
+}
+
+async fn save_table(
+    env: &Env,
+    table: &DirectoryTable,
+    directories: impl IntoIterator<Item = &ReplicaDirectory>,
+) -> io::Result<()> {
+    for ReplicaDirectory { id, folder, .. } in directories {
+        let (path, file) = (folder.join(TABLE_FILE), TableFile { directory: *id, table: table.clone() });
+        let saved = env.disk.replace(&path, &file.encode()).await;
+        saved.map_err(|error| {
+            io::Error::new(error.kind(), format!("can't write {}: {error}", path.display()))
+        })?;
+    }
+    Ok(())
+}

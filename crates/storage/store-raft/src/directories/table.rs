@@ -1,0 +1,142 @@
+//! The table that says which of a broker's data directories holds each group's replica (`docs/adr/0094`). Each directory has a copy, and
+//! the highest version counts. A broker that never had a second directory has no table.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+};
+
+use klamm_env::Env;
+use klamm_machine::{Corrupt, Format as _, PayloadReader, codec};
+use klamm_model::{FormatLevel, record_format_level_use};
+use klamm_store::entry::crc32c;
+
+use crate::codec::RaftFormat;
+
+pub(crate) const TABLE_FILE: &str = "directories";
+const TABLE_VERSION: u8 = 1;
+/// A directory counts as crowded if it has this many groups more than twice those of the emptiest one.
+const CROWDED_GROUPS_MIN: usize = 4;
+
+/// Each directory is identified by a random number.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct DirectoryTable {
+    pub(crate) version: u64,
+    /// The number of times that `members` has changed.
+    pub(crate) epoch: u64,
+    /// The directories with which the broker last started.
+    pub(crate) members: BTreeSet<u64>,
+    /// The directory of each group. If that is no member, the replica is lost.
+    pub(crate) groups: BTreeMap<u32, u64>,
+}
+
+/// One directory's copy of the table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct TableFile {
+    pub(crate) directory: u64,
+    pub(crate) table: DirectoryTable,
+}
+
+codec! {
+    in RaftFormat;
+    struct DirectoryTable { version, epoch, members, groups }
+    struct TableFile { directory, table }
+}
+
+impl DirectoryTable {
+    /// Returns the highest version among the copies.
+    pub(crate) fn newest<'a>(files: impl IntoIterator<Item = &'a TableFile>) -> Option<Self> {
+        files.into_iter().map(|file| &file.table).max_by_key(|table| table.version).cloned()
+    }
+
+    /// Returns true if a directory's records of a group are outdated, because the group has been rebuilt in another one.
+    pub(crate) fn is_elsewhere(&self, group: u32, directory: u64) -> bool {
+        self.groups.get(&group).is_some_and(|holder| *holder != directory)
+    }
+
+    pub(crate) fn is_lost(&self, group: u32) -> bool {
+        self.groups.get(&group).is_some_and(|holder| !self.members.contains(holder))
+    }
+
+    /// Chooses the directory for a group. The shards of one kind have consecutive ids, so they take turns, in whatever order they start.
+    pub(crate) fn choose(&self, group: u32, directories: &[u64]) -> u64 {
+        let count = |directory: u64| self.groups.values().filter(|holder| **holder == directory).count();
+        let in_turn = directories[group as usize % directories.len()];
+        let emptiest =
+            directories.iter().copied().min_by_key(|directory| count(*directory)).unwrap_or(in_turn);
+        if count(in_turn) >= 2 * count(emptiest) + CROWDED_GROUPS_MIN { emptiest } else { in_turn }
+    }
+}
+
+impl TableFile {
+    /// Reads the copy in a replicas' directory, if there is one.
+    pub(crate) async fn find(env: &Env, folder: &Path) -> io::Result<Option<Self>> {
+        let path = folder.join(TABLE_FILE);
+        match env.disk.read(&path).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            bytes => Self::decode(&bytes?)
+                .map(Some)
+                .map_err(|corrupt| io::Error::other(format!("{}: {corrupt}", path.display()))),
+        }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        record_format_level_use(FormatLevel::REPLICA_DIRECTORIES);
+        let mut bytes = [&[TABLE_VERSION], &RaftFormat::to_bytes(self)[..]].concat();
+        bytes.extend(crc32c([&bytes[..]]).to_be_bytes());
+        bytes
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, Corrupt> {
+        let checked =
+            bytes.split_last_chunk::<4>().filter(|(body, crc)| crc32c([*body]).to_be_bytes() == **crc);
+        let (body, _) = checked.ok_or(Corrupt::Malformed("a table of directories with a wrong checksum"))?;
+        let input = &mut PayloadReader::new(body.to_vec().into());
+        if input.u8()? != TABLE_VERSION {
+            return Err(Corrupt::Unknown("a table of directories of an unknown version"));
+        }
+        let file = RaftFormat::get(input)?;
+        input.finish().map(|()| file)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn place(
+        table: &mut DirectoryTable,
+        groups: impl IntoIterator<Item = u32>,
+        directories: &[u64],
+    ) -> Vec<u64> {
+        let place = |group| {
+            let directory = table.choose(group, directories);
+            *table.groups.entry(group).or_insert(directory)
+        };
+        groups.into_iter().map(place).collect()
+    }
+
+    #[test]
+    fn groups_take_turns_until_a_directory_is_crowded() {
+        let mut table = DirectoryTable::default();
+        assert_eq!(place(&mut table, [0, 4, 2, 3, 1, 5], &[10, 20]), [10, 10, 10, 20, 20, 20]);
+        assert_eq!(place(&mut table, 6..10, &[10, 20]), [10, 20, 10, 20]);
+        assert_eq!(place(&mut table, 12..15, &[10, 20, 30]), [30, 20, 30], "a new directory catches up");
+    }
+
+    #[test]
+    fn round_trip_and_flipped_bits() {
+        let table =
+            DirectoryTable { version: 3, epoch: 2, members: [7].into(), groups: [(0, 7), (1, 8)].into() };
+        assert_eq!([0, 1, 2].map(|group| table.is_lost(group)), [false, true, false]);
+        let file = TableFile { directory: 7, table };
+        let bytes = file.encode();
+        assert_eq!(TableFile::decode(&bytes), Ok(file));
+        for bit in 0..bytes.len() * 8 {
+            let mut bad = bytes.clone();
+            bad[bit / 8] ^= 1 << (bit % 8);
+            assert!(TableFile::decode(&bad).is_err(), "bit {bit}");
+        }
+    }
+}
