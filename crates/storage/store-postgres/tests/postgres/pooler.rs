@@ -34,9 +34,11 @@ async fn clusters_share_sessions_in_transaction_mode() {
             let value = format!("{schema} {slot} ").repeat(10_000);
             driver.put(name, vec![value.clone().into()], Written::ignore()).await.unwrap();
             assert!(flatten(driver.get(name).await.unwrap().unwrap()) == value);
-            driver.delete(&[name]).await.unwrap();
+            name
         });
-        join_all(calls).await;
+        // The driver takes an entry that vanishes between two puts for a loss, so the deletes come last.
+        let names = join_all(calls).await;
+        driver.delete(&names).await.unwrap();
         store
     });
     let stores = join_all(clusters).await;
