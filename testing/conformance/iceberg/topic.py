@@ -106,7 +106,8 @@ class Topic:
 
     def switch_off(self) -> None:
         self.configure(mode="off")
-        poll("the table leaves the catalog", lambda: self.lake.pyiceberg.catalog.list_tables("topics"), lambda tables: ("topics", self.name) not in tables)
+        catalog = self.lake.pyiceberg.catalog
+        poll("the table leaves the catalog", lambda: catalog.list_tables("topics"), lambda tables: ("topics", self.name) not in tables)
 
     def delete(self) -> None:
         """Deletes the topic if it exists, even if its table lacks records."""
