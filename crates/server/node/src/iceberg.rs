@@ -12,7 +12,7 @@ use std::{
 
 use async_trait::async_trait;
 use klamm_broker::{
-    Broker, IN_PROCESS_ADDRESS, LocalShards, Operation, Owner, Principal, Resource,
+    Broker, IN_PROCESS_ADDRESS, LocalShards, Operation, Owner, Principal, Resource, audit,
     iceberg::{EXPORT_CLIENT_ID, NAMESPACE, Service, TABLE, is_exported, setting},
 };
 use klamm_client::{Client, Options};
@@ -252,7 +252,11 @@ impl IcebergService {
             Request::Replay { topic } => {
                 require(Operation::Read, "read", &topic)?;
                 require(Operation::AlterConfigs, "configure", &topic)?;
-                Ok(encode(self.exports.replay(&topic)))
+                let started = self.exports.replay(&topic);
+                if started.is_ok() {
+                    audit::iceberg_replay_started(&self.broker.audit, principal, address, &topic);
+                }
+                Ok(encode(started))
             }
             Request::Load { namespace, topic } => {
                 require(Operation::Read, "read", &topic)?;

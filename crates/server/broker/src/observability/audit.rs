@@ -277,6 +277,24 @@ pub fn sql_catalog_changed(
     );
 }
 
+/// Audits that a replay of a topic's Iceberg error table was started.
+pub fn iceberg_replay_started(
+    service: &AuditService,
+    principal: &Principal,
+    address: SocketAddr,
+    topic: &str,
+) {
+    report!(
+        service.queue,
+        info,
+        Change,
+        "Iceberg replay started",
+        topic,
+        principal = display(&principal),
+        address = display(&address)
+    );
+}
+
 /// Audits that a mirror was started, promoted or stopped.
 pub(crate) fn mirror_changed(
     service: &AuditService,

@@ -48,6 +48,13 @@ const MIRRORS: Table = &[
     (Change("mirror changed"), &["Start", "Promote", "Stop"]),
 ];
 
+const ICEBERG: Table = &[
+    (Read, &["List", "Status", "Load", "Catalog"]),
+    // Flush commits early what the export would commit anyway. The topic's deletion that follows has an event.
+    (Traffic, &["Flush"]),
+    (Change("Iceberg replay started"), &["Replay"]),
+];
+
 /// [`start`], with a password for [`USER`].
 fn start_with_password() -> Fixture {
     let broker = start();
@@ -102,9 +109,17 @@ fn each_private_api_is_classified() {
             "crate::operations"
         ]
     );
-    // These calls only read.
-    let iceberg = variants(include_str!("../../../../../../crates/clients/iceberg-api/src/messages.rs"));
-    assert_eq!(iceberg, ["List", "Status", "Load"]);
+}
+
+#[test]
+#[ignore = "needs clients: ./test main"]
+fn a_replay_of_an_error_table_has_an_event() {
+    let served = variants(include_str!("../../../../../../crates/clients/iceberg-api/src/messages.rs"));
+    let broker = start_with_password();
+    broker.cli("topic create lake -c klamm.iceberg.mode=append").expect_success("creating a topic");
+    let mut trail = Trail::new(&broker, ICEBERG, &served, DIRECT);
+    run(&mut trail, &["iceberg", "replay", "lake"], &["Replay"]);
+    trail.finish();
 }
 
 #[test]
