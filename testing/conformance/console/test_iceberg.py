@@ -39,10 +39,12 @@ def test_message_and_gaps_are_shown_as_text(broker, visit):
     table = dict.fromkeys(["lag", "rows", "error_rows", "data_files", "delete_files", "bytes", "last_commit_ms", "gap_offsets"], 3)
     table |= {"mode": "upsert", "state": "paused", "message": f"the field {MARKUP} changed", "location": MARKUP, "catalog_url": MARKUP}
     table["gaps"] = [{"partition": 0, "from": 5, "to": 8}]
+    table["warnings"] = [{"message": f"the key {MARKUP} is missing", "count": 1, "partition": 0, "offset": 4}]
     table["snippets"] = [{"reader": reader, "text": reader + MARKUP} for reader in ["DuckDB", "pyiceberg", "Spark", "Trino"]]
     console.page.route("**/api/v1/iceberg/tables/ice-paused", lambda route: route.fulfill(json=table))
     console.page.reload()
     console.sees(f"The field {MARKUP} changed")
+    console.sees(f"key {MARKUP} is missing")
     expect(stat(console, "Rows")).to_have_text("3")
     eventually(lambda: console.rows("Gaps"), [["0", "5", "7"]])
     console.click("Trino")
