@@ -111,6 +111,10 @@ impl ValueFiles {
         Ok(all)
     }
 
+    pub(crate) async fn size(&self, number: u64) -> io::Result<u64> {
+        self.env.disk.open(&self.folder.join(name(number)), OpenMode::Read).await?.size().await
+    }
+
     /// Returns the numbers of all value files.
     pub(crate) async fn list(&self) -> io::Result<BTreeSet<u64>> {
         Ok(self.env.disk.list(&self.folder).await?.iter().filter_map(|file| number(file)).collect())

@@ -6,7 +6,7 @@
 //! proportionally rarer: see [`files_per_gc_batch`]. An idle broker makes no pass until its log grows.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Range,
     sync::Arc,
     time::Duration,
@@ -52,6 +52,8 @@ struct ErasureProgress {
     below: Slot,
     /// The slot from which to search for the next kept file to empty, and the earliest time to do so. Kept files are emptied one at a time.
     next_file: (Slot, Duration),
+    /// The value files that still have to be emptied, or None until they have been searched for.
+    value_files: Option<VecDeque<u64>>,
     /// Each group's id and last applied index at the start of the erasure, or None before the first erasure.
     applied: Option<Vec<(u32, u64)>>,
 }
@@ -140,6 +142,7 @@ impl Collector<'_> {
             started: self.node.env.clock.monotonic(),
             below: Slot(0),
             next_file: (Slot(0), Duration::ZERO),
+            value_files: Some(VecDeque::new()),
             applied: None,
         };
         let (mut swept, mut written, mut rolled_at) = (None, Slot(0), 0);
@@ -223,7 +226,13 @@ impl Collector<'_> {
         let is_stuck =
             log.start() < last.below && log.files().iter().all(|(slots, _)| slots.end < last.below);
         if applied != last.applied || is_stuck {
-            *last = ErasureProgress { started: now, below: log.roll(), next_file: last.next_file, applied };
+            *last = ErasureProgress {
+                started: now,
+                below: log.roll(),
+                next_file: last.next_file,
+                value_files: None,
+                applied,
+            };
             return interval;
         }
         Duration::MAX
@@ -241,6 +250,46 @@ impl Collector<'_> {
         let pause = self.node.settings.file_bytes.checked_div(self.node.settings.copy_rate).unwrap_or(0);
         erasure.next_file = (file.next(), now + Duration::from_secs(pause));
         Some(file)
+    }
+
+    /// Returns the value files to empty now. They have deleted bytes beside live ones, because an incoming snapshot stores small values
+    /// together. Files take turns, so that an unreadable one does not block the others.
+    async fn next_value_files_to_erase(
+        &self,
+        erasure: &mut ErasureProgress,
+        groups: &[Arc<Group>],
+    ) -> BTreeSet<u64> {
+        if erasure.value_files.as_ref().is_some_and(VecDeque::is_empty) {
+            return BTreeSet::new();
+        }
+        // A value file belongs to one group.
+        let mut live = BTreeMap::<u64, u64>::new();
+        for group in groups {
+            live.extend(group.machine.applied.lock().state.values.usage().files.by_key());
+        }
+        let mut queue = erasure.value_files.take().unwrap_or_else(|| live.keys().copied().collect());
+        let (mut chosen, mut copy_bytes) = (BTreeSet::new(), 0);
+        for _ in 0..queue.len() {
+            let Some((number, bytes)) =
+                queue.pop_front().and_then(|number| Some((number, *live.get(&number)?)))
+            else {
+                continue;
+            };
+            // A file that can't be opened is left to the scrub.
+            if !self.storage.files.size(number).await.is_ok_and(|size| size > bytes) {
+                continue;
+            }
+            queue.push_back(number);
+            copy_bytes += bytes;
+            if copy_bytes <= self.copy_bytes_max() {
+                chosen.insert(number);
+            }
+            if copy_bytes >= self.node.settings.file_bytes {
+                break;
+            }
+        }
+        erasure.value_files = Some(queue);
+        chosen
     }
 
     /// Frees the oldest files of the shared log, and unreferenced files. `swept` is the state at the last sweep, or None if that sweep left
@@ -314,24 +363,28 @@ impl Collector<'_> {
         }
         let (roots, erased) = (GcRoots::of(log.start(), &groups), self.next_file_to_erase(erasure));
         let slack_bytes = (batch_files as u64 - 1) * self.node.settings.file_bytes;
+        let value_files = self.next_value_files_to_erase(erasure, &groups).await;
+        self.storage.relocation.lock().value_files = value_files.clone();
         if is_full
             || erased.is_some()
+            || !value_files.is_empty()
             || swept.as_ref().is_none_or(|swept| swept.differs(&roots, slack_bytes))
         {
             *swept = None;
-            if self.sweep(&groups, erased, batch_files).await? {
+            if self.sweep(&groups, erased, &value_files, batch_files).await? {
                 *swept = Some(roots);
             }
         }
         Ok(swept.is_some() && log.start() >= horizon && !log.has_kept_file_below(erasure.below))
     }
 
-    /// Deletes unreferenced files, and schedules kept files to be emptied: `erased`, and those that are mostly garbage. Returns false if it
-    /// triggered snapshots.
+    /// Deletes unreferenced files, and has files emptied: `erased`, `value_files`, and the kept files that are mostly garbage. Returns false
+    /// if it triggered snapshots.
     async fn sweep(
         &self,
         groups: &[Arc<Group>],
         erased: Option<Slot>,
+        value_files: &BTreeSet<u64>,
         batch_files: usize,
     ) -> Result<bool, LogError> {
         let log = &self.storage.log;
@@ -367,13 +420,14 @@ impl Collector<'_> {
         to_empty.extend(erased);
         self.storage.relocation.lock().files = to_empty.clone();
         // Fewer than `batch_files` files don't justify a snapshot, so they wait for the next one.
-        if erased.is_none() && to_empty.len() < batch_files {
+        if erased.is_none() && value_files.is_empty() && to_empty.len() < batch_files {
             return Ok(true);
         }
         for group in groups {
             let mut is_affected = false;
             group.visit_disk_usage(|usage, _| {
-                is_affected |= to_empty.iter().any(|file| usage.kept.by_key().contains_key(file));
+                is_affected |= to_empty.iter().any(|file| usage.kept.by_key().contains_key(file))
+                    || value_files.iter().any(|file| usage.files.by_key().contains_key(file));
             });
             if is_affected {
                 group.trigger_snapshot().await;

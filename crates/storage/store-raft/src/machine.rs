@@ -61,6 +61,8 @@ pub(crate) struct RelocationPlan {
     pub(crate) positions: BTreeMap<Slot, (Slot, u64)>,
     /// The kept files that are to be emptied and deleted, by first slot.
     pub(crate) files: BTreeSet<Slot>,
+    /// The value files that are to be emptied and deleted.
+    pub(crate) value_files: BTreeSet<u64>,
     /// The interval at which all log files are retired, which erases the bytes of deleted values. Zero disables erasure.
     pub(crate) erase_interval: Duration,
     /// The format level of the data directory, which determines whether relocation may use piece tables.

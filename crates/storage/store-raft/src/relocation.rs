@@ -1,4 +1,4 @@
-//! Relocates values when their files are retired from the shared log, or when kept files are emptied. A snapshot does this before it is
+//! Relocates values when their files are retired from the shared log, or when other files are emptied. A snapshot does this before it is
 //! saved.
 //!
 //! Bytes in a file that is kept are not moved. Otherwise, journal entries are appended to the log again, and blobs are copied to value
@@ -46,7 +46,9 @@ impl RelocationPlan {
             || stored.referenced_pieces().any(|piece| match piece.location {
                 Location::Log { slot, .. } => slot < self.horizon,
                 Location::Kept { file, .. } => self.files.contains(&file),
-                Location::File { .. } | Location::Table { .. } => false,
+                Location::File { number, .. } | Location::Table { number, .. } => {
+                    self.value_files.contains(&number)
+                }
             })
     }
 
@@ -59,6 +61,7 @@ impl RelocationPlan {
                     Location::Kept { file: *file, offset: position + offset }
                 }
                 Location::Kept { file, .. } if self.files.contains(&file) => return None,
+                Location::File { number, .. } if self.value_files.contains(&number) => return None,
                 location => location,
             };
             Some(Piece { location, ..*piece })

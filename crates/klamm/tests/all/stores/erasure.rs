@@ -15,6 +15,7 @@ use klamm::protocol::{
 use klamm_testing::{
     Broker, Launched, TempDir, command, eventually, free_address, not_run,
     servers::{Server, environment, free_port},
+    wait_until,
 };
 
 use crate::common::serve;
@@ -133,6 +134,32 @@ fn erases_from_all_replicas() {
     let broker =
         |id: u32| format!("--cluster {list} -c node.id={id} --data {}/{id}", folder.path().display());
     check_erasure(&[1, 2, 3].map(broker), folder.path());
+}
+
+#[test]
+fn erases_from_a_replica_that_a_snapshot_has_filled() {
+    let (folder, list) = (TempDir::new(), [(); 3].map(|()| free_address()).join(","));
+    let arguments = [1, 2, 3]
+        .map(|id| format!("--cluster {list} -c node.id={id} --data {}/{id}", folder.path().display()));
+    let mut brokers = start(&arguments, 300);
+    brokers[0].run("klamm topic create dropped -p 6 && klamm topic create kept -p 6 -c retention.ms=-1");
+    drop(brokers.pop());
+    brokers[0].run("klamm topic create early -p 6 && seq 600 | klamm produce early -q --batch-bytes 100");
+    for (topic, text) in [("dropped", "SECRET-dropped"), ("kept", "stays")] {
+        brokers[0].run(&format!("seq -f '{text}-%0500g' 600 | klamm produce {topic} -q --batch-bytes 2000"));
+    }
+    // This deletion divides the segments into parts, and its erasure purges the entries that the third broker lacks.
+    brokers[0].run("echo EARLY-SECRET | klamm produce early -q && klamm topic delete early");
+    wait_until("the first erasure", || {
+        !brokers[0].succeeds(&format!("grep -rqs EARLY-SECRET {}", folder.path().display()))
+    });
+    brokers.extend(start(&arguments[2..], 300));
+    wait_until("the copy", || brokers[0].succeeds("klamm cluster may-stop 1"));
+    assert!(secrets_in(&folder.file("3")).contains(".value:"));
+    brokers[0].run("klamm topic delete dropped");
+    wait_until("the erasure", || secrets_in(folder.path()).is_empty());
+    drop(brokers.remove(0));
+    assert_eq!(brokers[1].run("klamm consume kept --from-beginning -e 2> /dev/null | wc -l").trim(), "600");
 }
 
 #[test]
