@@ -88,9 +88,12 @@ impl SegmentBuilder {
     /// Takes the copied batches and their bytes, for each new part. They are sorted by partition and offset.
     fn take_copied_parts(&mut self) -> Vec<(PartBatches, Vec<Value>)> {
         self.copied.sort_by_key(|((partition, batch), _)| (*partition, batch.base_offset));
+        let sizes =
+            self.copied.iter().map(|((partition, batch), _)| (partition.topic, u64::from(batch.bytes)));
+        let numbers = self.groups.number_parts(sizes);
         let mut parts = BTreeMap::<_, (PartBatches, Vec<Value>)>::new();
         for (batch, value) in std::mem::take(&mut self.copied) {
-            parts.entry(self.groups.of(batch.0.topic)).or_default().extend([(batch, value)]);
+            parts.entry(numbers[&batch.0.topic]).or_default().extend([(batch, value)]);
         }
         parts.into_values().collect()
     }

@@ -17,7 +17,7 @@ use klamm_model::PartitionId;
 use klamm_store::{
     Extent, Merge, SegmentError, SegmentId, SegmentInfo,
     index::encode_directory,
-    internal::{PartGroup, SegmentRead as _, SegmentStoreError},
+    internal::{SegmentRead as _, SegmentStoreError},
 };
 use tokio::sync::OwnedMutexGuard;
 
@@ -213,15 +213,18 @@ impl FileStore {
         merge: &Merge,
         inputs: &[SegmentInfo],
         reused: &MergeOutput,
-    ) -> BTreeMap<PartGroup, BTreeSet<PartitionId>> {
+    ) -> BTreeMap<usize, BTreeSet<PartitionId>> {
         let extents = || inputs.iter().flat_map(|input| &input.extents);
         let topics = self.lifetimes.lock().groups_for_merge(merge, extents().copied());
         let reused: BTreeSet<PartitionId> = reused.extents.iter().map(|extent| extent.partition).collect();
+        let copied = extents().filter(|&&Extent { partition, base_offset, last_offset, .. }| {
+            merge.needs(partition, base_offset, last_offset) && !reused.contains(&partition)
+        });
+        let numbers =
+            topics.number_parts(copied.clone().map(|extent| (extent.partition.topic, extent.bytes)));
         let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
-        for &Extent { partition, base_offset, last_offset, .. } in extents() {
-            if merge.needs(partition, base_offset, last_offset) && !reused.contains(&partition) {
-                groups.entry(topics.of(partition.topic)).or_default().insert(partition);
-            }
+        for extent in copied {
+            groups.entry(numbers[&extent.partition.topic]).or_default().insert(extent.partition);
         }
         groups
     }

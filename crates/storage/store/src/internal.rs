@@ -15,7 +15,7 @@ mod segments;
 pub use adapter::Adapter;
 pub use chunks::{ChunkStore, ChunkStoreError};
 pub use journal::{JournalAppend, JournalRead, JournalStore, JournalTrim};
-pub use lifetimes::{Lifetime, Lifetimes, PartGroup, PartGroups};
+pub use lifetimes::{Lifetime, Lifetimes, PartGroups};
 pub use read_only::{JournalSource, ReadOnlyDriver};
 pub use segments::{
     MayRepair, MergeKind, SegmentCatalog, SegmentHints, SegmentMaintain, SegmentMerge, SegmentRead,

@@ -13,7 +13,8 @@ use crate::{Extent, Merge};
 
 /// A part is small if a journal file has room for this many of its size.
 const SMALL_PARTS_PER_FILE: u64 = 64;
-/// A merge gives a topic a part of its own if the segment has room for fewer than this many of its size.
+/// A merge gives a topic a part of its own if the segment has room for fewer than this many of its size. A rewrite also divides the smaller
+/// topics that it copies into about this many parts.
 const OWN_PARTS_MAX: u64 = 8;
 /// A merge joins the small parts of a segment that has more parts than this.
 const SMALL_PARTS_MAX: usize = 16;
@@ -51,9 +52,9 @@ pub struct Lifetimes {
     lookup: RwLock<Option<LifetimeLookup>>,
 }
 
-/// The topics that share a part.
+/// The topics that may share a part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PartGroup {
+enum PartGroup {
     /// The lifetime is None if it is unknown, or nothing is separated. `is_changing` marks the topics that lose records in this merge.
     Shared {
         lifetime: Option<Lifetime>,
@@ -66,15 +67,48 @@ const UNSEPARATED: PartGroup = PartGroup::Shared { lifetime: None, is_changing: 
 
 /// The group of each topic in a new segment. By default, all topics are in one group.
 #[derive(Debug, Default)]
-pub struct PartGroups(BTreeMap<TopicId, PartGroup>);
+pub struct PartGroups {
+    by_topic: BTreeMap<TopicId, PartGroup>,
+    /// The smallest part into which a group is divided, or None if no group is.
+    divided_bytes_min: Option<u64>,
+    has_several: bool,
+}
 
 impl PartGroups {
-    pub fn of(&self, topic: TopicId) -> PartGroup {
-        self.0.get(&topic).copied().unwrap_or(UNSEPARATED)
+    /// Returns the number of each topic's part, given the sizes of the extents or batches that are copied.
+    pub fn number_parts(&self, copied: impl IntoIterator<Item = (TopicId, u64)>) -> BTreeMap<TopicId, usize> {
+        let mut by_topic = BTreeMap::<TopicId, u64>::new();
+        for (topic, bytes) in copied {
+            *by_topic.entry(topic).or_default() += bytes;
+        }
+        let total: u64 = by_topic.values().sum();
+        let full_bytes = self.divided_bytes_min.map_or(u64::MAX, |min| min.max(total / OWN_PARTS_MAX));
+        let mut by_group = BTreeMap::<PartGroup, Vec<_>>::new();
+        for (topic, bytes) in by_topic {
+            let group = match bytes >= full_bytes {
+                true => PartGroup::Topic(topic),
+                false => self.by_topic.get(&topic).copied().unwrap_or(UNSEPARATED),
+            };
+            by_group.entry(group).or_default().push((topic, bytes));
+        }
+        let (mut numbers, mut number) = (BTreeMap::new(), 0);
+        for topics in by_group.into_values() {
+            let mut filled = 0;
+            for (topic, bytes) in topics {
+                if filled >= full_bytes {
+                    (number, filled) = (number + 1, 0);
+                }
+                filled += bytes;
+                numbers.insert(topic, number);
+            }
+            number += 1;
+        }
+        numbers
     }
 
+    /// Returns true if a copy of the whole segment has several parts.
     pub fn has_several(&self) -> bool {
-        self.0.values().min() != self.0.values().max()
+        self.has_several
     }
 }
 
@@ -117,26 +151,35 @@ impl Lifetimes {
         for extent in extents {
             shares.entry(extent.partition.topic).or_default().bytes += extent.bytes;
         }
-        self.group(&shares, |_, _| false)
+        self.group(&shares, |_, _| false, None)
     }
 
     /// Groups the topics of a merge's result. `extents` are those of its inputs.
     pub fn groups_for_merge(&self, merge: &Merge, extents: impl Iterator<Item = Extent>) -> PartGroups {
-        let mut shares = BTreeMap::<TopicId, TopicShare>::new();
-        for extent in
-            extents.filter(|extent| merge.needs(extent.partition, extent.base_offset, extent.last_offset))
-        {
-            let share = shares.entry(extent.partition.topic).or_default();
-            share.bytes += extent.bytes;
-            share.is_changing |= !merge.copies_unchanged(&extent);
+        let (mut shares, mut removes_records) = (BTreeMap::<TopicId, TopicShare>::new(), false);
+        for extent in extents {
+            let is_changing = !merge.copies_unchanged(&extent);
+            removes_records |= is_changing;
+            if merge.needs(extent.partition, extent.base_offset, extent.last_offset) {
+                let share = shares.entry(extent.partition.topic).or_default();
+                share.bytes += extent.bytes;
+                share.is_changing |= is_changing;
+            }
         }
-        self.group(&shares, |bytes, total| bytes >= self.part_bytes_min.max(total / OWN_PARTS_MAX))
+        // Sorting and joining segments predict no rewrite, so they make few parts.
+        let divided_bytes_min = (removes_records && merge.inputs.len() == 1).then_some(self.part_bytes_min);
+        self.group(
+            &shares,
+            |bytes, total| bytes >= self.part_bytes_min.max(total / OWN_PARTS_MAX),
+            divided_bytes_min,
+        )
     }
 
     fn group(
         &self,
         shares: &BTreeMap<TopicId, TopicShare>,
         is_large: impl Fn(u64, u64) -> bool,
+        divided_bytes_min: Option<u64>,
     ) -> PartGroups {
         let total: u64 = shares.values().map(|share| share.bytes).sum();
         let lookup = self.lookup.read();
@@ -162,7 +205,9 @@ impl Lifetimes {
                 }
             }
         }
-        PartGroups(groups)
+        let groups = PartGroups { by_topic: groups, divided_bytes_min, has_several: false };
+        let numbers = groups.number_parts(shares.iter().map(|(topic, share)| (*topic, share.bytes)));
+        PartGroups { has_several: numbers.into_values().any(|number| number > 0), ..groups }
     }
 }
 
@@ -205,8 +250,10 @@ mod tests {
 
     fn parts(groups: &PartGroups, topics: &[(u8, u64)]) -> Vec<Vec<u8>> {
         let mut parts = BTreeMap::<_, Vec<_>>::new();
-        for (topic, _) in topics {
-            parts.entry(groups.of(TopicId([*topic; 16]))).or_default().push(*topic);
+        for (topic, number) in
+            groups.number_parts(topics.iter().map(|(topic, bytes)| (TopicId([*topic; 16]), *bytes)))
+        {
+            parts.entry(number).or_default().push(topic.0[0]);
         }
         let mut parts: Vec<_> = parts.into_values().collect();
         parts.sort();
@@ -243,5 +290,14 @@ mod tests {
         );
         assert_eq!(merged(&[(1, 5), (2, 60), (3, 60), (100, 3000)], 1), [vec![1], vec![2, 3], vec![100]]);
         assert_eq!(merged(&[(1, 5), (2, 60), (100, 3000)], 1), [vec![1, 2], vec![100]]);
+    }
+
+    #[test]
+    fn a_rewrite_divides_many_equal_topics() {
+        let topics = Vec::from_iter((100..164).map(|topic| (topic, 100)));
+        assert_eq!(merged(&topics, 0).len(), 1, "no topic loses records");
+        let parts = merged(&topics, 100);
+        assert_eq!(Vec::from_iter(parts.iter().map(Vec::len)), [1, 8, 8, 8, 8, 8, 8, 8, 7]);
+        assert_eq!(merged(&topics[1..9], 101).len(), 8, "the next rewrite separates the topics of its part");
     }
 }
