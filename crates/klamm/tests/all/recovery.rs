@@ -15,7 +15,7 @@ use std::{
     process::Stdio,
 };
 
-use klamm_testing::{Broker, Launched, TempDir, command, free_address, wait_until};
+use klamm_testing::{Broker, Launched, Serve, TempDir, command, free_address, wait_until};
 
 use crate::{KLAMM, common::serve};
 
@@ -51,8 +51,11 @@ impl WorkDir {
     }
 
     fn launch(&self, data: &str, flags: &[&str]) -> Launched {
-        serve()
-            .args(["--http", ""])
+        self.launch_with(serve().args(["--http", ""]), data, flags)
+    }
+
+    fn launch_with(&self, serve: Serve, data: &str, flags: &[&str]) -> Launched {
+        serve
             .data(data)
             .set(["klamm.log=warn"])
             .set(["group.initial.rebalance.delay.ms=0", "klamm.journal.file.bytes=1MiB"])

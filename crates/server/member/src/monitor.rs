@@ -251,6 +251,7 @@ impl Monitor<'_> {
             stores_passed_ms: self.stores.passed_at.map(|at| millis_between(at, now)),
             failed_store: self.stores.failed_store.clone(),
             is_disk_full: common.stores.disks().is_some_and(|disks| disks.is_full()),
+            has_failed_directory: common.stores.disks().is_some_and(|disks| disks.has_failed_directory()),
             failed_shards: failures.keys().map(|id| id.0).collect(),
             ..Report::default()
         }

@@ -119,6 +119,8 @@ pub trait Disks: Send + Sync {
     fn stalled_groups(&self) -> Vec<(ShardId, Duration)>;
     /// Returns whether this broker's disk is below its minimum of free space.
     fn is_full(&self) -> bool;
+    /// Returns whether this broker has started without one of its data directories.
+    fn has_failed_directory(&self) -> bool;
 }
 
 /// Opens the stores of shards, and reports on their state.

@@ -17,19 +17,17 @@ pub(crate) use self::open::{OpenError, OpenedDirectories};
 use self::table::{DirectoryTable, TABLE_FILE, TableFile};
 use crate::machine::ValueStorage;
 
-/// The bits of [`Directories::durable_position`] that hold the slots. The table's epoch is above them.
-const DURABLE_SLOT_BITS: u32 = 48;
-
-/// Returns true if this [`Directories::durable_position`] is that of a broker with a table.
-pub(crate) fn has_several_directories(durable_position: u64) -> bool {
-    durable_position >> DURABLE_SLOT_BITS > 0
-}
-
 /// One open directory.
 pub(crate) struct ReplicaDirectory {
     pub(crate) id: u64,
     pub(crate) folder: PathBuf,
     pub(crate) storage: ValueStorage,
+}
+
+impl ReplicaDirectory {
+    fn log_end(&self) -> (u64, u64) {
+        (self.id, self.storage.log.durable().0)
+    }
 }
 
 /// The open directories, of which there is at least one.
@@ -99,12 +97,25 @@ impl Directories {
         Ok(())
     }
 
-    /// Returns a number that only rises, unless a directory is replaced by an older copy of itself. With one directory, it is the durable
-    /// end of the log.
+    /// Records in all directories where each log ends, so that they can tell an old copy of one of them.
+    pub(crate) async fn save_log_ends(&self, env: &Env) -> io::Result<()> {
+        let _guard = self.changing.lock().await;
+        let Some(saved) = self.table.lock().clone() else { return Ok(()) };
+        let mut table = saved.clone();
+        table.raise_log_ends(self.all.iter().map(ReplicaDirectory::log_end));
+        if table != saved {
+            save_table(env, &table, &self.all).await?;
+            *self.table.lock() = Some(table);
+        }
+        Ok(())
+    }
+
+    /// Returns a number that only rises, unless all open directories are old copies. With one directory, it is the durable end of the log.
     pub(crate) fn durable_position(&self) -> u64 {
-        let epoch = self.table.lock().as_ref().map_or(0, |table| table.epoch);
-        (epoch << DURABLE_SLOT_BITS)
-            + self.all.iter().map(|directory| directory.storage.log.durable().0).sum::<u64>()
+        match &*self.table.lock() {
+            Some(table) => table.log_ends.values().sum(),
+            None => self.all[0].storage.log.durable().0,
+        }
     }
 
     /// Returns the space pressure of the fullest directory.

@@ -17,7 +17,6 @@ use crate::{
     cluster::{
         Cluster, DiskIdentity, Introduction, JoinState, JoinStep, PeerStatus, newest_cluster, next_join_step,
     },
-    directories::has_several_directories,
     discovery::{DISCOVERY_CALL_TIMEOUT, Discovered, SUPERSEDED_MESSAGE},
     error::{MembershipError, ReplicaError},
     node::Node,
@@ -95,11 +94,6 @@ impl Node {
         {
             let mut last_durable = self.peer_durable_slots.lock();
             let last_durable = last_durable.entry(other.disk).or_default();
-            if other.durable < *last_durable && has_several_directories(*last_durable) {
-                return "one of this broker's data directories is an old copy, or its disk lost what was durable; empty that \
-                        directory, and its replicas are copied again"
-                    .to_owned();
-            }
             if other.durable < *last_durable {
                 return format!(
                     "this data folder is an old copy, or its disk lost what was durable: the cluster knows {} entries of its log, \
@@ -276,6 +270,9 @@ impl Node {
     /// Reports this disk's durable slot to the peers, so that they can later detect a stale copy of it. Returns the delay before the next
     /// announcement.
     async fn announce_durable_slot(&self, cluster: &Arc<Cluster>) -> Duration {
+        if let Err(error) = self.directories.save_log_ends(&self.env).await {
+            tracing::debug!(%error, "the ends of the logs are not saved");
+        }
         let reported = self.poll_members(cluster).await;
         let newer = newest_cluster(&reported).filter(|newer| newer.version > cluster.version);
         if let Some(reason) = self.refusal_reason(newer.unwrap_or(cluster), &reported) {

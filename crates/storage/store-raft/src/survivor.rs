@@ -335,6 +335,7 @@ impl Survivor {
         );
         if let Some(table) = &mut table {
             table.version += 1;
+            table.log_ends.clear();
             table.groups = self.groups.keys().map(|id| (*id, numbers[self.holder(*id)])).collect();
         }
         let cluster = Cluster { id: env.entropy.bytes16(), founders: superseded, nodes, version };

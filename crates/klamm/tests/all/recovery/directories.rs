@@ -5,7 +5,10 @@ use std::fs;
 use klamm_testing::{Broker, Launched, wait_until};
 
 use super::{DiskCluster, WorkDir, cluster::kill_together, create_on_all, section};
-use crate::common::stores::{FILL, consume_numbers_from};
+use crate::common::{
+    serve,
+    stores::{FILL, consume_numbers_from},
+};
 
 const REBUILT: &str = "is copied again";
 
@@ -16,7 +19,11 @@ fn launch(disks: &DiskCluster<'_>, id: usize, further: &[&str]) -> Launched {
         "--cluster {} -c node.id={id} -c cluster.data.dirs={further} -c klamm.shards.per.broker=2",
         disks.peers.join(",")
     );
-    disks.work_dir.launch(&format!("data-{id}"), &Vec::from_iter(flags.split(' ')))
+    disks.work_dir.launch_with(
+        serve().http("--http"),
+        &format!("data-{id}"),
+        &Vec::from_iter(flags.split(' ')),
+    )
 }
 
 fn start(disks: &DiskCluster<'_>, ids: &[usize], further: &[&str]) -> Vec<Broker> {
@@ -33,6 +40,13 @@ fn filled(work_dir: &WorkDir) -> (DiskCluster<'_>, Vec<Broker>) {
     brokers[0].run("seq 1 300 | klamm produce numbers -q --batch-bytes 100");
     brokers[0].run(FILL);
     (disks, brokers)
+}
+
+fn has_text(work_dir: &WorkDir, directory: &str, text: &str) -> bool {
+    work_dir
+        .files(directory)
+        .values()
+        .any(|bytes| bytes.windows(text.len()).any(|window| window == text.as_bytes()))
 }
 
 /// Waits until a broker has rebuilt its replicas, so that the cluster can do without another one.
@@ -66,6 +80,7 @@ fn each_broker_in_turn_loses_a_directory() {
         wait_until_rebuilt(&work_dir, &brokers, id);
     }
     assert!(work_dir.log("data-2").contains("a data directory has failed"));
+    wait_until("the health", || brokers[0].get("/api/v1/overview").contains("directory_failed"));
     assert_eq!(consume_numbers_from(&brokers[0], "numbers"), Vec::from_iter(1..=600));
 
     // The directory that was left out returns with outdated replicas.
@@ -124,7 +139,53 @@ fn a_broker_with_one_directory_gets_a_second() {
     create_on_all(&brokers[0], "more", 12);
     brokers[0].run("seq -f 'SECOND-%g' 300 | klamm produce more -q --batch-bytes 100");
     assert_eq!(consume_numbers_from(&brokers[0], "numbers"), Vec::from_iter(1..=300));
-    wait_until("records in the second directory", || {
-        work_dir.files("more-1").values().any(|bytes| bytes.windows(7).any(|window| window == b"SECOND-"))
-    });
+    wait_until("records in the second directory", || has_text(&work_dir, "more-1", "SECOND-"));
+}
+
+#[test]
+fn an_old_copy_of_one_directory_is_left_out() {
+    let work_dir = WorkDir::new();
+    let (disks, mut brokers) = filled(&work_dir);
+    drop(brokers.remove(0));
+    brokers[0].run(&format!(
+        "cp -a {} {}",
+        work_dir.path("more-1").display(),
+        work_dir.path("old").display()
+    ));
+    brokers.push(launch(&disks, 1, &["more"]).ready());
+    let table = || fs::read(work_dir.path("data-1/replicas/directories")).unwrap();
+    for numbers in ["301 350", "351 400"] {
+        let before = table();
+        brokers[0].run(&format!("seq {numbers} | klamm produce numbers -q --batch-bytes 100"));
+        wait_until("the record of the logs' ends", || table() != before);
+    }
+    drop(brokers.pop());
+    fs::remove_dir_all(work_dir.path("more-1")).unwrap();
+    fs::rename(work_dir.path("old"), work_dir.path("more-1")).unwrap();
+    brokers.push(launch(&disks, 1, &["more"]).ready());
+    assert!(work_dir.log("data-1").contains("more-1/replicas is an old copy"));
+    wait_until_rebuilt(&work_dir, &brokers, 1);
+    drop(brokers.remove(0));
+    assert_eq!(consume_numbers_from(&brokers[1], "numbers"), Vec::from_iter(1..=400));
+}
+
+#[test]
+fn a_broker_does_not_start_without_an_only_replica() {
+    let work_dir = WorkDir::new();
+    let disks = DiskCluster::new(&work_dir, 3);
+    let mut brokers = start(&disks, &[1, 2, 3], &["more"]);
+    brokers[0].run("klamm topic create single -p 3 --replicas 1");
+    for partition in 0..3 {
+        brokers[0].run(&format!("echo ONLY-COPY | klamm produce single -q -p {partition}"));
+    }
+    drop(brokers.remove(0));
+    let holder =
+        ["data-1", "more-1"].into_iter().find(|name| has_text(&work_dir, name, "ONLY-COPY")).unwrap();
+    fs::rename(work_dir.path(holder), work_dir.path("away")).unwrap();
+    let error = work_dir.refusal("data-1", launch(&disks, 1, &["more"]));
+    assert!(error.contains("the only replica of shard"), "{error}");
+    fs::remove_dir_all(work_dir.path(holder)).unwrap();
+    fs::rename(work_dir.path("away"), work_dir.path(holder)).unwrap();
+    let returned = launch(&disks, 1, &["more"]).ready();
+    assert_eq!(returned.run("klamm consume single -e 2> /dev/null"), "ONLY-COPY\n".repeat(3));
 }

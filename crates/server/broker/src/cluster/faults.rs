@@ -13,6 +13,8 @@ pub enum FaultKind {
     DiskStalled,
     /// The disk of the broker's replicas is full.
     DiskFull,
+    /// The broker runs without one of its data directories.
+    DirectoryFailed,
     /// A remote store does not work for the broker.
     StoreUnavailable,
     /// The broker can't read new metadata.
@@ -32,6 +34,7 @@ impl FaultKind {
             Self::LinkDown => "link_down",
             Self::DiskStalled => "disk_stalled",
             Self::DiskFull => "disk_nearly_full",
+            Self::DirectoryFailed => "directory_failed",
             Self::ReadsStalled => "reads_stalled",
             Self::StoreUnavailable => "store_unavailable",
             Self::MetadataStale => "metadata_stale",

@@ -59,6 +59,12 @@ impl Standing {
             if report.is_disk_full {
                 add(FaultKind::DiskFull, "has a full disk, so its replicas take no records");
             }
+            if report.has_failed_directory {
+                add(
+                    FaultKind::DirectoryFailed,
+                    "runs without one of its data directories; its log has the error",
+                );
+            }
             for shard in &report.failed_shards {
                 add(FaultKind::ShardFailed, &format!("can't load shard {shard}; its log has the error"));
             }

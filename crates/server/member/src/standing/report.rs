@@ -76,6 +76,8 @@ pub(crate) struct Report {
     pub(crate) failed_shards: Vec<u32>,
     #[prost(bool, tag = "12")]
     pub(crate) is_disk_full: bool,
+    #[prost(bool, tag = "13")]
+    pub(crate) has_failed_directory: bool,
 }
 
 /// The body of a probe and of its response: the sender's report, and those that it relays.

@@ -81,6 +81,10 @@ impl Disks for Stores {
         self.replicas.as_ref().is_some_and(|replicas| replicas.is_disk_full())
     }
 
+    fn has_failed_directory(&self) -> bool {
+        self.failed_replica_folders() > 0
+    }
+
     fn stalled_since(&self) -> Option<Duration> {
         self.replicas.as_ref()?.stalled_since()
     }

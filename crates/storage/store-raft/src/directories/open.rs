@@ -7,6 +7,7 @@ use std::{
 };
 
 use klamm_env::Env;
+use klamm_model::{ShardId, Slot};
 use klamm_store::ShardStore;
 use parking_lot::Mutex;
 
@@ -29,6 +30,13 @@ pub(crate) enum OpenError {
     Foreign(PathBuf, PathBuf),
     #[error("{} is a copy of {}; empty the outdated one, or leave it out", .0.display(), .1.display())]
     Copy(PathBuf, PathBuf),
+    #[error("{} is an old copy, or its disk lost what was durable; empty it", .0.display())]
+    Outdated(PathBuf),
+    #[error(
+        "the only replica of shard {0} is in a data directory that has failed or is missing; put that directory back, or give up the \
+         shard's records: empty all directories of this broker, and run `klamm cluster replace-disk`"
+    )]
+    OnlyReplica(u32),
     #[error(transparent)]
     Table(#[from] io::Error),
 }
@@ -46,6 +54,17 @@ struct Candidate {
     store: ShardStore,
     identity: Option<DiskIdentity>,
     table: Option<TableFile>,
+}
+
+impl Candidate {
+    /// Returns true if the log ends before a slot that the table knows to be durable. Opening the log would append an entry, which could
+    /// hide that from the next start.
+    async fn is_outdated(&self, table: Option<&DirectoryTable>) -> bool {
+        let known = self.table.as_ref().and_then(|own| table?.log_ends.get(&own.directory).copied());
+        let Some(known) = known else { return false };
+        // Opening an unreadable log reports its error.
+        self.store.journal.tail().await.is_ok_and(|tail| tail.next.slot < Slot(known))
+    }
 }
 
 async fn inspect(env: &Env, folder: PathBuf, store: ShardStore) -> Result<Candidate, OpenError> {
@@ -115,13 +134,22 @@ impl OpenedDirectories {
             true => Ok(()),
             false => failures.pop().map_or(Ok(()), Err),
         };
-        let is_table_everywhere = candidates
-            .iter()
-            .all(|candidate| candidate.table.as_ref().map(|file| &file.table) == table.as_ref());
+        let is_table_everywhere = candidates.iter().all(|candidate| {
+            candidate
+                .table
+                .as_ref()
+                .zip(table.as_ref())
+                .is_some_and(|(own, table)| own.table.has_layout_of(table))
+        });
         check(&mut failures, !candidates.is_empty())?;
         let identity = identity.unwrap_or_else(|| DiskIdentity::new(env));
         let (mut all, mut groups, mut holders) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
-        for Candidate { folder, store, table: own_table, .. } in candidates {
+        for candidate in candidates {
+            if candidate.is_outdated(table.as_ref()).await {
+                failures.push(OpenError::Outdated(candidate.folder));
+                continue;
+            }
+            let Candidate { folder, store, table: own_table, .. } = candidate;
             // A single directory gets its number with its first table.
             let id = own_table.as_ref().map_or(0, |file| file.directory);
             let is_elsewhere = |group| {
@@ -145,6 +173,17 @@ impl OpenedDirectories {
             }
         }
         check(&mut failures, !all.is_empty())?;
+        // The cluster treats such a shard as offline only while its broker is down.
+        let is_open = |id: &u64| all.iter().any(|directory| directory.id == *id);
+        let mut placed = table.iter().flat_map(|table| &table.groups);
+        if let Some((group, _)) =
+            placed.find(|(group, holder)| ShardId(**group).is_single() && !is_open(holder))
+        {
+            for error in failures {
+                tracing::warn!(reason = %error, "a data directory fails");
+            }
+            return Err(OpenError::OnlyReplica(*group));
+        }
         for error in failures {
             tracing::error!(%error, "a data directory has failed; this broker goes on without it");
         }
@@ -171,7 +210,6 @@ async fn update_table(
     }
     let members: BTreeSet<u64> = all.iter().map(|directory| directory.id).collect();
     let before = table.clone();
-    table.epoch += u64::from(members != table.members);
     table.members = members;
     table.groups.extend(holders.iter().map(|(group, at)| (*group, all[*at].id)));
     // A broker must be able to start on a full disk.
@@ -179,6 +217,7 @@ async fn update_table(
         return Ok(table);
     }
     table.version += 1;
+    table.raise_log_ends(all.iter().map(ReplicaDirectory::log_end));
     // A directory with replicas must have its number before another one's table names it.
     let mut order: Vec<_> = all.iter().enumerate().collect();
     order.sort_by_key(|(at, _)| !holders.values().any(|holder| holder == at));

@@ -23,8 +23,8 @@ const CROWDED_GROUPS_MIN: usize = 4;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct DirectoryTable {
     pub(crate) version: u64,
-    /// The number of times that `members` has changed.
-    pub(crate) epoch: u64,
+    /// A slot below which each directory's log is durable, for former members too. These only rise, and without a new version.
+    pub(crate) log_ends: BTreeMap<u64, u64>,
     /// The directories with which the broker last started.
     pub(crate) members: BTreeSet<u64>,
     /// The directory of each group. If that is no member, the replica is lost.
@@ -40,14 +40,28 @@ pub(crate) struct TableFile {
 
 codec! {
     in RaftFormat;
-    struct DirectoryTable { version, epoch, members, groups }
+    struct DirectoryTable { version, log_ends, members, groups }
     struct TableFile { directory, table }
 }
 
 impl DirectoryTable {
-    /// Returns the highest version among the copies.
-    pub(crate) fn newest<'a>(files: impl IntoIterator<Item = &'a TableFile>) -> Option<Self> {
-        files.into_iter().map(|file| &file.table).max_by_key(|table| table.version).cloned()
+    /// Returns the highest version among the copies, with the highest log ends of all.
+    pub(crate) fn newest<'a>(files: impl Iterator<Item = &'a TableFile> + Clone) -> Option<Self> {
+        let mut newest = files.clone().map(|file| &file.table).max_by_key(|table| table.version)?.clone();
+        newest.raise_log_ends(files.flat_map(|file| file.table.log_ends.clone()));
+        Some(newest)
+    }
+
+    pub(crate) fn raise_log_ends(&mut self, ends: impl IntoIterator<Item = (u64, u64)>) {
+        for (directory, end) in ends {
+            let known = self.log_ends.entry(directory).or_default();
+            *known = end.max(*known);
+        }
+    }
+
+    /// Returns true if the two differ in nothing but their log ends.
+    pub(crate) fn has_layout_of(&self, other: &Self) -> bool {
+        (self.version, &self.members, &self.groups) == (other.version, &other.members, &other.groups)
     }
 
     /// Returns true if a directory's records of a group are outdated, because the group has been rebuilt in another one.
@@ -127,8 +141,8 @@ mod tests {
 
     #[test]
     fn round_trip_and_flipped_bits() {
-        let table =
-            DirectoryTable { version: 3, epoch: 2, members: [7].into(), groups: [(0, 7), (1, 8)].into() };
+        let (log_ends, groups) = ([(7, 20), (8, 2)].into(), [(0, 7), (1, 8)].into());
+        let table = DirectoryTable { version: 3, log_ends, members: [7].into(), groups };
         assert_eq!([0, 1, 2].map(|group| table.is_lost(group)), [false, true, false]);
         let file = TableFile { directory: 7, table };
         let bytes = file.encode();
