@@ -1,4 +1,4 @@
-"""What bench/run growth and bench/run scale-out share: the options that choose Klamm's builds, and a table with a column for each run."""
+"""What growth, scale-out, mixed and disks share: the options that choose Klamm's builds, and a table with a column for each run."""
 
 import argparse
 import json
@@ -73,6 +73,7 @@ def new_parser(description: str | None) -> argparse.ArgumentParser:
     add("--json", type=Path, metavar="FILE", help="write the figures")
     add("--markdown", type=Path, metavar="FILE", help="write the table")
     add("--folder", type=Path, metavar="DIR", help="where the data goes; on a disk (default: $TMPDIR)")
+    parser.set_defaults(perf=None)
     return parser
 
 
@@ -83,27 +84,36 @@ def builds(arguments: argparse.Namespace, minio: Path | None = None) -> list[Sub
     return found
 
 
-def run(arguments: argparse.Namespace, experiment: Callable[[argparse.Namespace, Loads, Table], None], java: bool = False) -> int:
+def tabulate(arguments: argparse.Namespace, table: Table, fill: Callable[[Table], None]) -> int:
     """Prints the table, also after an interrupt, and returns the exit status."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         for path in filter(None, (arguments.json, arguments.markdown)):
             path.touch()  # a wrong path fails now, and not after the run
-        with ExitStack() as stack:
-            loads, versions = start_loads(arguments, java, stack)
-            table = Table(f"{usage.machine()}; {', '.join([versions, *arguments.set])}. One run for each column.")
-            try:
-                experiment(arguments, loads, table)
-            finally:
-                if table.runs or table.failed:
-                    print(table.markdown(), end="")
-                    if arguments.markdown:
-                        arguments.markdown.write_text(table.markdown())
-                    if arguments.json:
-                        arguments.json.write_text(json.dumps(asdict(table), indent=1) + "\n")
+        try:
+            fill(table)
+        finally:
+            if table.runs or table.failed:
+                print(table.markdown(), end="")
+                if arguments.markdown:
+                    arguments.markdown.write_text(table.markdown())
+                if arguments.json:
+                    arguments.json.write_text(json.dumps(asdict(table), indent=1) + "\n")
         return int(table.failed)
     except (BenchError, OSError) as error:
         print(f"{sys.argv[0]}: {error}", file=sys.stderr)
         return 2
     except KeyboardInterrupt:
         return 130
+
+
+def run(arguments: argparse.Namespace, experiment: Callable[[argparse.Namespace, Loads, Table], None], java: bool = False) -> int:
+    """Like `tabulate`, with the clients of `compare-brokers`."""
+
+    def fill(table: Table) -> None:
+        with ExitStack() as stack:
+            loads, versions = start_loads(arguments, java, stack)
+            table.about = f"{usage.machine()}; {', '.join([versions, *arguments.set])}. One run for each column."
+            experiment(arguments, loads, table)
+
+    return tabulate(arguments, Table(""), fill)

@@ -1,8 +1,8 @@
-"""A limit on the read operations of some processes, by a temporary cgroup: blkio of version 1, or io of version 2."""
+"""Limits on the disk I/O of some processes, by a temporary cgroup: blkio of version 1, or io of version 2."""
 
 import os
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -47,24 +47,31 @@ class Throttle:
 
 
 @contextmanager
-def limit_reads(pids: Iterable[int], folder: Path, iops: int | None) -> Iterator[Throttle | None]:
-    """Limits this process or its children on the disk of `folder`, during the block. Without `iops` it does nothing."""
-    if iops is None:
-        yield None
-        return
-    disk, (own, is_v1) = disk_of(folder), own_cgroup()
+def limit(pids: Iterable[int], folders: Iterable[Path], keys: tuple[str, str], value: int) -> Iterator[Throttle]:
+    """Limits this process or its children on the disk of each folder, during the block. `keys` name the limit in both versions."""
+    own, is_v1 = own_cgroup()
     # In version 2, only the root can have both processes and children with controllers.
     cgroup = (own if is_v1 or own == CGROUPS else own.parent) / f"klamm-bench-{os.getpid()}"
-    name, limit = ("blkio.throttle.read_iops_device", f"{disk} {iops}") if is_v1 else ("io.max", f"{disk} riops={iops}")
+    name, setting = (f"blkio.throttle.{keys[0]}_device", str(value)) if is_v1 else ("io.max", f"{keys[1]}={value}")
     with ExitStack() as stack:
         try:
             cgroup.mkdir()
             stack.callback(cgroup.rmdir)
-            with (cgroup / name).open("r+") as file:
-                file.write(limit)
+            for disk in map(disk_of, folders):
+                with (cgroup / name).open("r+") as file:
+                    file.write(f"{disk} {setting}")
             for pid in pids:
                 move(pid, cgroup)
                 stack.callback(move, pid, own)
         except OSError as error:
-            raise BenchError(f"--read-iops needs permission to create a cgroup with {name} in {cgroup.parent}: {error}") from error
+            raise BenchError(f"a limit on a disk needs permission to create a cgroup with {name} in {cgroup.parent}: {error}") from error
         yield Throttle(cgroup, is_v1)
+
+
+def limit_reads(pids: Iterable[int], folder: Path, iops: int | None) -> AbstractContextManager[Throttle | None]:
+    """Without `iops` it does nothing."""
+    return nullcontext() if iops is None else limit(pids, [folder], ("read_iops", "riops"), iops)
+
+
+def limit_writes(pids: Iterable[int], folders: Iterable[Path], bytes_per_s: int) -> AbstractContextManager[Throttle]:
+    return limit(pids, folders, ("write_bps", "wbps"), bytes_per_s)
