@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use klamm_machine::{Format as _, PayloadReader};
 use klamm_model::ShardId;
-use klamm_store::flatten;
+use klamm_store::{Value, flatten};
 use klamm_store_remote::Failure;
 use openraft::{
     EntryPayload,
@@ -26,6 +26,14 @@ use crate::{
 const BOOTSTRAP_WAIT: Duration = Duration::from_secs(1);
 /// The name prefix under which the metadata group stores the founders of each other group.
 pub(crate) const FOUNDERS_BLOB_PREFIX: &str = "founders/";
+
+fn founders_name(id: u32) -> ValueName {
+    ValueName::Blob(format!("{FOUNDERS_BLOB_PREFIX}{id}").into())
+}
+
+fn decode_founders(value: Value) -> Option<Nodes> {
+    RaftFormat::get(&mut PayloadReader::new(flatten(value))).ok()
+}
 
 /// Returns whether a value decodes as a list of founders. Such a value has no checksum to verify.
 pub(crate) fn is_founders_list(value: &Bytes) -> bool {
@@ -113,10 +121,30 @@ impl Node {
         shards.collect()
     }
 
+    /// Bootstraps a group that is no longer placed here, if this disk is one of its founders and has never had an entry of it. Only founders
+    /// can elect the first leader, and the placement may have left all of them before any had started.
+    pub(crate) async fn bootstrap_if_unused_founder(self: &Arc<Self>, id: u32) -> Result<(), Failure> {
+        let index = self.indexes.lock().get(&id).cloned();
+        let is_used = index.is_some_and(|index| {
+            let index = index.lock();
+            index.is_deleted || !index.is_uninitialized()
+        });
+        let is_excluded = is_used || ShardId(id).is_single() || self.directories.is_lost(id);
+        let Some(metadata) = self.running_group(ShardId::CLUSTER.0).filter(|_| !is_excluded) else {
+            return Ok(());
+        };
+        let written = metadata.read_or_repair(self, &founders_name(id), 0..u64::MAX).await?;
+        if written.and_then(decode_founders).is_some_and(|founders| founders.contains_key(&self.disk)) {
+            let cluster = self.cluster().await?;
+            self.get_or_start_replica(id).await?.bootstrap(self, &cluster).await?;
+        }
+        Ok(())
+    }
+
     /// Returns the founders of a group. It proposes a placement to the metadata group, where the first proposal by any broker wins.
     pub(crate) async fn founders(self: &Arc<Self>, cluster: &Cluster, id: u32) -> Result<Nodes, Failure> {
         let metadata = Box::pin(self.route(ShardId::CLUSTER.0)).await?;
-        let name = ValueName::Blob(format!("{FOUNDERS_BLOB_PREFIX}{id}").into());
+        let name = founders_name(id);
         let mut placed = self.placement().disks_of(&cluster.nodes, id);
         placed.retain(|disk| cluster.nodes.contains_key(disk));
         if ShardId(id).is_single() {
@@ -134,10 +162,9 @@ impl Node {
             metadata.propose(Command::Put { name: name.clone(), value }).await?;
         }
         metadata.ensure_linearizable().await?;
-        let written = metadata.read(self, &name, 0..u64::MAX).await?.map(flatten);
-        let nodes = written.map(|written| RaftFormat::get::<Nodes>(&mut PayloadReader::new(written)));
-        nodes
-            .and_then(Result::ok)
+        let written = metadata.read(self, &name, 0..u64::MAX).await?;
+        written
+            .and_then(decode_founders)
             .ok_or_else(|| indeterminate_failure("the founders of a group are not there".to_owned()))
     }
 }

@@ -120,7 +120,10 @@ async fn dispatch_to_group(
     } else {
         node.local_group(to.group).await?
     };
-    let Some(replica) = replica else { return Ok(redirect_to_any()) };
+    let Some(replica) = replica else {
+        Box::pin(node.bootstrap_if_unused_founder(to.group)).await?;
+        return Ok(redirect_to_any());
+    };
     // The spawned task continues if the connection is lost, because Raft may already have received a snapshot. Also, if a call is dropped
     // while it waits for a stopping Raft instance, the next such call panics in `openraft`.
     tokio::spawn(group::dispatch(Arc::downgrade(node), replica, kind, input)).await?
