@@ -1,12 +1,14 @@
-//! Tests the loss of a broker while it bootstraps a group.
+//! Tests the bootstrap of a group whose founders fail, or lose their places.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use bytes::BufMut as _;
 use klamm_env::Env;
+use klamm_model::ShardId;
 use klamm_peer::{Member, PeerAddress, Peers, Secret, UNASSIGNED_ID};
+use klamm_store::entry::crc32c;
 
-use crate::TestCluster;
+use crate::{TestCluster, retried};
 
 const VOTE: u16 = 17;
 
@@ -43,4 +45,33 @@ async fn group_bootstraps_although_its_first_candidate_is_lost() {
     cluster.backend(0).blobs().put("shard-0007/a", vec!["a".into()]).await.expect("two of three are enough");
     let read = cluster.backend(1).blobs().get("shard-0007/a").await;
     assert_eq!(read.expect("it is read").as_deref(), Some(&b"a"[..]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn group_bootstraps_although_it_is_placed_away_from_its_founders() {
+    let cluster = TestCluster::new().await;
+    let blobs = cluster.backend(0).blobs();
+    // Shard 7 gets the founders of a shard whose only replica is on the third broker.
+    let single = ShardId::homed(1, 3).next().expect("there is one").0;
+    let name = format!("shard-{single}/a");
+    retried(|| blobs.put(&name, vec!["a".into()])).await;
+    let founders = blobs.get(&format!("founders/{single}")).await.expect("it is read").expect("it exists");
+    blobs.put("founders/7", vec![founders]).await.expect("it is written");
+
+    // Version 1 of the placement has no racks and no lost disks, and puts shard 7 on the other two brokers.
+    let mut table = Vec::new();
+    table.put_u64(1);
+    table.put_slice(&[0; 10]);
+    [1, 7, 2].into_iter().for_each(|number| table.put_u32(number));
+    for disk in BTreeSet::from([disk_of(&cluster, 0).await, disk_of(&cluster, 1).await]) {
+        table.put_u64(disk);
+    }
+    let (name, checksum) = (format!("placement/{:020}", 1), crc32c([&table[..]]).to_be_bytes().to_vec());
+    blobs.put(&name, vec![checksum.into(), table.into()]).await.expect("it is written");
+    for number in 0..3 {
+        cluster.backend(number).blobs().get(&name).await.expect("it is read").expect("it exists");
+    }
+
+    retried(|| blobs.put("shard-0007/a", vec!["a".into()])).await;
+    assert_eq!(retried(|| blobs.get("shard-0007/a")).await.as_deref(), Some(&b"a"[..]));
 }
