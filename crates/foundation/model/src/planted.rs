@@ -65,8 +65,6 @@ pub enum Bug {
     AnswerOldTopics,
     /// A broker that has lost contact with the controller takes over, although the metadata journal shows that the controller is active.
     SeizeMetadata,
-    /// A Raft leader that restarts resumes leadership in its old term.
-    LeadAgain,
     /// A replica counts as having an entry before the entry is synced to its disk.
     CountUnsynced,
     /// A replica that copies a value omits the value's last bytes.
@@ -175,7 +173,7 @@ impl Bug {
     ];
 
     /// The bugs that appear when several brokers replicate to each other's disks.
-    pub const DISKS: [Self; 3] = [Self::LeadAgain, Self::CountUnsynced, Self::LoseTail];
+    pub const DISKS: [Self; 2] = [Self::CountUnsynced, Self::LoseTail];
 
     /// The bugs in transactions and compaction, which appear in the same simulated clusters as `CLUSTER`.
     pub const TRANSACTIONS: [Self; 8] = [

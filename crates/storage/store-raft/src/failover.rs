@@ -79,11 +79,8 @@ impl Group {
         // `openraft` has no call that ends a lease, but that is the only effect of a leadership transfer to another node.
         let transfer = self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await;
         transfer.map_err(ReplicaError::raft)?.map_err(ReplicaError::raft)?;
-        self.resume_ticks();
         for candidate in self.successors_of(leader).into_iter().cycle().take(TURNS_MAX) {
-            // The metrics would show a new vote only once it is durable.
-            let current = self.raft.with_raft_state(|state| *state.vote_ref()).await;
-            if current.map_err(ReplicaError::raft)? != vote {
+            if self.current_vote().await? != vote {
                 break;
             }
             if candidate == *self.raft.node_id() {

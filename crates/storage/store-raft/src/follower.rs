@@ -13,11 +13,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use klamm_machine::Corrupt;
 use klamm_peer::{Call as _, Refusal, Response};
-use openraft::{
-    async_runtime::WatchReceiver as _,
-    raft::{AppendEntriesRequest, AppendEntriesResponse},
-    type_config::{TypeConfigExt as _, alias::InstantOf},
-};
+use openraft::{async_runtime::WatchReceiver as _, raft::AppendEntriesRequest};
 use tokio::{runtime::Handle, task::coop::unconstrained};
 
 use crate::{
@@ -27,6 +23,7 @@ use crate::{
     rpc::AppendEntries,
     timing::HEARTBEAT_MS,
     types::{LogId, Types},
+    wire::AppendResponse,
 };
 
 impl Group {
@@ -48,8 +45,7 @@ impl Group {
     pub(crate) async fn append(
         &self,
         request: AppendEntriesRequest<Types>,
-    ) -> Result<AppendEntriesResponse<Types>, ReplicaError> {
-        let received_at = Types::now();
+    ) -> Result<AppendResponse, ReplicaError> {
         let ids = || request.entries.iter().map(|entry| entry.log_id);
         if !are_consecutive(request.prev_log_id, ids()) {
             return Err(Corrupt::Malformed("entries that are not consecutive").into());
@@ -63,12 +59,7 @@ impl Group {
             return Err(ReplicaError::Barred);
         }
         self.check_leader_log(request.prev_log_id.into_iter().chain(ids()))?;
-        let response = self.raft.append_entries(request).await.map_err(ReplicaError::raft)?;
-        let is_from_leader = !matches!(response, AppendEntriesResponse::HigherVote(_));
-        if is_from_leader {
-            self.record_leader_contact(received_at);
-        }
-        Ok(response)
+        Ok(self.raft.append_entries(request).await.map_err(ReplicaError::raft)?.into())
     }
 
     /// Fails the replica if one of these entries of a leader's log replaces an applied one. `openraft` does not compare committed entries.
@@ -79,12 +70,6 @@ impl Group {
             return Err(ReplicaError::Diverged);
         }
         Ok(())
-    }
-
-    /// Records the time of the last contact with the leader. Requests may complete out of order, so the time only moves forward.
-    fn record_leader_contact(&self, received_at: InstantOf<Types>) {
-        let mut heard = self.leader_heard.lock();
-        *heard = Some(heard.map_or(received_at, |heard| heard.max(received_at)));
     }
 }
 

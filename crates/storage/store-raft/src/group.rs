@@ -18,10 +18,8 @@ use klamm_peer::PeerError;
 use klamm_store::Value;
 use klamm_store_remote::{DEADLINE, Failure};
 use openraft::{
-    Config, ReadPolicy, SnapshotPolicy,
-    async_runtime::WatchReceiver as _,
-    errors::Fatal,
-    type_config::{TypeConfigExt as _, alias::InstantOf},
+    Config, ReadPolicy, SnapshotPolicy, async_runtime::WatchReceiver as _, errors::Fatal,
+    type_config::TypeConfigExt as _,
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -43,7 +41,7 @@ use crate::{
     rpc::{DoneOrRedirect, GroupHeader, ReadIndex, RequestLeadership},
     staged_snapshot::StagedSnapshot,
     timing::{ELECTION_TIMEOUT_MS, HEARTBEAT_MS},
-    types::Types,
+    types::{Types, Vote},
     values::DiskUsage,
 };
 
@@ -85,8 +83,6 @@ pub(crate) struct Group {
     removed_checks: AtomicU32,
     /// Whether a leader has contradicted an entry that this replica has applied.
     pub(crate) has_diverged: AtomicBool,
-    /// The arrival time of the last AppendEntries whose sender this replica accepted as its leader.
-    pub(crate) leader_heard: Mutex<Option<InstantOf<Types>>>,
     /// The index up to which the last garbage collection pass requested a purge, if the snapshot covered that entry.
     purge_requested: Mutex<Option<u64>>,
     /// When this broker last requested leadership.
@@ -128,8 +124,8 @@ impl Group {
             // Entries are retained as long as their file of the shared log: see `Group::purge_below`.
             max_in_snapshot_log_to_keep: u64::MAX,
             enable_pre_vote: Some(true),
-            // A restarted leader must not resume its term: the followers may have entries of that term that its own disk has lost.
-            enable_leader_restore: Some(planted(Bug::LeadAgain)),
+            // A restarted leader would campaign without a pre-vote, and so depose its successor.
+            enable_leader_restore: Some(false),
             // Without this, a leader never resends the entries that a follower's disk has lost.
             allow_log_reversion: Some(!planted(Bug::TrustRolledBackDisk)),
             ..Config::default()
@@ -148,7 +144,6 @@ impl Group {
             settled_version: Default::default(),
             removed_checks: Default::default(),
             has_diverged: Default::default(),
-            leader_heard: Default::default(),
             purge_requested: Default::default(),
             leadership_requested: Default::default(),
             lags: Default::default(),
@@ -225,6 +220,11 @@ impl Group {
 
     pub(crate) fn is_leader(&self) -> bool {
         self.raft.is_leader()
+    }
+
+    /// Returns this replica's vote. The metrics show a new vote only once it is durable.
+    pub(crate) async fn current_vote(&self) -> Result<Vote, ReplicaError> {
+        self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(ReplicaError::raft)
     }
 
     /// Returns the error after which the replica can't go on: a storage error, a panic, or a leader that lacks committed entries.

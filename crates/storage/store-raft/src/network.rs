@@ -7,7 +7,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt as _, stream};
 use klamm_model::ShardId;
 use klamm_peer::{Call as PeerCall, PeerError, PendingCall};
 use openraft::{
@@ -16,8 +16,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+        VoteResponse,
     },
 };
 use parking_lot::Mutex;
@@ -33,8 +33,9 @@ use crate::{
         TransferLeader, peer_at,
     },
     state::State,
-    timing::{APPEND_ENTRIES_TIMEOUT, VOTE_TIMEOUT},
+    timing::{HEARTBEAT_TIMEOUT, VOTE_TIMEOUT},
     types::{LogId, Snapshot, Types, Vote},
+    wire::AppendResponse,
 };
 
 /// How long a new commit index waits for entries to piggyback on, while other replicas serve reads. This delays no producer.
@@ -144,7 +145,7 @@ impl Call for AppendCall {
         self.call.is_ordered() && !self.is_exclusive
     }
 
-    async fn response(&mut self) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    async fn response(&mut self) -> Result<AppendResponse, RPCError<Types>> {
         let response = self.call.response().await;
         if let (Err(error), Some(connections)) = (&response, self.connections.upgrade()) {
             connections.forget_unreachable_address(self.disk, &self.address, error);
@@ -171,8 +172,11 @@ impl Transport for RaftClient {
 
         let address = connections.address(disk, Some(&self.info)).map_err(rpc_error)?;
         let body = self.to.encode_with(AppendEntries, request);
-        let peers =
-            if self.is_for_heartbeats { &connections.control } else { connections.bulk(self.to.group) };
+        let (peers, time_limit) = if self.is_for_heartbeats {
+            (&connections.control, HEARTBEAT_TIMEOUT)
+        } else {
+            (connections.bulk(self.to.group), time_limit)
+        };
         let queued = peers.send(&peer_at(&address), AppendEntries::KIND, body, time_limit).await;
         let call = queued
             .inspect_err(|error| connections.forget_unreachable_address(disk, &address, error))
@@ -207,13 +211,8 @@ impl Transport for RaftClient {
 impl RaftNetworkV2<Types> for RaftClient {
     type SnapshotData = State;
 
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let mut call = Transport::send(&*self, &request, APPEND_ENTRIES_TIMEOUT).await?;
-        call.response().await
+    async fn append_entries(&mut self, request: AppendEntriesRequest<Types>, _: RPCOption) -> AppendResult {
+        replicate(self, stream::iter([request]), Duration::ZERO).next().await.expect("a request has a result")
     }
 
     fn stream_append<'s, S>(
@@ -237,7 +236,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         self.check_log_restored_before_vote(&request)?;
-        self.call(RequestVote, &request, VOTE_TIMEOUT).await
+        self.call(RequestVote, &request.into(), VOTE_TIMEOUT).await
     }
 
     async fn pre_vote(
@@ -249,7 +248,7 @@ impl RaftNetworkV2<Types> for RaftClient {
             return Err(NetworkError::from_string("the last election may not be over").into());
         }
         self.check_log_restored_before_vote(&request)?;
-        self.call(PreVote, &request, VOTE_TIMEOUT).await
+        self.call(PreVote, &request.into(), VOTE_TIMEOUT).await
     }
 
     async fn full_snapshot(

@@ -4,8 +4,6 @@
 //! - The window of requests in flight is bounded, and holds one request for a peer that may reorder them.
 //! - Only a request that was sent into an empty window reports a conflict. Another one may have overtaken its predecessor, and
 //!   `openraft` would take its conflict for the loss of acknowledged entries.
-//! - No acknowledgement is reported while a later request with the same last entry is in flight. `openraft` would credit the later
-//!   sending time to the leader's lease and to reads, although the follower has not seen that request.
 
 #[cfg(test)]
 mod tests;
@@ -20,13 +18,14 @@ use futures_util::{
 use openraft::{
     base::BoxStream,
     errors::{NetworkError, RPCError},
-    raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendError},
 };
 use tokio::time::sleep;
 
 use crate::{
     timing::APPEND_ENTRIES_TIMEOUT,
     types::{LogId, Types, value_bytes_of},
+    wire::AppendResponse,
 };
 
 /// The most requests in flight. Entries that arrive while the window is full share the next request, and the follower's next write.
@@ -40,9 +39,9 @@ const EMPTY_REQUEST_REPLACEMENTS_MAX: usize = 64;
 const UNREAD_COMMIT_DELAY: Duration = Duration::from_millis(100);
 
 type Request = AppendEntriesRequest<Types>;
-type Response = Result<AppendEntriesResponse<Types>, RPCError<Types>>;
+type Response = Result<AppendResponse, RPCError<Types>>;
 /// The result of a request, as it is reported to `openraft`.
-pub(crate) type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
+pub(crate) type AppendResult = Result<openraft::raft::AppendResult<Types>, RPCError<Types>>;
 
 /// The pipeline's access to the leader's log and to the connection to the follower.
 #[async_trait]
@@ -113,7 +112,7 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
                 PipelineEvent::Request(request) => {
                     self.send(request).await.err().map(|error| self.fail(error))
                 }
-                PipelineEvent::Response(response) => self.complete_oldest_request(response),
+                PipelineEvent::Response(response) => Some(self.complete_oldest_request(response)),
             };
             if let Some(result) = result {
                 return Some((result, self));
@@ -193,20 +192,19 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
         Err(error)
     }
 
-    /// Removes the oldest request from the window, and returns its result. Returns None if the next request has the same last entry and
-    /// will report it instead.
-    fn complete_oldest_request(&mut self, response: Response) -> Option<AppendResult> {
+    /// Removes the oldest request from the window, and returns its result.
+    fn complete_oldest_request(&mut self, response: Response) -> AppendResult {
         let sent = self.window.pop_front().expect("it was in flight");
-        self.is_ended = !matches!(response, Ok(AppendEntriesResponse::Success));
-        if !self.is_ended && self.window.front().is_some_and(|next| next.last == sent.last) {
-            return None;
-        }
-        Some(match response {
-            Ok(AppendEntriesResponse::Conflict) if sent.is_pipelined => {
-                Err(NetworkError::from_string("a pipelined request was out of order").into())
+        self.is_ended = !matches!(response, Ok(AppendResponse::Success));
+        match (response?, sent.prev) {
+            (AppendResponse::Success, _) => Ok(Ok(sent.last)),
+            (AppendResponse::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote))),
+            (AppendResponse::Conflict, Some(log_id)) if !sent.is_pipelined => {
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
             }
-            Ok(response) => Ok(response.into_stream_result(sent.prev, sent.last)),
-            Err(error) => Err(error),
-        })
+            (AppendResponse::Conflict, _) => {
+                Err(NetworkError::from_string("a request was out of order").into())
+            }
+        }
     }
 }

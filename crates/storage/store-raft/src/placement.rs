@@ -94,7 +94,7 @@ pub(crate) fn next_membership_change(
         let are_ready = voters.iter().all(|disk| is_voter(disk) || has_caught_up(*disk));
         return are_ready.then_some(ChangeMembers::ReplaceAllVoters(voters));
     }
-    let learners: BTreeSet<_> = members.learner_ids().collect();
+    let learners: BTreeSet<_> = members.non_write_voter_ids().collect();
     (!keep_learners && !learners.is_empty()).then_some(ChangeMembers::RemoveNodes(learners))
 }
 

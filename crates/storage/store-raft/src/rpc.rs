@@ -6,10 +6,7 @@ use bytes::Bytes;
 use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, codec};
 use klamm_peer::{Call, Limits, Member, PeerAddress, Raw, Repeated, Secret, UNASSIGNED_ID};
 use klamm_store::{SpacePressure, Value};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteResponse};
 
 use crate::{
     cluster::{Introduction, PeerStatus},
@@ -19,7 +16,7 @@ use crate::{
     placement::{NodeInfo, policy::DiskContents},
     types::{SnapshotMeta, Types, Vote},
     verification_progress::Verification,
-    wire::{self, Manifest},
+    wire::{self, AppendResponse, Candidacy, Manifest},
 };
 
 klamm_peer::calls! {
@@ -47,11 +44,11 @@ klamm_peer::calls! {
         DescribeDisk = 9: u64 => DiskContents,
 
         /// Raft's AppendEntries. Only replicas send this call and the others with numbers below `Propose`.
-        AppendEntries = 16: AppendEntriesRequest<Types> => AppendEntriesResponse<Types>,
+        AppendEntries = 16: AppendEntriesRequest<Types> => AppendResponse,
         /// Raft's RequestVote.
-        RequestVote = 17: VoteRequest<Types> => VoteResponse<Types>,
+        RequestVote = 17: Candidacy => VoteResponse<Types>,
         /// Raft's PreVote.
-        PreVote = 18: VoteRequest<Types> => VoteResponse<Types>,
+        PreVote = 18: Candidacy => VoteResponse<Types>,
         /// Announces a transfer of leadership.
         TransferLeader = 19: TransferLeaderRequest<Types> => (),
         /// Raft's InstallSnapshot. The follower fetches the values that it lacks before it responds.

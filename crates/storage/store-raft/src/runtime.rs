@@ -1,5 +1,5 @@
 //! The Tokio runtime for `openraft`, made deterministic for simulation: its randomness comes from [`klamm_env::Entropy`], and its tasks
-//! wake in a fixed order. Heartbeats and votes get their timeouts from [`rpc_timeout`].
+//! wake in a fixed order.
 
 use std::{cell::Cell, future::Future, time::Duration};
 
@@ -7,7 +7,7 @@ use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
-use crate::{timing::rpc_timeout, watching::DeterministicWatch};
+use crate::watching::DeterministicWatch;
 
 thread_local! {
     /// The seed of this thread's next random number generator. If it is None, generators are seeded unpredictably.
@@ -19,7 +19,7 @@ pub(crate) fn seed(seed: u64) {
     SEED.set(Some(seed));
 }
 
-/// Tokio's runtime, with seeded randomness, deterministic watch channels and adjusted RPC timeouts.
+/// Tokio's runtime, with seeded randomness and deterministic watch channels.
 #[derive(Debug)]
 pub(crate) struct Runtime(TokioRuntime);
 
@@ -56,7 +56,7 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(rpc_timeout(duration), future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

@@ -7,8 +7,8 @@ use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, c
 use openraft::{
     EntryPayload,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
-        VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        VoteRequest, VoteResponse,
     },
 };
 
@@ -24,6 +24,49 @@ pub(crate) const SMALL_MESSAGE_BYTES: usize = 1024;
 
 /// The name and size in bytes of each value in a snapshot.
 pub(crate) type Manifest = Vec<(ValueName, u64)>;
+
+/// The response to AppendEntries. It omits the log ids that the leader knows from its request.
+#[derive(Debug)]
+pub(crate) enum AppendResponse {
+    Success,
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<Types>> for AppendResponse {
+    fn from(result: AppendResult<Types>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+/// A request for a vote or a pre-vote.
+#[derive(Debug)]
+pub(crate) struct Candidacy {
+    pub(crate) vote: Vote,
+    pub(crate) last_log_id: Option<LogId>,
+    /// Whether the leader of the previous term has transferred its leadership to the candidate.
+    pub(crate) is_transfer: bool,
+}
+
+impl From<VoteRequest<Types>> for Candidacy {
+    fn from(request: VoteRequest<Types>) -> Self {
+        let VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        Self { vote, last_log_id, is_transfer: leadership_transfer_from.is_some() }
+    }
+}
+
+impl Candidacy {
+    /// Restores the request for a voter whose vote is `own`. A term has one leader, so the term identifies the leader that has transferred.
+    pub(crate) fn into_request(self, own: Vote) -> VoteRequest<Types> {
+        let follows_that_leader = own.committed && own.leader_id.term + 1 == self.vote.leader_id.term;
+        let leadership_transfer_from = (self.is_transfer && follows_that_leader).then_some(own);
+        VoteRequest { vote: self.vote, last_log_id: self.last_log_id, leadership_transfer_from }
+    }
+}
 
 codec! {
     in RaftFormat;
@@ -54,13 +97,12 @@ codec! {
     struct SnapshotMeta { last_log_id, last_membership }
 
     struct AppendEntriesRequest<Types> { vote, prev_log_id, leader_commit, entries }
-    enum AppendEntriesResponse<Types> {
+    enum AppendResponse {
         0 => Success,
-        1 => PartialSuccess(id),
         2 => Conflict,
         3 => HigherVote(vote),
     } else Corrupt::Unknown("an unknown answer to an append");
-    struct VoteRequest<Types> { vote, last_log_id, leadership_transfer }
+    struct Candidacy { vote, last_log_id, is_transfer }
     struct VoteResponse<Types> { vote, last_log_id, vote_granted }
     struct SnapshotResponse<Types> { vote }
     convert TransferLeaderRequest<Types> => (Vote, u64, Option<LogId>) {
@@ -125,6 +167,19 @@ mod tests {
     }
 
     #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_previous_term() {
+        let overrides = |is_transfer, own| {
+            let candidacy = Candidacy { vote: Vote::new(7, 1), last_log_id: None, is_transfer };
+            candidacy.into_request(own).leadership_transfer_from == Some(own)
+        };
+        assert!(overrides(true, Vote::new_committed(6, 2)));
+        assert!(!overrides(false, Vote::new_committed(6, 2)));
+        for own in [Vote::new_committed(5, 2), Vote::new_committed(7, 2), Vote::new(6, 2)] {
+            assert!(!overrides(true, own), "{own}");
+        }
+    }
+
+    #[test]
     fn raft_messages_survive_a_round_trip() {
         let id = |term, index| Some(LogId::new_term_index(term, index));
         let vote = Vote::new_committed(5, u64::MAX);
@@ -138,19 +193,13 @@ mod tests {
         let entries = (7..).zip(payloads).map(entry).collect();
         let append = AppendEntriesRequest { vote, prev_log_id: id(3, 6), entries, leader_commit: id(2, 5) };
         check(&append);
-        for response in [
-            AppendEntriesResponse::Success,
-            AppendEntriesResponse::PartialSuccess(id(1, 2)),
-            AppendEntriesResponse::PartialSuccess(None),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(Vote::new(1, 2)),
-        ] {
+        for response in [AppendResponse::Success, AppendResponse::Conflict, AppendResponse::HigherVote(vote)]
+        {
             check(&response);
         }
-        let mut request = VoteRequest::new(Vote::new(7, 1), None);
-        check(&request);
-        request.leadership_transfer = true;
-        check(&request);
+        for is_transfer in [false, true] {
+            check(&Candidacy { vote: Vote::new(7, 1), last_log_id: None, is_transfer });
+        }
         check(&VoteResponse::new(vote, id(1, 1), true));
         check(&TransferLeaderRequest::new(vote, 3, id(1, 1)));
         let last_membership = StoredMembership::new(id(1, 0), membership);

@@ -4,12 +4,7 @@ use std::{future::pending, time::Duration};
 
 use async_trait::async_trait;
 use futures_util::{FutureExt as _, StreamExt as _, stream::poll_fn};
-use openraft::{
-    EntryPayload,
-    base::BoxStream,
-    errors::RPCError,
-    raft::{AppendEntriesResponse, StreamAppendError},
-};
+use openraft::{EntryPayload, base::BoxStream, errors::RPCError, raft::AppendError};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
@@ -20,6 +15,7 @@ use super::{
 use crate::{
     command::{Command, ValueName},
     types::{Entry, LogId, Types, Vote},
+    wire::AppendResponse,
 };
 
 const DELAY: Duration = Duration::from_millis(5);
@@ -30,10 +26,10 @@ struct Follower {
     serves_reads: bool,
     /// If true, the leader's log has no entries beyond those already sent.
     is_log_sent: bool,
-    calls: Mutex<Vec<Option<oneshot::Sender<AppendEntriesResponse<Types>>>>>,
+    calls: Mutex<Vec<Option<oneshot::Sender<AppendResponse>>>>,
 }
 
-struct MockCall(bool, oneshot::Receiver<AppendEntriesResponse<Types>>);
+struct MockCall(bool, oneshot::Receiver<AppendResponse>);
 
 #[async_trait]
 impl Call for MockCall {
@@ -83,7 +79,7 @@ impl Follower {
         self.calls.lock().len()
     }
 
-    fn respond(&self, call: usize, response: AppendEntriesResponse<Types>) {
+    fn respond(&self, call: usize, response: AppendResponse) {
         assert!(self.calls.lock()[call].take().expect("it is pending").send(response).is_ok());
     }
 }
@@ -127,7 +123,7 @@ async fn the_window_is_bounded() {
         let (_input, mut stream) = follower.stream((1..7).map(|index| append(index, bytes)).collect());
         assert!(is_waiting(&mut stream));
         assert_eq!(follower.received(), window);
-        follower.respond(0, AppendEntriesResponse::Success);
+        follower.respond(0, AppendResponse::Success);
         assert_eq!(acknowledged(&mut stream).await, log_id(1));
         assert!(is_waiting(&mut stream));
         assert_eq!(follower.received(), window + 1);
@@ -147,9 +143,9 @@ async fn an_overtaking_request_reports_no_conflict() {
     let follower = Follower::default();
     let (_input, mut stream) = follower.stream(vec![append(1, 1), append(2, 1)]);
     assert!(is_waiting(&mut stream));
-    follower.respond(1, AppendEntriesResponse::Conflict);
+    follower.respond(1, AppendResponse::Conflict);
     assert!(is_waiting(&mut stream), "results are in order");
-    follower.respond(0, AppendEntriesResponse::Success);
+    follower.respond(0, AppendResponse::Success);
     assert_eq!(acknowledged(&mut stream).await, log_id(1));
     assert!(matches!(stream.next().await, Some(Err(RPCError::Network(_)))));
     assert!(stream.next().await.is_none());
@@ -160,8 +156,10 @@ async fn the_first_request_reports_its_conflict() {
     let follower = Follower::default();
     let (_input, mut stream) = follower.stream(vec![append(5, 1), append(6, 1)]);
     assert!(is_waiting(&mut stream));
-    follower.respond(0, AppendEntriesResponse::Conflict);
-    let Some(Ok(Err(StreamAppendError::Conflict(at)))) = stream.next().await else { panic!("no conflict") };
+    follower.respond(0, AppendResponse::Conflict);
+    let Some(Ok(Err(AppendError::Conflict { log_id: at, .. }))) = stream.next().await else {
+        panic!("no conflict")
+    };
     assert_eq!(Some(at), log_id(4));
     assert!(stream.next().await.is_none());
 }
@@ -173,7 +171,7 @@ async fn commit_index_piggybacks_on_the_next_entries() {
         let (_input, mut stream) = follower.stream(vec![commit(1), commit(1), append(2, 1), commit(2)]);
         assert!(is_waiting(&mut stream));
         assert_eq!(follower.received(), 1);
-        follower.respond(0, AppendEntriesResponse::Success);
+        follower.respond(0, AppendResponse::Success);
         assert_eq!(acknowledged(&mut stream).await, log_id(2));
         assert!(is_waiting(&mut stream));
         tokio::time::sleep(delay / 2).await;
@@ -191,18 +189,7 @@ async fn a_heartbeat_is_not_delayed() {
     let (input, mut stream) = follower.stream(vec![commit(1)]);
     drop(input);
     assert!(is_waiting(&mut stream));
-    follower.respond(0, AppendEntriesResponse::Success);
+    follower.respond(0, AppendResponse::Success);
     assert_eq!(acknowledged(&mut stream).await, log_id(1));
     assert!(stream.next().await.is_none());
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_acknowledgement_confirms_no_later_request() {
-    let follower = Follower::default();
-    let (_input, mut stream) = follower.stream(vec![append(1, 1), commit(1)]);
-    assert!(is_waiting(&mut stream));
-    follower.respond(0, AppendEntriesResponse::Success);
-    assert!(is_waiting(&mut stream));
-    follower.respond(1, AppendEntriesResponse::Success);
-    assert_eq!(acknowledged(&mut stream).await, log_id(1));
 }

@@ -23,7 +23,7 @@ use crate::{
         VALUE_TRANSFER_PART_BYTES, ValuePart, ValueRange,
     },
     types::Types,
-    wire::Manifest,
+    wire::{Candidacy, Manifest},
 };
 
 type HandlerResult<T> = Result<T, ReplicaError>;
@@ -37,9 +37,6 @@ pub(super) async fn dispatch(
 ) -> HandlerResult<Bytes> {
     let (node, group) = (&node, &group);
     let kind = Kind::from_number(number).ok_or(UnknownKind(number))?;
-    if matches!(kind, Kind::RequestVote | Kind::TransferLeader) {
-        group.resume_ticks();
-    }
     match kind {
         Kind::AppendEntries => serve(AppendEntries, input, |request| group.append(request)).await,
         Kind::RequestVote => serve(RequestVote, input, |request| vote(group, request)).await,
@@ -64,20 +61,23 @@ pub(super) async fn dispatch(
     }
 }
 
-async fn vote(group: &Group, request: VoteRequest<Types>) -> HandlerResult<VoteResponse<Types>> {
+async fn vote(group: &Group, request: Candidacy) -> HandlerResult<VoteResponse<Types>> {
+    let own = group.current_vote().await?;
     check_may_vote(group, &request)?;
+    let request = request.into_request(own);
     group.raft.vote(request).await.map_err(ReplicaError::raft)
 }
 
-async fn pre_vote(group: &Group, request: VoteRequest<Types>) -> HandlerResult<VoteResponse<Types>> {
+async fn pre_vote(group: &Group, request: Candidacy) -> HandlerResult<VoteResponse<Types>> {
     check_may_vote(group, &request)?;
+    let request = VoteRequest::new(request.vote, request.last_log_id);
     let mut response = group.raft.pre_vote(request).await.map_err(ReplicaError::raft)?;
     response.vote_granted &= group.machine.log.index.lock().pace.may_grant_pre_vote();
     Ok(response)
 }
 
 /// Checks that this replica may vote. A replica that was deleted votes only after it has received entries again.
-fn check_may_vote(group: &Group, request: &VoteRequest<Types>) -> HandlerResult<()> {
+fn check_may_vote(group: &Group, request: &Candidacy) -> HandlerResult<()> {
     if group.is_barred(request.vote.leader_id.voted_for) {
         return Err(ReplicaError::Barred);
     }
