@@ -10,6 +10,7 @@ pub(crate) mod table;
 use std::{io, path::PathBuf};
 
 use klamm_env::Env;
+use klamm_model::ShardId;
 use klamm_store::SpacePressure;
 use parking_lot::Mutex;
 
@@ -37,6 +38,10 @@ pub(crate) struct Directories {
     table: Mutex<Option<DirectoryTable>>,
     /// Serializes changes of the table.
     changing: tokio::sync::Mutex<()>,
+    /// Serializes the choices of directories for new groups, so that each sees the earlier ones.
+    choosing: tokio::sync::Mutex<()>,
+    /// Tells whether a shard holds consumer groups instead of partitions.
+    pub(crate) is_coordinator_shard: Mutex<Box<dyn Fn(ShardId) -> bool + Send>>,
 }
 
 impl Directories {
@@ -68,7 +73,10 @@ impl Directories {
         if ids.is_empty() {
             ids.extend(self.all.iter().map(|directory| directory.id));
         }
-        let chosen = self.table.lock().as_ref().map(|table| table.choose(group, &ids));
+        let is_coordinator_shard = self.is_coordinator_shard.lock();
+        let has_partitions =
+            |group| ShardId(group) != ShardId::CLUSTER && !is_coordinator_shard(ShardId(group));
+        let chosen = self.table.lock().as_ref().and_then(|table| table.choose(group, &ids, has_partitions));
         self.all.iter().find(|directory| Some(directory.id) == chosen).unwrap_or(&self.all[0])
     }
 
@@ -77,6 +85,7 @@ impl Directories {
         if let Some(directory) = self.of(group) {
             return Ok(directory);
         }
+        let _guard = self.choosing.lock().await;
         let directory = self.choose(group);
         self.assign(env, group, directory).await.map(|()| directory)
     }

@@ -14,7 +14,7 @@
 //! group             one replica: finds the leader, proposes, reads
 //! snapshot_install  InstallSnapshot on a follower: copies the values that it lacks
 //! pipeline          AppendEntries on the leader, several in flight; follower: processes them in order
-//! heartbeats        one timer for all groups, in place of their ticks
+//! heartbeats        one timer for all groups, in place of their own
 //! failover          starts elections as soon as a leader's process has ended
 //! leadership        keeps the leaders on the brokers that serve
 //! machine, state    applies commands, and tracks where this disk stores the bytes
@@ -296,6 +296,11 @@ pub async fn open_directories(
 }
 
 impl Replicas {
+    /// Tells the shards of consumer groups from those of partitions, so that the latter spread evenly over the data directories.
+    pub fn set_coordinator_shards(&self, contains: impl Fn(ShardId) -> bool + Send + 'static) {
+        *self.node.directories.is_coordinator_shard.lock() = Box::new(contains);
+    }
+
     /// Returns this broker's id, once it is in the cluster.
     pub fn broker_id(&self) -> Option<BrokerId> {
         let cluster = self.node.known_cluster()?;

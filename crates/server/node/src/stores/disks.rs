@@ -117,7 +117,11 @@ pub(crate) fn start_placement(
     broker: &Arc<Broker>,
     tasks: &mut JoinSet<()>,
 ) {
-    if stores.replicas.is_some() {
+    if let Some(replicas) = &stores.replicas {
+        let image = parts.image.clone();
+        replicas.set_coordinator_shards(move |id| {
+            image.load().shard(id).is_some_and(|shard| shard.role == ShardRole::Groups)
+        });
         parts.set_replica_placement(Arc::downgrade(stores) as _);
         tasks.spawn(maintain_placement(Arc::downgrade(stores), parts.clone(), Arc::downgrade(broker)));
     }

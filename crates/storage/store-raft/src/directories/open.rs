@@ -191,8 +191,13 @@ impl OpenedDirectories {
             Some(table) => Some(update_table(env, table, &mut all, &holders, is_table_everywhere).await?),
             None => None,
         };
-        let directories =
-            Directories { all, table: Mutex::new(table), changing: tokio::sync::Mutex::default() };
+        let directories = Directories {
+            all,
+            table: Mutex::new(table),
+            changing: tokio::sync::Mutex::default(),
+            choosing: tokio::sync::Mutex::default(),
+            is_coordinator_shard: Mutex::new(Box::new(|_| false)),
+        };
         Ok(Self { identity, directories, groups })
     }
 }

@@ -16,8 +16,6 @@ use crate::codec::RaftFormat;
 
 pub(crate) const TABLE_FILE: &str = "directories";
 const TABLE_VERSION: u8 = 1;
-/// A directory counts as crowded if it has this many groups more than twice those of the emptiest one.
-const CROWDED_GROUPS_MIN: usize = 4;
 
 /// Each directory is identified by a random number.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -73,13 +71,18 @@ impl DirectoryTable {
         self.groups.get(&group).is_some_and(|holder| !self.members.contains(holder))
     }
 
-    /// Chooses the directory for a group. The shards of one kind have consecutive ids, so they take turns, in whatever order they start.
-    pub(crate) fn choose(&self, group: u32, directories: &[u64]) -> u64 {
-        let count = |directory: u64| self.groups.values().filter(|holder| **holder == directory).count();
-        let in_turn = directories[group as usize % directories.len()];
-        let emptiest =
-            directories.iter().copied().min_by_key(|directory| count(*directory)).unwrap_or(in_turn);
-        if count(in_turn) >= 2 * count(emptiest) + CROWDED_GROUPS_MIN { emptiest } else { in_turn }
+    /// Chooses the directory with the fewest groups of the same kind. Those with partitions get nearly all writes, so they count apart.
+    pub(crate) fn choose(
+        &self,
+        group: u32,
+        directories: &[u64],
+        has_partitions: impl Fn(u32) -> bool,
+    ) -> Option<u64> {
+        directories.iter().copied().min_by_key(|directory| {
+            let held = self.groups.iter().filter(|(_, holder)| *holder == directory);
+            let alike = held.clone().filter(|(other, _)| has_partitions(**other) == has_partitions(group));
+            (alike.count(), held.count())
+        })
     }
 }
 
@@ -125,18 +128,29 @@ mod tests {
         directories: &[u64],
     ) -> Vec<u64> {
         let place = |group| {
-            let directory = table.choose(group, directories);
+            let directory = table.choose(group, directories, |group| group == 1 || group >= 7).unwrap();
             *table.groups.entry(group).or_insert(directory)
         };
         groups.into_iter().map(place).collect()
     }
 
     #[test]
-    fn groups_take_turns_until_a_directory_is_crowded() {
-        let mut table = DirectoryTable::default();
-        assert_eq!(place(&mut table, [0, 4, 2, 3, 1, 5], &[10, 20]), [10, 10, 10, 20, 20, 20]);
-        assert_eq!(place(&mut table, 6..10, &[10, 20]), [10, 20, 10, 20]);
-        assert_eq!(place(&mut table, 12..15, &[10, 20, 30]), [30, 20, 30], "a new directory catches up");
+    fn partition_shards_spread_evenly_in_any_order() {
+        let directories = [10, 20, 30, 40];
+        for first in 0..6 {
+            let (mut table, mut founding) = (DirectoryTable::default(), [0, 1, 3, 4, 5, 6]);
+            founding.rotate_left(first);
+            place(&mut table, founding, &directories);
+            let mut holders = place(&mut table, 7..18, &directories);
+            holders.push(table.groups[&1]);
+            holders.sort_unstable();
+            assert_eq!(holders, directories.map(|directory| [directory; 3]).concat());
+            assert_eq!(
+                place(&mut table, 18..21, &[10, 20, 30, 40, 50]),
+                [50; 3],
+                "a new directory catches up"
+            );
+        }
     }
 
     #[test]
