@@ -1,5 +1,5 @@
 //! `sim objects`, `sim cluster`, `sim disks`, `sim factors`, `sim machines`, `sim upgrades`, `sim consumer-groups`, `sim share-groups`,
-//! `sim streams-groups`, `sim registry`, `sim rollbacks` and `sim zones`: seeds of several brokers.
+//! `sim streams-groups`, `sim registry`, `sim rollbacks`, `sim directories` and `sim zones`: seeds of several brokers.
 
 use std::ops::Range;
 
@@ -27,6 +27,8 @@ pub(crate) enum World {
     Machines,
     /// Whole brokers whose disks lose their last moments.
     Rollbacks,
+    /// Brokers with several data directories, one of which is lost.
+    Directories,
     /// Whole brokers of mixed format levels.
     Upgrades,
     /// Whole brokers with a consumer group or a streams group.
@@ -53,6 +55,7 @@ impl World {
             Self::Factors => "factors",
             Self::Machines => "machines",
             Self::Rollbacks => "rollbacks",
+            Self::Directories => "directories",
             Self::Upgrades => "upgrades",
             Self::Group(GroupProtocol::Consumer) => "consumer-groups",
             Self::Group(GroupProtocol::Streams) => "streams-groups",
@@ -74,6 +77,7 @@ impl World {
             Self::Factors => cluster::run_factors(seed),
             Self::Machines => cluster::run_machines(seed),
             Self::Rollbacks => cluster::run_rollbacks(seed),
+            Self::Directories => cluster::run_directories(seed),
             Self::Upgrades => cluster::run_upgrades(seed),
             Self::Zones => cluster::run_zones(seed),
             Self::Group(protocol) => match seed % 3 {

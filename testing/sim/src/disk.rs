@@ -91,11 +91,16 @@ impl SimDisk {
 
     /// An empty disk takes its place.
     pub fn wipe(&self) {
+        self.wipe_folder(Path::new(""));
+    }
+
+    /// Removes a folder with all that it holds.
+    pub(crate) fn wipe_folder(&self, folder: &Path) {
         let mut state = self.0.lock();
         state.unmount();
-        state.files.clear();
-        state.folders.clear();
-        state.unsynced_names.clear();
+        state.files.retain(|path, _| !path.starts_with(folder));
+        state.folders.retain(|path| !path.starts_with(folder));
+        state.unsynced_names.retain(|path| !path.starts_with(folder));
     }
 
     /// Copies the disk, as a snapshot of its volume does.

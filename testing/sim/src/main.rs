@@ -96,6 +96,8 @@ enum Command {
     Machines(compete::Seeds),
     /// Runs brokers whose disks lose their last moments, one at a time. In odd seeds, all brokers crash at that moment.
     Rollbacks(compete::Seeds),
+    /// Runs brokers with three data directories each, one of which is lost now and then.
+    Directories(compete::Seeds),
     /// Runs several whole brokers that are upgraded and rolled back under faults, while a client tries to raise the format level.
     Upgrades(compete::Seeds),
     /// Runs a consumer group of KIP-848 under faults. Seeds take turns: one broker, a cluster over an object store, one on disks.
@@ -159,6 +161,7 @@ fn main() -> ExitCode {
         (Some(Command::Factors(seeds)), _) => seeds.run(World::Factors),
         (Some(Command::Machines(seeds)), _) => seeds.run(World::Machines),
         (Some(Command::Rollbacks(seeds)), _) => seeds.run(World::Rollbacks),
+        (Some(Command::Directories(seeds)), _) => seeds.run(World::Directories),
         (Some(Command::Upgrades(seeds)), _) => seeds.run(World::Upgrades),
         (Some(Command::ConsumerGroups(seeds)), _) => seeds.run(World::Group(GroupProtocol::Consumer)),
         (Some(Command::StreamsGroups(seeds)), _) => seeds.run(World::Group(GroupProtocol::Streams)),

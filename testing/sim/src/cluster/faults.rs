@@ -1,6 +1,6 @@
 //! Seeded faults of a cluster's brokers, and of the network between them.
 
-use std::ops::Range;
+use std::{ops::Range, path::Path};
 
 use super::operator::Wipe;
 use crate::{
@@ -30,6 +30,8 @@ pub(super) const ZONES: [&str; 3] = ["a", "b", "c"];
 /// The mean times between two losses of a zone, and between two delays of a link.
 const ZONE_LOSS_INTERVAL_MS: u64 = 15_000;
 const DELAY_INTERVAL_MS: u64 = 5000;
+/// The mean time between two losses of a data directory.
+const DIRECTORY_LOSS_INTERVAL_MS: u64 = 8000;
 
 /// The store that holds all of a broker's data.
 pub(super) enum Store {
@@ -159,6 +161,8 @@ pub(super) struct Faults {
     controllers: u64,
     /// Enables the faults that aim at zones, proxies and bundles.
     pub(super) has_zones: bool,
+    /// The broker and the data directory whose disk is replaced now and then.
+    pub(super) failing_directory: Option<(usize, &'static str)>,
     /// The value of [`BUNDLE_DELETES`] at the previous step.
     bundle_deletes: u64,
 }
@@ -181,6 +185,7 @@ impl Faults {
             undisturbed_since,
             controllers,
             has_zones: false,
+            failing_directory: None,
             bundle_deletes: 0,
         }
     }
@@ -213,6 +218,21 @@ impl Faults {
         if self.has_zones {
             self.step_zones(sim, now);
         }
+        if let Some((number, directory)) = self.failing_directory
+            && self.rng.one_in(DIRECTORY_LOSS_INTERVAL_MS)
+        {
+            self.lose_directory(sim, number, directory);
+        }
+    }
+
+    fn lose_directory(&mut self, sim: &mut turmoil::Sim<'_>, number: usize, directory: &str) {
+        let host = &self.brokers[number];
+        self.log.note("faults", format_args!("{} loses {directory}", host.name));
+        self.log.count("data directory lost", 1);
+        if sim.is_host_running(&*host.name) {
+            host.crash(sim, &self.log, &mut self.rng);
+        }
+        host.disk().iter().for_each(|disk| disk.wipe_folder(Path::new(directory)));
     }
 
     fn step_zones(&mut self, sim: &mut turmoil::Sim<'_>, now: u64) {

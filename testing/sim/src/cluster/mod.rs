@@ -44,6 +44,6 @@ mod writer;
 mod zones;
 
 pub use world::{
-    Kept, run, run_factors, run_group, run_machines, run_registry, run_rollbacks, run_share_groups,
-    run_upgrades, run_zones,
+    Kept, run, run_directories, run_factors, run_group, run_machines, run_registry, run_rollbacks,
+    run_share_groups, run_upgrades, run_zones,
 };

@@ -30,6 +30,7 @@ use crate::{
 };
 
 const BROKERS_MAX: u64 = 5;
+const DIRECTORIES: [&str; 3] = ["/data", "/second", "/third"];
 const DURATION_MAX: Duration = Duration::from_secs(600);
 /// After the faults are over, all must be acknowledged and read within this time.
 const CONVERGES_MS: u64 = 60_000;
@@ -62,6 +63,7 @@ enum Scenario {
     WrongClock,
     Zones,
     Rollbacks,
+    Directories,
 }
 
 /// Runs a seed.
@@ -121,6 +123,11 @@ pub fn run_rollbacks(seed: u64) -> Outcome {
     run_with(seed, Kept::OnTheirDisks, Scenario::Rollbacks)
 }
 
+/// Runs a seed of three or five brokers with three data directories each. Beside the usual faults, one broker loses a directory now and then.
+pub fn run_directories(seed: u64) -> Outcome {
+    run_with(seed, Kept::OnTheirDisks, Scenario::Directories)
+}
+
 fn run_with(seed: u64, kept: Kept, scenario: Scenario) -> Outcome {
     let time = Time::default();
     let log = Log::new(time.clone());
@@ -143,7 +150,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         Scenario::Registry => brokers.max(2),
         Scenario::Factors if seed % 4 == 3 => 3,
         Scenario::Factors => 5,
-        Scenario::Rollbacks => brokers.max(3),
+        Scenario::Rollbacks | Scenario::Directories => brokers.max(3),
         Scenario::Zones => *rng.pick(&[3, 4, 4, 5]),
         Scenario::OneFullDisk | Scenario::FullDisks | Scenario::Damage { .. } | Scenario::WrongClock => 3,
         Scenario::Usual | Scenario::Group(_) | Scenario::ShareGroups => brokers,
@@ -169,6 +176,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
             | Scenario::Factors
             | Scenario::Registry
             | Scenario::Rollbacks => {}
+            Scenario::Directories => host.config.cluster_data_dirs = DIRECTORIES[1..].join(","),
             // As in Kafka, a broker that trusts a wrong clock refuses timestamps that seem to be in the future.
             Scenario::WrongClock => host.config.log_message_timestamp_after_max_ms = i64::MAX,
             Scenario::OneFullDisk | Scenario::FullDisks => {
@@ -193,6 +201,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         Scenario::Usual
         | Scenario::Upgrades
         | Scenario::Rollbacks
+        | Scenario::Directories
         | Scenario::FullDisks
         | Scenario::OneFullDisk
         | Scenario::Damage { .. }
@@ -238,7 +247,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         });
     } else if kept == Kept::OnTheirDisks
         && brokers > 2
-        && rollbacks.is_none()
+        && !matches!(scenario, Scenario::Rollbacks | Scenario::Directories)
         && (has_factors || matches!(scenario, Scenario::Damage { .. }) || rng.one_in(2))
     {
         let net = SimNet::new(Rng::new(seed, "operator's net"), log.clone());
@@ -252,6 +261,9 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
     }
     let mut faults = Faults::new(Rng::new(seed, "faults"), log.clone(), hosts, names, wipe.clone());
     faults.has_zones = has_zones;
+    if scenario == Scenario::Directories {
+        faults.failing_directory = Some((rng.within(0..brokers as u64) as usize, *rng.pick(&DIRECTORIES)));
+    }
 
     if matches!(
         scenario,
