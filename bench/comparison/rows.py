@@ -20,6 +20,7 @@ class Metric(Enum):
     PRODUCE_RATE = "produce, MB/s"
     PRODUCER_LOAD = "the producer's own CPU, % of a core"
     READ_CPU = "read, CPU s/GB"
+    FIRST_READ_CPU = "first read, CPU s/GB"
     READ_RATE = "read, MB/s"
     MEMORY = "resident memory, MB"
     PEER_BYTES = "bytes between brokers per byte"
@@ -133,7 +134,7 @@ def table_rows() -> Iterator[Row]:
             batch_bytes, size = {"1m": (1_000_000, "1 MB"), "16k": (16384, "16 KiB")}[batch]
             workload = full_batches(Scenario.THROUGHPUT, brokers, partitions, batch_bytes, megabytes)
             produced = (Metric.PRODUCE_CPU, Metric.PRODUCE_RATE, Metric.MEMORY, *([Metric.PEER_BYTES] if brokers > 1 else []))
-            metrics = produced if verb == "produce" else (Metric.READ_CPU, Metric.READ_RATE)
+            metrics = produced if verb == "produce" else (Metric.READ_CPU, Metric.FIRST_READ_CPU, Metric.READ_RATE)
             yield Row(f"{verb}-{batch}-x{brokers}", "table", f"{verb} batches of {size}, {partitions} partitions", workload, metrics)
     idle = replace(full_batches(Scenario.IDLE, 3, 48, 16384, 1), seconds=5, rounds_max=4)
     yield Row("idle-x3", "table", "no clients, 48 partitions", idle, (Metric.IDLE_CPU, Metric.START))
@@ -144,7 +145,7 @@ def table_rows() -> Iterator[Row]:
 def default_client_rows(brokers: int, client: Client) -> Iterator[Row]:
     for codec in ("none", "lz4", "zstd"):
         workload = Workload(Scenario.THROUGHPUT, brokers, 12, client=client, producer=(("compression.type", codec),))
-        metrics = (Metric.PRODUCE_CPU, Metric.PRODUCE_RATE, Metric.READ_CPU, Metric.READ_RATE)
+        metrics = (Metric.PRODUCE_CPU, Metric.PRODUCE_RATE, Metric.READ_CPU, Metric.FIRST_READ_CPU, Metric.READ_RATE)
         yield Row(f"{client}-{codec}-x{brokers}", "clients", f"default settings, compression.type={codec}", workload, metrics)
     for rate in (1000, 10_000):
         workload = Workload(Scenario.LATENCY, brokers, 12, seconds=5, client=client, records_per_s=rate)

@@ -72,6 +72,14 @@ def measure_produce(context: Context, topic: Topic) -> None:
         figures[Metric.PEER_BYTES] = ((usage.loopback_bytes() - sent) / size - 1) / (1 if workload.delay_ms is None else 2)
 
 
+def measure_first_read(context: Context, topic: Topic) -> None:
+    meter, began = context.meter(), time.monotonic()
+    with context.profile("first-read"):
+        context.verify(topic)
+        cpu_s = meter.stop(time.monotonic() - began, QUIET_AFTER_READ_S)
+    context.result.figures[Metric.FIRST_READ_CPU] = cpu_s / topic.acknowledged["bytes"] * 1e9
+
+
 def measure_read(context: Context, topic: Topic) -> None:
     count = min(READ_PASSES_MAX, math.ceil(READ_BYTES_MIN / topic.acknowledged["bytes"]))
     meter = context.meter()
@@ -85,9 +93,11 @@ def measure_read(context: Context, topic: Topic) -> None:
 def throughput(context: Context) -> None:
     with context.topic() as topic:
         measure_produce(context, topic)
-        context.verify(topic)  # the first pass
         if Metric.READ_CPU in context.wanted:
+            measure_first_read(context, topic)
             measure_read(context, topic)
+        else:
+            context.verify(topic)
 
 
 def idle(context: Context) -> None:
