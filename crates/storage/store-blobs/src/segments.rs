@@ -287,8 +287,8 @@ impl RemoteShard {
 
     /// Returns the error for a missing blob: `Gone` if this owner or a later one may have deleted it, and `Damaged` if the store lost it.
     pub(crate) async fn missing_blob_error(&self, id: SegmentId, name: &str) -> SegmentError {
-        if let Err(gone) = self.table.lock().get(id) {
-            return gone;
+        if !self.table.lock().is_stored(id) {
+            return SegmentError::Gone(id);
         }
         match self.has_later_owner().await {
             Ok(true) => SegmentError::Gone(id),
@@ -507,6 +507,7 @@ impl SegmentMerge for RemoteShard {
             let what = format!("segment {id} holds slots that the journal, from {} on, needs", self.head());
             return Err(SegmentError::Io(what));
         }
+        self.table.lock().deleting.insert(id);
         if stored.data_bytes > 0 {
             self.index.delete(&[self.index_name(&stored.blob_name).to_string()]).await.map_err(io)?;
         }

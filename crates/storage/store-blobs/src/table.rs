@@ -171,6 +171,8 @@ pub(crate) struct SegmentTable {
     retained_count: usize,
     /// The segments that a merge replaced, and that are not deleted yet.
     replaced: BTreeSet<SegmentId>,
+    /// The segments whose deletion has begun, and may have to be repeated.
+    pub(crate) deleting: BTreeSet<SegmentId>,
     /// The segments that the head checkpoint references.
     head: BTreeSet<SegmentId>,
     /// The segments referenced by each checkpoint that is not the head yet, keyed by the checkpoint's end slot.
@@ -230,6 +232,11 @@ impl SegmentTable {
         self.segments.get(&id).cloned().ok_or(SegmentError::Gone(id))
     }
 
+    /// Returns true if the stores must have all blobs of a segment.
+    pub(crate) fn is_stored(&self, id: SegmentId) -> bool {
+        self.segments.contains_key(&id) && !self.deleting.contains(&id)
+    }
+
     /// Adds a segment, and marks the segments in `replaces` as replaced by it.
     pub(crate) fn insert(&mut self, stored: StoredSegment, replaces: &[SegmentId]) {
         self.replaced.extend(replaces);
@@ -249,6 +256,7 @@ impl SegmentTable {
 
     pub(crate) fn remove(&mut self, id: SegmentId) {
         self.replaced.remove(&id);
+        self.deleting.remove(&id);
         if let Some(old) = self.segments.remove(&id) {
             self.release_parts(&old);
         }

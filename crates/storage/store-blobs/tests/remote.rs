@@ -1,11 +1,12 @@
 //! Runs the storage test suites against `RemoteShard`, with in-memory stores in place of remote ones.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use klamm_model::{PartitionId, ShardId};
 use klamm_store::{
-    BatchAt, Blobs, Driver, Name, Written, flatten,
+    BatchAt, BlobError, BlobInfo, Blobs, Driver, Name, Value, Written, flatten,
     internal::Adapter,
     memory::{MemoryBlobs, MemoryStore},
     suite::{self, Harness},
@@ -172,6 +173,52 @@ async fn a_sweep_of_an_implausible_share_stops() {
         shard.sweep().await.unwrap();
         assert_eq!(blobs.list("shard-0007").await.unwrap().len(), left);
     }
+}
+
+struct Undeletable(MemoryBlobs);
+
+#[async_trait]
+impl Blobs for Undeletable {
+    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+        self.0.put(name, value).await
+    }
+
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+        self.0.get(name).await
+    }
+
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+        self.0.get_range(name, range).await
+    }
+
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+        self.0.list(folder).await
+    }
+
+    async fn delete(&self, _: &[String]) -> Result<(), BlobError> {
+        Err(BlobError("the store is down".to_owned()))
+    }
+}
+
+#[tokio::test]
+async fn a_half_deleted_segment_is_not_damage() {
+    use klamm_model::{Epoch, Slot, TopicId};
+    use klamm_store::{BatchTime, Key, Place, SegmentError, Segments as _, entry::HEADER_BYTES};
+    let (log, index) = (Arc::new(Undeletable(MemoryBlobs::default())), Arc::new(MemoryBlobs::default()));
+    let journal = Arc::new(MemoryStore::default());
+    let shard = Adapter::wrap(RemoteShard::new(suite::SHARD, journal, log, index, BlockCache::new(1 << 20)));
+    let key = Key { epoch: Epoch(1), slot: Slot(0) };
+    let entry = vec![vec![0; HEADER_BYTES].into(), "batch".into()];
+    shard.put(Name::Entry(key), entry, Written::ignore()).await.unwrap();
+    let place = Place::Journal { key, at: 0 };
+    let batch = BatchAt { base_offset: 0, last_offset: 0, time: BatchTime::Unknown, place, bytes: 5 };
+    let partition = PartitionId { topic: TopicId([1; 16]), index: 0 };
+    let segment = shard.seal(Slot(0)..Slot(1), two_batches(partition, batch)).await.unwrap();
+    shard.head_moved(Slot(1));
+
+    let error = klamm_store::Segments::delete(&*shard, segment.id).await.unwrap_err();
+    assert!(error.to_string().contains("the store is down"), "{error}");
+    assert_eq!(shard.index(segment.id, &segment.extents[0]).await, Err(SegmentError::Gone(segment.id)));
 }
 
 #[tokio::test]
