@@ -7,16 +7,16 @@
 mod open;
 pub(crate) mod table;
 
-use std::{io, path::PathBuf};
+use std::{io, path::PathBuf, sync::OnceLock};
 
-use klamm_env::Env;
+use klamm_env::{Env, is_out_of_descriptors};
 use klamm_model::ShardId;
 use klamm_store::SpacePressure;
 use parking_lot::Mutex;
 
 pub(crate) use self::open::{OpenError, OpenedDirectories};
 use self::table::{DirectoryTable, TABLE_FILE, TableFile};
-use crate::machine::ValueStorage;
+use crate::{cluster::DiskIdentity, machine::ValueStorage};
 
 /// One open directory.
 pub(crate) struct ReplicaDirectory {
@@ -36,8 +36,10 @@ pub(crate) struct Directories {
     pub(crate) all: Vec<ReplicaDirectory>,
     /// None if there has never been a second directory.
     table: Mutex<Option<DirectoryTable>>,
-    /// Serializes changes of the table.
+    /// Serializes the writes of small files.
     changing: tokio::sync::Mutex<()>,
+    /// The first error with which one of several directories has refused a small file. A directory without replicas writes nothing else.
+    failure: OnceLock<String>,
     /// Serializes the choices of directories for new groups, so that each sees the earlier ones.
     choosing: tokio::sync::Mutex<()>,
     /// Tells whether a shard holds consumer groups instead of partitions.
@@ -101,7 +103,7 @@ impl Directories {
             return Ok(());
         };
         table.groups.insert(group, directory.id);
-        save_table(env, &table, &self.all).await?;
+        save_table(env, &table, &self.all).await.map_err(|error| self.record_failure(error))?;
         *self.table.lock() = Some(table);
         Ok(())
     }
@@ -113,10 +115,35 @@ impl Directories {
         let mut table = saved.clone();
         table.raise_log_ends(self.all.iter().map(ReplicaDirectory::log_end));
         if table != saved {
-            save_table(env, &table, &self.all).await?;
+            save_table(env, &table, &self.all).await.map_err(|error| self.record_failure(error))?;
             *self.table.lock() = Some(table);
         }
         Ok(())
+    }
+
+    /// Writes the disk's identity into all directories.
+    pub(crate) async fn save_identity(&self, env: &Env, identity: &DiskIdentity) -> io::Result<()> {
+        let _guard = self.changing.lock().await;
+        for ReplicaDirectory { folder, .. } in &self.all {
+            identity.save(env, folder).await.map_err(|error| self.record_failure((folder.clone(), error)))?;
+        }
+        Ok(())
+    }
+
+    /// Remembers the error of a write unless it may pass, and adds the directory to its text.
+    fn record_failure(&self, failure: (PathBuf, io::Error)) -> io::Error {
+        let is_full = matches!(failure.1.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        let may_pass = is_full || is_out_of_descriptors(&failure.1);
+        let error = write_error(failure);
+        if !may_pass && self.all.len() > 1 {
+            self.failure.get_or_init(|| error.to_string());
+        }
+        error
+    }
+
+    /// Returns the error after which the broker must restart, so that it goes on without a directory.
+    pub(crate) fn failure(&self) -> Option<&String> {
+        self.failure.get()
     }
 
     /// Returns a number that only rises, unless all open directories are old copies. With one directory, it is the durable end of the log.
@@ -138,13 +165,17 @@ async fn save_table(
     env: &Env,
     table: &DirectoryTable,
     directories: impl IntoIterator<Item = &ReplicaDirectory>,
-) -> io::Result<()> {
+) -> Result<(), (PathBuf, io::Error)> {
     for ReplicaDirectory { id, folder, .. } in directories {
-        let (path, file) = (folder.join(TABLE_FILE), TableFile { directory: *id, table: table.clone() });
-        let saved = env.disk.replace(&path, &file.encode()).await;
-        saved.map_err(|error| {
-            io::Error::new(error.kind(), format!("can't write {}: {error}", path.display()))
-        })?;
+        let file = TableFile { directory: *id, table: table.clone() };
+        env.disk
+            .replace(&folder.join(TABLE_FILE), &file.encode())
+            .await
+            .map_err(|error| (folder.clone(), error))?;
     }
     Ok(())
+}
+
+fn write_error((folder, error): (PathBuf, io::Error)) -> io::Error {
+    io::Error::new(error.kind(), format!("can't write to {}: {error}", folder.display()))
 }

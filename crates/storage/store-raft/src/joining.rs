@@ -223,10 +223,7 @@ impl Node {
             cluster,
             peer_durable_slots: self.peer_durable_slots.lock().clone(),
         };
-        for directory in &self.directories.all {
-            identity.save(&self.env, &directory.folder).await?;
-        }
-        Ok(())
+        self.directories.save_identity(&self.env, &identity).await
     }
 
     /// Makes one attempt to rejoin the cluster after a restart. It succeeds once a majority of the brokers, counting this one, has accepted

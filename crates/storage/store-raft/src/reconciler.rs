@@ -44,6 +44,11 @@ impl Node {
         }
         loop {
             let Ok(cluster) = self.cluster().await else { return };
+            if let Some(error) = self.directories.failure() {
+                (self.settings.on_fatal)(format!(
+                    "{error}; start this broker again, and it goes on without that directory"
+                ));
+            }
             let cluster = self.refresh_cluster(cluster).await;
             // A leader reads the placement again before it changes a membership.
             let _ = self.refresh_placement().await;

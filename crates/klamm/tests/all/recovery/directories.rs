@@ -143,6 +143,23 @@ fn a_broker_with_one_directory_gets_a_second() {
 }
 
 #[test]
+fn a_broker_stops_when_a_directory_without_replicas_fails() {
+    let work_dir = WorkDir::new();
+    let (disks, mut brokers) = filled(&work_dir);
+    drop(brokers.remove(0));
+    let broker = launch(&disks, 1, &["more", "added"]).ready();
+    fs::rename(work_dir.path("added-1"), work_dir.path("away")).unwrap();
+    fs::write(work_dir.path("added-1"), "").unwrap();
+    brokers[0].run("seq 301 400 | klamm produce numbers -q --batch-bytes 100");
+    wait_until("the stop", || work_dir.log("data-1").contains("goes on without that directory"));
+    drop(broker);
+    let broker = launch(&disks, 1, &["more", "added"]).ready();
+    assert!(work_dir.log("data-1").contains("a data directory has failed"));
+    broker.run("klamm topic create single -p 3 --replicas 1 && seq 30 | klamm produce single -q");
+    assert_eq!(consume_numbers_from(&broker, "numbers"), Vec::from_iter(1..=400));
+}
+
+#[test]
 fn an_old_copy_of_one_directory_is_left_out() {
     let work_dir = WorkDir::new();
     let (disks, mut brokers) = filled(&work_dir);

@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::PathBuf,
+    sync::OnceLock,
 };
 
 use klamm_env::Env;
@@ -14,6 +15,7 @@ use parking_lot::Mutex;
 use super::{
     Directories, ReplicaDirectory, save_table,
     table::{DirectoryTable, TABLE_FILE, TableFile},
+    write_error,
 };
 use crate::{
     cluster::DiskIdentity,
@@ -195,6 +197,7 @@ impl OpenedDirectories {
             all,
             table: Mutex::new(table),
             changing: tokio::sync::Mutex::default(),
+            failure: OnceLock::new(),
             choosing: tokio::sync::Mutex::default(),
             is_coordinator_shard: Mutex::new(Box::new(|_| false)),
         };
@@ -229,4 +232,5 @@ async fn update_table(
     save_table(env, &table, Vec::from_iter(order.into_iter().map(|(_, directory)| directory)))
         .await
         .map(|()| table)
+        .map_err(write_error)
 }
