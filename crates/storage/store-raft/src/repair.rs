@@ -177,17 +177,22 @@ impl Group {
         {
             return Ok(Some(vec![entry]));
         }
-        match self.read(name, range.clone()).await {
+        let damaged = match self.read(name, range.clone()).await {
             Ok(Some(value)) if range == (0..u64::MAX) => {
                 let local_copy = flatten(value);
                 if self.is_intact(node, name, &local_copy).await {
                     return Ok(Some(vec![local_copy]));
                 }
-                Ok(self.read_repair(node, name, range).await.or(Some(vec![local_copy])))
+                Ok(vec![local_copy])
             }
-            Err(failure) => self.read_repair(node, name, range).await.ok_or(failure).map(Some),
-            read => read,
+            Err(failure) => Err(failure),
+            read => return read,
+        };
+        if let Some(value) = self.read_repair(node, name, range).await {
+            return Ok(Some(value));
         }
+        // The value may have been deleted meanwhile.
+        self.find(name).map(|_| damaged).transpose()
     }
 
     /// Replaces a value that is unreadable or damaged on this disk with another replica's copy, which is stored in a new value file.
@@ -200,8 +205,12 @@ impl Group {
     ) -> Option<Value> {
         let before = self.find(name);
         let _guard = self.repair_lock.lock().await;
-        if self.find(name) != before {
-            return self.read(name, range).await.ok()?; // a concurrent caller has already repaired it
+        // A concurrent caller may have repaired the value. A relocation also changes its place, but keeps the damage.
+        if self.find(name) != before
+            && let Ok(Some(value)) = self.read(name, 0..u64::MAX).await
+            && self.is_intact(node, name, &flatten(value)).await
+        {
+            return self.read(name, range).await.ok()?;
         }
         let bytes = before.filter(|_| !ShardId(self.id).is_single())?.bytes();
         let sources = self.repair_source_disks(node, None, self.members().voter_ids());
