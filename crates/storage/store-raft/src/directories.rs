@@ -154,9 +154,13 @@ impl Directories {
         }
     }
 
-    /// Returns the space pressure of the fullest directory.
+    /// Returns the space pressure of the fullest directory that has replicas.
     pub(crate) fn pressure(&self) -> Option<SpacePressure> {
-        let all = self.all.iter().filter_map(|directory| directory.storage.log.pressure());
+        let is_used = |id| self.table.lock().as_ref().is_none_or(|table| table.is_used(id));
+        let all = self
+            .all
+            .iter()
+            .filter_map(|directory| directory.storage.log.pressure().filter(|_| is_used(directory.id)));
         all.min_by_key(|pressure| (!pressure.is_full, pressure.available_bytes))
     }
 }

@@ -67,6 +67,11 @@ impl DirectoryTable {
         self.groups.get(&group).is_some_and(|holder| *holder != directory)
     }
 
+    /// Returns true if a directory has a group, or if none has one yet.
+    pub(crate) fn is_used(&self, directory: u64) -> bool {
+        self.groups.is_empty() || self.groups.values().any(|holder| *holder == directory)
+    }
+
     pub(crate) fn is_lost(&self, group: u32) -> bool {
         self.groups.get(&group).is_some_and(|holder| !self.members.contains(holder))
     }
@@ -158,6 +163,7 @@ mod tests {
         let (log_ends, groups) = ([(7, 20), (8, 2)].into(), [(0, 7), (1, 8)].into());
         let table = DirectoryTable { version: 3, log_ends, members: [7].into(), groups };
         assert_eq!([0, 1, 2].map(|group| table.is_lost(group)), [false, true, false]);
+        assert_eq!([7, 9].map(|directory| table.is_used(directory)), [true, false]);
         let file = TableFile { directory: 7, table };
         let bytes = file.encode();
         assert_eq!(TableFile::decode(&bytes), Ok(file));
