@@ -14,8 +14,10 @@ from .errors import BenchError
 from .waiting import START_S, poll
 
 Command = Sequence[str | Path]
+# Names the file that an instrumented broker writes when it exits.
+PROFILE_VARIABLE = "LLVM_PROFILE_FILE"
 # The user's settings for brokers and object stores must not reach the ones under test.
-ENVIRONMENT = {name: os.environ[name] for name in ("PATH", "JAVA_HOME", "LD_LIBRARY_PATH") if name in os.environ}
+ENVIRONMENT = {name: os.environ[name] for name in ("PATH", "JAVA_HOME", "LD_LIBRARY_PATH", PROFILE_VARIABLE) if name in os.environ}
 # Below the ephemeral ports, because a JVM binds its port seconds after it was chosen.
 PORTS = range(12000, 20000)
 # Klamm may also listen on the port that is so far above its peer port; no other port is chosen there.
@@ -86,6 +88,11 @@ class Server:
             raise BenchError(f"{self.log.stem} did not respond within {START_S} s: {last_lines(self.log)}")
 
     def kill(self) -> None:
-        """There is no orderly shutdown: the data is discarded, and the last broker of a quorum would wait for the others."""
+        """There is no orderly shutdown: the data is discarded, and the last broker of a quorum would wait for the others.
+
+        Only an instrumented broker gets one, because it has a profile to write."""
+        if PROFILE_VARIABLE in self.environment:
+            self.process.terminate()
+            self.process.wait(START_S)
         self.process.kill()
         self.process.wait()

@@ -1,5 +1,5 @@
 //! Finds the commit that `klamm --version` prints: in the variable `KLAMM_COMMIT`, in a packaged crate's `.cargo_vcs_info.json`, or with
-//! git. In a release build, it also sets linker flags that merge duplicates, pack relocations and order functions.
+//! git. In a release build, it also sets linker flags that merge duplicates and pack relocations.
 
 #![allow(clippy::disallowed_methods, reason = "a build script has no `Env`")]
 
@@ -14,9 +14,6 @@ const MERGING_FLAGS: [&str; 2] = ["-Wl,--icf=all", "-Wl,-O2"];
 
 /// The linker flag that shrinks the relocation table by 1.4 MB. The binary then needs glibc 2.36.
 const PACKING_FLAG: &str = "-Wl,-z,pack-relative-relocs";
-
-/// The functions that most requests run, which `bench/run hot-functions` lists (`docs/adr/0072-function-order.md`).
-const HOT_FUNCTIONS: &str = include_str!("hot-functions.ld");
 
 fn main() {
     if env::var("PROFILE").is_ok_and(|profile| profile == "release") {
@@ -33,9 +30,6 @@ fn main() {
         for flag in MERGING_FLAGS.into_iter().filter(|_| merges).chain(packs.then_some(PACKING_FLAG)) {
             println!("cargo::rustc-link-arg-bins={flag}");
         }
-        if let Some(flag) = ordering_flag().filter(|flag| merges && link_probe(&[flag]).is_some()) {
-            println!("cargo::rustc-link-arg-bins={flag}");
-        }
     }
 
     println!("cargo::rerun-if-env-changed=KLAMM_COMMIT");
@@ -45,13 +39,6 @@ fn main() {
     let is_hash = commit.bytes().all(|byte| byte.is_ascii_hexdigit());
     // The name has no KLAMM_ prefix: `cargo run` passes this variable to the broker too, which rejects unknown names with that prefix.
     println!("cargo::rustc-env=BUILD_COMMIT={}", commit.get(..8).filter(|_| is_hash).unwrap_or(&commit));
-}
-
-/// Returns the linker flag that places [`HOT_FUNCTIONS`] next to each other. Only LLD understands the script.
-fn ordering_flag() -> Option<String> {
-    let script = Path::new(&env::var("OUT_DIR").ok()?).join("hot-functions.ld");
-    fs::write(&script, HOT_FUNCTIONS).ok()?;
-    Some(format!("-Wl,-T,{}", script.to_str()?))
 }
 
 /// Links an empty program with these flags, for this build's target and with its linker. Returns its path.
