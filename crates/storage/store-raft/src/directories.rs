@@ -7,7 +7,7 @@
 mod open;
 pub(crate) mod table;
 
-use std::{io, path::PathBuf, sync::OnceLock};
+use std::{collections::BTreeSet, io, path::PathBuf, sync::OnceLock};
 
 use klamm_env::{Env, is_out_of_descriptors};
 use klamm_model::ShardId;
@@ -162,6 +162,21 @@ impl Directories {
             .iter()
             .filter_map(|directory| directory.storage.log.pressure().filter(|_| is_used(directory.id)));
         all.min_by_key(|pressure| (!pressure.is_full, pressure.available_bytes))
+    }
+
+    /// Returns the pressure of the fullest directory, unless the group's own has ample space.
+    pub(crate) fn pressure_of_group(&self, group: u32) -> Option<SpacePressure> {
+        self.pressure().filter(|_| !self.has_ample_space(group))
+    }
+
+    pub(crate) fn groups_with_ample_space(&self) -> BTreeSet<u32> {
+        let groups = Vec::from_iter(self.table.lock().iter().flat_map(|table| table.groups.keys().copied()));
+        groups.into_iter().filter(|group| self.has_ample_space(*group)).collect()
+    }
+
+    fn has_ample_space(&self, group: u32) -> bool {
+        self.all.len() > 1
+            && self.of(group).is_some_and(|directory| directory.storage.log.pressure().is_none())
     }
 }
 

@@ -26,7 +26,7 @@ impl Node {
     /// Returns whether a group's replica on `disk`, which may be another broker's, should get no entries. The metadata group is never
     /// paused, because all brokers need it.
     pub(crate) fn is_replica_paused(&self, id: u32, disk: u64) -> bool {
-        let is_full = |disk: u64| self.pressure_of_disk(disk).is_some_and(|pressure| pressure.is_full);
+        let is_full = |disk: u64| self.pressure_of_replica(id, disk).is_some_and(|pressure| pressure.is_full);
         if id == ShardId::CLUSTER.0 || !is_full(disk) {
             return false;
         }

@@ -12,7 +12,11 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{Replicas, node::Node, rpc::ReportPressure};
+use crate::{
+    Replicas,
+    node::Node,
+    rpc::{ReportPartialPressure, ReportPressure},
+};
 
 /// The interval between reports of space pressure. A change between full and not full is reported immediately.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -36,18 +40,19 @@ impl Replicas {
 }
 
 impl Node {
-    /// Returns a disk's pressure: the measured one for the local disk, or a recently reported one for another.
-    pub(crate) fn pressure_of_disk(&self, disk: u64) -> Option<SpacePressure> {
+    /// Returns the pressure of a group's replica: the measured one on the local disk, or a recently reported one on another.
+    pub(crate) fn pressure_of_replica(&self, id: u32, disk: u64) -> Option<SpacePressure> {
         if disk == self.disk {
-            return self.directories.pressure();
+            return self.directories.pressure_of_group(id);
         }
-        let (pressure, received) = *self.connections.pressure_reports.by_disk.lock().get(&disk)?;
-        (self.env.clock.monotonic() < received + REPORT_LIFETIME).then_some(pressure)
+        let reports = self.connections.pressure_reports.by_disk.lock();
+        let (pressure, received) = reports.get(&disk)?;
+        pressure.of_group(id).filter(|_| self.env.clock.monotonic() < *received + REPORT_LIFETIME)
     }
 
     /// Returns the space pressure that applies to a group's writes.
     pub(crate) fn pressure_of_group(&self, id: u32) -> Option<SpacePressure> {
-        let own = self.directories.pressure();
+        let own = self.directories.pressure_of_group(id);
         let mut reports = self.connections.pressure_reports.by_disk.lock();
         reports.retain(|_, (_, received)| self.env.clock.monotonic() < *received + REPORT_LIFETIME);
         if own.is_none() && reports.is_empty() {
@@ -64,7 +69,8 @@ impl Node {
                     .map(|disk| (disk, true)),
             ),
         };
-        let of_disk = |disk: u64| if disk == self.disk { own } else { Some(peer_reports.get(&disk)?.0) };
+        let of_disk =
+            |disk: u64| if disk == self.disk { own } else { peer_reports.get(&disk)?.0.of_group(id) };
         let in_sync = voters.iter().filter(|(_, is_in_sync)| *is_in_sync);
         let pressure = quorum_pressure(in_sync.map(|(disk, _)| of_disk(*disk)).collect(), voters.len());
         // A paused replica can only free what the group has deleted, so the shard must delete eagerly.
@@ -110,11 +116,16 @@ impl Node {
 
     async fn broadcast_pressure(self: Arc<Self>, pressure: Option<SpacePressure>) {
         let Some(cluster) = self.known_cluster() else { return };
-        let report = (self.disk, pressure);
-        let peers = cluster.nodes.iter().filter(|(disk, _)| **disk != self.disk);
+        let unaffected = pressure.map(|_| self.directories.groups_with_ample_space()).unwrap_or_default();
+        let (whole, partial) = (&(self.disk, pressure), &(self.disk, unaffected, pressure));
+        let (connections, peers) =
+            (&self.connections, cluster.nodes.iter().filter(|(disk, _)| **disk != self.disk));
         // Errors are ignored: a lost report is repeated or expires, and an earlier release refuses this call.
-        join_all(peers.map(|(disk, info)| {
-            self.connections.call(ReportPressure, *disk, info, &report, REPORT_LIFETIME)
+        join_all(peers.map(|(disk, info)| async move {
+            match partial.1.is_empty() {
+                true => connections.call(ReportPressure, *disk, info, whole, REPORT_LIFETIME).await,
+                false => connections.call(ReportPartialPressure, *disk, info, partial, REPORT_LIFETIME).await,
+            }
         }))
         .await;
     }

@@ -2,6 +2,8 @@
 //!
 //! Calls below 16 are about the cluster. Each other call is about one group, and its body starts with a [`GroupHeader`].
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, codec};
 use klamm_peer::{Call, Limits, Member, PeerAddress, Raw, Repeated, Secret, UNASSIGNED_ID};
@@ -42,6 +44,8 @@ klamm_peer::calls! {
         LogEnds = 8: u64 => Repeated<LogEnd>,
         /// Returns the free space and the replicas of the given disk, once its pending write is complete. It needs format level 4.
         DescribeDisk = 9: u64 => DiskContents,
+        /// Like `ReportPressure`, with the groups whose data directories have ample space. Several directories need format level 4.
+        ReportPartialPressure = 10: (u64, BTreeSet<u32>, Option<SpacePressure>) => (),
 
         /// Raft's AppendEntries. Only replicas send this call and the others with numbers below `Propose`.
         AppendEntries = 16: AppendEntriesRequest<Types> => AppendResponse,
@@ -263,6 +267,9 @@ mod tests {
         );
         assert_eq!(SetNode::encode_response(&DoneOrRedirect::Done("no".to_owned()))[..], *b"\0\0\0\0\x02no");
         assert_eq!(Settled::encode_response(&[vec![4], vec![]])[..], [0, 0, 0, 1, 0, 0, 0, 4, 0, 0, 0, 0]);
+        let partial = (2, BTreeSet::from([1, 7]), Some(SpacePressure::new(true, 9)));
+        let encoded = PayloadReader::new(ReportPartialPressure::encode_request(&partial));
+        assert_eq!(ReportPartialPressure::decode_request(encoded), Ok(partial));
         assert_eq!(ReportPressure::encode_request(&(2, None))[..], [0, 0, 0, 0, 0, 0, 0, 2]);
     }
 

@@ -17,7 +17,8 @@ use crate::{
     node::Node,
     rpc::{
         AppendEntries, DescribeDisk, GroupHeader, HasMember, Introduce, Kind, LogEnds, Promise, Propose,
-        ReportPressure, RequiredClusterVersion, Retire, SetExpectedBrokers, Settled, Verify, redirect_to_any,
+        ReportPartialPressure, ReportPressure, RequiredClusterVersion, Retire, SetExpectedBrokers, Settled,
+        Verify, redirect_to_any,
     },
 };
 
@@ -86,8 +87,23 @@ impl RpcHandler {
             }
             Some(Kind::ReportPressure) => {
                 let (disk, pressure) = ReportPressure::decode_request(input)?;
-                node.connections.pressure_reports.receive(disk, pressure, node.env.clock.monotonic());
+                node.connections.pressure_reports.receive(
+                    disk,
+                    pressure,
+                    [].into(),
+                    node.env.clock.monotonic(),
+                );
                 Ok(ReportPressure::encode_response(&()))
+            }
+            Some(Kind::ReportPartialPressure) => {
+                let (disk, unaffected, pressure) = ReportPartialPressure::decode_request(input)?;
+                node.connections.pressure_reports.receive(
+                    disk,
+                    pressure,
+                    unaffected,
+                    node.env.clock.monotonic(),
+                );
+                Ok(ReportPartialPressure::encode_response(&()))
             }
             Some(Kind::DescribeDisk) => Ok(DescribeDisk::encode_response(
                 &node.describe_disk(DescribeDisk::decode_request(input)?).await?,

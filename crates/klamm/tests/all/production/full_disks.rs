@@ -193,6 +193,35 @@ fn one_full_disk_of_three_stops_no_producer_and_catches_up_after_a_deletion() {
 
 #[test]
 #[ignore = "needs root: ./test main"]
+fn a_full_directory_stops_only_its_own_replicas() {
+    let folder = TempDir::new();
+    let [Some(a), Some(b), Some(c)] = ["a", "b", "c"].map(|name| SmallDisk::mount(&folder, name)) else {
+        return;
+    };
+    let disks = [a, b, c];
+    let (mut nodes, _) =
+        Node::three(["1", "2", "3"].map(|name| folder.file(name)), folder.path(), SMALL_FILES);
+    let brokers = start_all(&nodes);
+    brokers[0].run("klamm topic create keep -p 1 && seq 100 | klamm produce keep -q");
+    drop(brokers);
+    for (node, disk) in nodes.iter_mut().zip(&disks) {
+        node.flags += &format!(" -c cluster.data.dirs={}", disk.data().display());
+    }
+    let brokers = start_all(&nodes);
+    brokers[0].run("klamm topic create junk -p 12 && seq 1000 | klamm produce junk -q --batch-bytes 100");
+    disks.iter().for_each(SmallDisk::fill);
+    eventually(|| {
+        let is_accepted =
+            brokers[0].succeeds("seq 5000 | timeout 3 klamm produce junk -q --batch-bytes 1000");
+        let is_stopped = !is_accepted && nodes.iter().all(|node| node.log().contains("the disk is full"));
+        is_stopped.then_some(()).ok_or("records are still taken".to_owned())
+    });
+    brokers[0].run("seq 100 | timeout 60 klamm produce keep -q");
+    assert_eq!(count_records(&brokers[1], "keep"), 200);
+}
+
+#[test]
+#[ignore = "needs root: ./test main"]
 fn each_broker_names_the_largest_topic_whoever_leads_it() {
     let folder = TempDir::new();
     let [Some(a), Some(b), Some(c)] = ["a", "b", "c"].map(|name| SmallDisk::mount(&folder, name)) else {
