@@ -49,9 +49,10 @@ fn has_text(work_dir: &WorkDir, directory: &str, text: &str) -> bool {
         .any(|bytes| bytes.windows(text.len()).any(|window| window == text.as_bytes()))
 }
 
-/// Waits until a broker has rebuilt its replicas, so that the cluster can do without another one.
+/// Waits until the last broker, `id`, has rebuilt its replicas, so that the cluster can do without another one.
 fn wait_until_rebuilt(work_dir: &WorkDir, brokers: &[Broker], id: usize) {
     wait_until("the rebuild", || work_dir.log(&format!("data-{id}")).contains(REBUILT));
+    wait_until("the readiness", || brokers[brokers.len() - 1].get("/readyz") == "ok\n");
     wait_until("the copies", || {
         (1..=3).all(|other| brokers[0].succeeds(&format!("klamm cluster may-stop {other}")))
     });
