@@ -94,7 +94,9 @@ fn upgrade(bench: &Bench, old: &Path, is_s3: bool, folder: &Folder, counts: &mut
         println!("  {}", raised.map_err(|why| Stop::Broken(format!("the level was not raised: {why}")))?);
         Ok(())
     })?;
-    if let Some(s3) = &s3 {
+    // A cluster that is founded at level 3 or later has a put budget from the start.
+    let had_budget = format_levels(old)?.is_some_and(|levels| !levels.ends_with(['1', '2']));
+    if let Some(s3) = s3.as_ref().filter(|_| !had_budget) {
         let (broker, bundles) = (&mut brokers[0], s3.bucket_folder().join("blob/bundles"));
         loads.measure("put budget", || enable_bundles(broker, &bundles))?;
     }
