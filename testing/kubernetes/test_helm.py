@@ -224,6 +224,24 @@ def test_records_outlive_larger_disks_and_an_uninstall(ns):
 
 
 @pytest.mark.long
+def test_adopts_a_journal_under_load(ns):
+    (store, login), (journal, password) = ns.s3(), ns.redis()
+    ns.secret("store", login | password)
+    upgrade(ns, {"store": store, "secret": "store"})
+    rolled_out(ns, 3)
+    load = ns.load(ns.address("demo", 9092))
+    load.progress()
+    first, start = uids(ns), len(ns.kubelet.journal)
+
+    upgrade(ns, {"journal": journal}, "--reuse-values")
+    rolled_out(ns, 3)
+    assert not first.items() & uids(ns).items()
+    assert ns.kubelet.most_down(start) == 1
+    load.progress()
+    load.check()
+
+
+@pytest.mark.long
 def test_the_plain_manifests_run(ns):
     store, login = ns.s3()
     for each in yaml.safe_load_all(ns.kubectl("kustomize", "deploy/kubernetes").stdout):

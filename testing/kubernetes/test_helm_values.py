@@ -84,6 +84,53 @@ def test_a_new_password_restarts_the_brokers():
     assert pod(render({"store": "redis://:old@cache"})) != pod(render({"store": "redis://:new@cache"}))
 
 
+JOURNAL = "postgres://klamm:hunter2@db/klamm"
+
+
+@pytest.mark.parametrize("url", [JOURNAL, "postgres://db/klamm?password=hunter2", "rediss://:hunter2@cache"])
+def test_the_journal_is_only_in_a_secret(url):
+    for values in ({"store": "s3://bucket", "journal": url}, {"store": "s3://bucket", "config": {"store.journal": url}}):
+        rendered = template(values).stdout
+        assert "hunter2" not in rendered and warnings(rendered) == []
+        assert secret_value(render(values), "KLAMM_STORE_JOURNAL") == url
+
+
+def test_a_new_journal_or_password_restarts_the_brokers():
+    none, old, new = (pod(render({"store": "s3://bucket", "journal": url})) for url in ("", "redis://:old@cache", "redis://:new@cache"))
+    assert none != old != new
+    assert "KLAMM_STORE_JOURNAL" not in json.dumps(none)
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"store": "gs://bucket"},
+        {"store": "redis://cache, az://container"},
+        {"store": "postgres://db/klamm", "config": {"store.log": "s3://bucket"}},
+        {"store": "$(STORE)"},
+    ],
+)
+def test_the_journal_goes_with_any_object_store(values):
+    url = "postgres://klamm:$(PASSWORD)@db/klamm"
+    assert env(render({**values, "secret": "db", "journal": url}))["KLAMM_STORE_JOURNAL"] == url
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"journal": JOURNAL},
+        {"config": {"store.journal": JOURNAL}},
+        {"journal": JOURNAL, "store": "redis://:hunter2@cache"},
+        {"journal": JOURNAL, "config": {"store.log": "tiered+s3://bucket"}},
+        {"journal": JOURNAL, "store": "s3://bucket", "config": {"store.log": "redis://cache"}},
+    ],
+)
+def test_refuses_a_journal_without_an_object_store(values):
+    done = template(values, check=False)
+    assert done.returncode != 0
+    assert "journal needs an object store" in done.stderr and "hunter2" not in done.stderr
+
+
 def test_references_to_variables_are_still_expanded():
     store, address = "postgres://klamm:$(PASSWORD)@db/klamm", "$(POD_NAME).example.com:9092"
     variables = env(render({"store": store, "secret": "db", "config": {"advertised.address": address}}))

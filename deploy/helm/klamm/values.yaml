@@ -8,6 +8,8 @@ imagePullSecrets: []
 
 # Where everything is kept, such as s3://BUCKET/PREFIX. Empty: on the brokers' own disks, by default three copies of each record.
 store: ""
+# PostgreSQL or Redis as the journal of an object store, such as postgres://USER:PASSWORD@HOST/DATABASE. It can't be removed again.
+journal: ""
 # The name of a Secret whose keys become variables, such as AWS_ACCESS_KEY_ID and KLAMM_SASL_FIRST_USER.
 secret: ""
 

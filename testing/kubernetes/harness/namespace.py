@@ -155,6 +155,15 @@ class Namespace:
         login = {"AWS_ACCESS_KEY_ID": user, "AWS_SECRET_ACCESS_KEY": password, "AWS_REGION": "us-east-1"}
         return "s3://bucket/klamm", {**login, "AWS_ENDPOINT_URL": f"http://{address}", "AWS_ALLOW_HTTP": "true"}
 
+    def redis(self) -> tuple[str, dict[str, str]]:
+        address, port, password = self.kubelet.subnet.address(), "31901", secrets.token_hex(12)
+        log, server = self.folder / "redis.log", shutil.which("valkey-server") or shutil.which("redis-server")
+        assert server, "Redis is missing: testing/conformance/setup redis"
+        command = [server, "--bind", address, "--port", port, "--requirepass", password, "--appendonly", "yes", "--appendfsync", "always"]
+        self._cleanup.callback(kill, spawn(command, log, self._env(), self.folder))
+        self.wait("Redis", lambda: "Ready to accept connections" in log.read_text())
+        return f"redis://:$(REDIS_PASSWORD)@{address}:{port}", {"REDIS_PASSWORD": password}
+
     def load(self, bootstrap: str, config: Object | None = None, topic: str = "load", partitions: int = 6, replicas: int = -1) -> Load:
         self.loads.append(Load(bootstrap, self.folder, config or {}, topic, partitions, replicas))
         self._cleanup.callback(self.loads[-1].close)

@@ -51,6 +51,7 @@
     "KLAMM_PEER_LISTEN" "0.0.0.0:9093"
     "KLAMM_HTTP_ALLOWED_HOSTS" (printf "%s.%s,%s-brokers.%s,%s.%s" $name $namespace $name $namespace $host $namespace) -}}
   {{- with .Values.store }}{{ $_ := set $all "KLAMM_STORE" (toString .) }}{{ end -}}
+  {{- with .Values.journal }}{{ $_ := set $all "KLAMM_STORE_JOURNAL" . }}{{ end -}}
   {{- if (.Values.tls).secret -}}
     {{- $_ := set $all "KLAMM_SSL_CERTIFICATE_LOCATION" "/etc/klamm/tls/tls.crt" -}}
     {{- $_ := set $all "KLAMM_SSL_KEY_LOCATION" "/etc/klamm/tls/tls.key" -}}
@@ -68,9 +69,14 @@
   {{- $given := dict -}}
   {{- include "klamm.flatten" (dict "config" .Values.config "prefix" "" "into" $given "keys" dict "ignored" .ignored) -}}
   {{- range $variable, $text := $given }}{{ $_ := set $all $variable $text }}{{ end -}}
+  {{- /* The chart can't see what $(NAME) stands for, and leaves that to the broker. */ -}}
+  {{- $log := coalesce $all.KLAMM_STORE_LOG $all.KLAMM_STORE $all.KLAMM_STORE_META | default "" -}}
+  {{- if and $all.KLAMM_STORE_JOURNAL (not (regexMatch `(^|,) *((s3|gs|az)://|\$\()` $log)) -}}
+    {{- fail "journal needs an object store for the records: s3://, gs:// or az://, without tiered+, in store or in config's store.log" -}}
+  {{- end -}}
 
   {{- $settings := dict "plain" dict "secret" dict -}}
-  {{- $hidden := "^KLAMM_(STORE(_META|_LOG|_INDEX)?|REGISTRY_URL)$|_(PASSWORD|CATALOG_TOKEN|CATALOG_CREDENTIAL|SECRET|SASL_.*_USERS?|KEYSTORE_KEY|CERTIFICATE_CHAIN|CERTIFICATES)$" -}}
+  {{- $hidden := "^KLAMM_(STORE(_META|_LOG|_INDEX|_JOURNAL)?|REGISTRY_URL)$|_(PASSWORD|CATALOG_TOKEN|CATALOG_CREDENTIAL|SECRET|SASL_.*_USERS?|KEYSTORE_KEY|CERTIFICATE_CHAIN|CERTIFICATES)$" -}}
   {{- range $variable, $text := $all -}}
     {{- $isSecret := or (regexMatch $hidden $variable) (regexMatch "://[^/]*@" $text) -}}
     {{- /* Kubernetes expands $(NAME), and $$ to $, only in the pod's own text. */ -}}

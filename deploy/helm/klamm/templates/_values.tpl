@@ -10,6 +10,7 @@ replicas: any
 image: { repository: any, tag: any, pullPolicy: any }
 imagePullSecrets: a list of maps with a name
 store: any
+journal: a string
 secret: any
 disk: { size: any, class: any }
 clusterSecret: { name: a string, key: a string }
