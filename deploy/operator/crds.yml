@@ -75,6 +75,14 @@ spec:
                 minLength: 1
                 pattern: ^\S+$
                 type: string
+              journal:
+                description: >-
+                  The URL of a PostgreSQL or Redis server for an object store's journal. $(NAME)
+                  is a key of envSecret. It can't be removed.
+                maxLength: 2048
+                minLength: 1
+                nullable: true
+                type: string
               kerberos:
                 description: The brokers' files for Kerberos.
                 nullable: true
@@ -441,6 +449,16 @@ spec:
               rule: "!has(self.store) || !has(self.storage) || self.store.startsWith('tiered+') || self.store.startsWith('replicated:')"
             - message: store has a password; put it into envSecret, and write $(NAME) in its place
               rule: "!has(self.store) || !self.store.matches('://[^/@:]*:([^$/@]|[$][^(])[^/]*@|password=([^$]|[$][^(])')"
+            - message: >-
+                journal must begin with postgres://, postgresql://, redis://, rediss:// or
+                valkey://
+              rule: "!has(self.journal) || self.journal.matches('^((postgres|postgresql|redis|rediss|valkey)://|[$][(])')"
+            - message: "journal needs an object store in store: s3://, gs:// or az://, without tiered+"
+              rule: "!has(self.journal) || (has(self.store) && self.store.matches('(^|,) *((s3|gs|az)://|[$][(])'))"
+            - message: journal has a password; put it into envSecret, and write $(NAME) in its place
+              rule: "!has(self.journal) || !self.journal.matches('://[^/@:]*:([^$/@]|[$][^(])[^/]*@|password=([^$]|[$][^(])')"
+            - message: "journal can't be removed: it holds the newest writes, and the cluster refuses brokers without it"
+              rule: has(self.journal) || !has(oldSelf.journal)
             - message: storage can't be added or removed
               rule: has(self.storage) == has(oldSelf.storage)
             - message: "store can't change: the data would stay behind"

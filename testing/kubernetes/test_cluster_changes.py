@@ -1,5 +1,6 @@
-"""Changes of a KlammCluster on its own disks: under load, with the operator killed on the way, and with the checker's verdict."""
+"""Changes of a KlammCluster: under load, with the operator killed on the way, and with the checker's verdict."""
 
+import pytest
 from clusters import DISKS, Cluster, crash, start_operator
 
 
@@ -97,6 +98,25 @@ def test_a_bad_image_or_configuration_stops_at_the_first_broker(ns):
     cluster.ready()
     assert len(first.items() & cluster.pods().items()) == 2
     assert ns.kubelet.most_down(since) == 1
+    load.check()
+
+
+@pytest.mark.long
+def test_adopts_a_journal_one_broker_at_a_time(ns):
+    (store, login), (journal, password) = ns.s3(), ns.redis()
+    ns.secret("store", login | password)
+    start_operator(ns)
+    cluster = Cluster(ns, store=store, envSecret="store")
+    cluster.ready()
+    load = ns.load(ns.address("demo", 9092))
+    load.progress()
+    first, since = cluster.pods(), len(ns.kubelet.journal)
+
+    cluster.change(journal=journal)
+    cluster.ready()
+    assert not first.items() & cluster.pods().items()
+    assert ns.kubelet.most_down(since) == 1
+    load.progress()
     load.check()
 
 

@@ -14,6 +14,12 @@ INVALID = [
     ({"store": "file:/data"}, "all brokers reach"),
     ({**DISKS, "store": "s3://bucket"}, "must begin with tiered"),
     ({"store": "postgres://klamm:hunter2@db/klamm"}, "put it into envSecret"),
+    ({"store": "s3://bucket", "journal": "s3://other"}, "journal must begin with"),
+    ({"store": "s3://bucket", "journal": "redis://:hunter2@cache"}, "journal has a password"),
+    ({"store": "s3://bucket", "journal": "postgres://db/klamm?password=hunter2"}, "journal has a password"),
+    ({"store": "postgres://db/klamm", "journal": "redis://cache"}, "journal needs an object store"),
+    ({**DISKS, "journal": "redis://cache"}, "journal needs an object store"),
+    ({**DISKS, "store": "tiered+s3://bucket", "journal": "redis://cache"}, "journal needs an object store"),
     ({**DISKS, "listeners": [{**OUTSIDE, "insecure": False}]}, "set authentication"),
     ({**DISKS, "listeners": [OUTSIDE, {**OUTSIDE, "name": "other"}]}, "a port of its own"),
     ({**DISKS, "listeners": [{**OUTSIDE, "port": 9093}]}, "are taken"),
@@ -51,6 +57,16 @@ def test_the_api_server_refuses_bad_specs(ns):
         example = yaml.safe_load(block.split("```")[0])
         if example.get("kind") != "Certificate":
             ns.create(manifest(f"docs-{number}", **example["spec"]))
+
+
+def test_a_journal_can_be_added_and_changed_but_not_removed(ns):
+    ns.operator(start=False)
+    cluster = Cluster(ns, store="s3://bucket")
+    for url in ("postgres://klamm:$(PASSWORD)@db/klamm", "postgresql://klamm@db/klamm?password=$(NEW)", "$(JOURNAL)"):
+        cluster.change(journal=url)
+    with pytest.raises(ApiError) as refused:
+        cluster.change(journal=None)
+    assert "journal can't be removed" in refused.value.message
 
 
 def test_conditions_say_what_to_do(ns):

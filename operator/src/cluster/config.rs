@@ -16,6 +16,7 @@ const RESERVED_KEYS: &[(&str, &str)] = &[
     ("ssl.client.auth", "the operator has no client certificate; use listener.name.NAME.ssl.client.auth"),
     ("insecure sasl.first.user", "use spec.authentication"),
     ("store store.log data", "use spec.store or spec.storage"),
+    ("store.journal", "use spec.journal"),
     ("broker.rack", "use spec.zones"),
     ("node.id cluster.* peer.* http config", "the operator sets it"),
 ];
@@ -45,6 +46,8 @@ pub enum ConfigError {
     DuplicateKey { key: String },
     #[error("spec.store: {0}")]
     Store(SettingError),
+    #[error("spec.journal: {0}")]
+    Journal(SettingError),
 }
 
 /// The reason that one configuration key or its value is rejected.
@@ -101,7 +104,7 @@ fn has_inline_password(value: &str) -> bool {
     in_authority.chain(in_query).any(|password| !is_env_var_reference(password))
 }
 
-/// Returns the environment variables for `spec.config` and `spec.store`. `secret_keys` are the keys of the `spec.envSecret` Secret.
+/// Returns the environment variables for `spec.config`, `spec.store` and `spec.journal`. `secret_keys` are the keys of `spec.envSecret`.
 pub fn config_env_vars(
     spec: &ClusterSpec,
     secret_keys: &[&str],
@@ -122,6 +125,10 @@ pub fn config_env_vars(
     if let Some(store) = &spec.store {
         check_value(store, secret_keys).map_err(ConfigError::Store)?;
         variables.insert(env_var_name("store"), store.clone());
+    }
+    if let Some(journal) = &spec.journal {
+        check_value(journal, secret_keys).map_err(ConfigError::Journal)?;
+        variables.insert(env_var_name("store.journal"), journal.clone());
     }
     Ok(variables)
 }
@@ -192,6 +199,7 @@ mod tests {
         for (key, value, expected) in [
             ("listen", "0.0.0.0:1", "spec.listeners"),
             ("klamm.store", "s3://b", "spec.store"),
+            ("store.journal", "redis://:hunter2@redis", "spec.journal"),
             ("cluster.bootstrap.expect", "1", "the operator sets it"),
             ("ssl.client.auth", "required", "no client certificate"),
             ("NUM_PARTITIONS", "1", "small letters"),
@@ -213,8 +221,23 @@ mod tests {
     }
 
     #[test]
+    fn journal_takes_its_password_from_env_secret() {
+        let convert_journal = |url: &str| {
+            let spec = json!({ "image": "klamm", "store": "s3://bucket", "journal": url });
+            config_env_vars(&serde_json::from_value(spec).unwrap(), &["PASSWORD"])
+        };
+        let url = "postgres://klamm:$(PASSWORD)@db/klamm";
+        assert_eq!(convert_journal(url).unwrap()["KLAMM_STORE_JOURNAL"], url);
+        for url in ["redis://:hunter2@redis", "postgres://db?password=hunter2", "redis://:$(TYPO)@redis"] {
+            let message = convert_journal(url).unwrap_err().to_string();
+            assert!(message.starts_with("spec.journal: ") && !message.contains("hunter2"), "{message}");
+        }
+    }
+
+    #[test]
     fn env_secret_cannot_set_reserved_keys() {
         assert!(convert(json!({}), &["KLAMM_CLUSTER_BOOTSTRAP_EXPECT"]).is_err());
+        assert!(convert(json!({}), &["KLAMM_STORE_JOURNAL"]).is_err());
         assert!(convert(json!({}), &["ADMIN_PASSWORD"]).is_err());
         assert!(convert(json!({}), &["KLAMM_REGISTRY_URL", "AWS_ACCESS_KEY_ID"]).is_ok());
     }

@@ -42,6 +42,9 @@ pub struct ClusterSpec {
     /// The URL of a shared store; with storage, tiered+ and that of an object store. $(NAME) is a key of envSecret.
     #[schemars(length(min = 1, max = 2048))]
     pub store: Option<String>,
+    /// The URL of a PostgreSQL or Redis server for an object store's journal. $(NAME) is a key of envSecret. It can't be removed.
+    #[schemars(length(min = 1, max = 2048))]
+    pub journal: Option<String>,
     /// A Secret whose keys become the brokers' environment variables. A change restarts them.
     #[schemars(length(min = 1, max = 253))]
     pub env_secret: Option<String>,
@@ -223,6 +226,22 @@ const SPEC_RULES: &[(&str, &str)] = &[
     (
         "!has(self.store) || !self.store.matches('://[^/@:]*:([^$/@]|[$][^(])[^/]*@|password=([^$]|[$][^(])')",
         "store has a password; put it into envSecret, and write $(NAME) in its place",
+    ),
+    (
+        "!has(self.journal) || self.journal.matches('^((postgres|postgresql|redis|rediss|valkey)://|[$][(])')",
+        "journal must begin with postgres://, postgresql://, redis://, rediss:// or valkey://",
+    ),
+    (
+        "!has(self.journal) || (has(self.store) && self.store.matches('(^|,) *((s3|gs|az)://|[$][(])'))",
+        "journal needs an object store in store: s3://, gs:// or az://, without tiered+",
+    ),
+    (
+        "!has(self.journal) || !self.journal.matches('://[^/@:]*:([^$/@]|[$][^(])[^/]*@|password=([^$]|[$][^(])')",
+        "journal has a password; put it into envSecret, and write $(NAME) in its place",
+    ),
+    (
+        "has(self.journal) || !has(oldSelf.journal)",
+        "journal can't be removed: it holds the newest writes, and the cluster refuses brokers without it",
     ),
     ("has(self.storage) == has(oldSelf.storage)", "storage can't be added or removed"),
     (

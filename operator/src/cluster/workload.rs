@@ -28,7 +28,7 @@ const SEED_COUNT: BrokerId = 3;
 pub struct StatefulSetBuilder<'a> {
     pub names: &'a ClusterNames,
     pub spec: &'a ClusterSpec,
-    /// The environment variables derived from `spec.config` and `spec.store`.
+    /// The environment variables derived from `spec.config`, `spec.store` and `spec.journal`.
     pub variables: BTreeMap<String, String>,
     /// A hash of the contents of `spec.envSecret`, so that a change to the Secret restarts the pods.
     pub env_secret_hash: Option<String>,
@@ -282,6 +282,7 @@ fn drop_nulls(value: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::config::config_env_vars;
 
     fn revision(changes: Value) -> String {
         let mut spec = json!({ "image": "klamm:1", "storage": { "size": "1Gi" }, "zones": ["a", "b"] });
@@ -291,7 +292,7 @@ mod tests {
         let workload = StatefulSetBuilder {
             names: &names,
             spec: &spec,
-            variables: BTreeMap::new(),
+            variables: config_env_vars(&spec, &[]).unwrap(),
             env_secret_hash: None,
             ca_key: Some("ca.crt"),
             default_pull_policy: default_pull_policy(None),
@@ -307,6 +308,14 @@ mod tests {
         assert_ne!(revision(json!({ "image": "klamm:2" })), base);
         assert_ne!(revision(json!({ "pod": { "annotations": { "restart": "1" } } })), base);
         assert_ne!(revision(json!({ "pod": { "imagePullPolicy": "Always" } })), base);
+    }
+
+    #[test]
+    fn adding_or_changing_the_journal_changes_the_revision() {
+        let [none, first, second] = [None, Some("redis://first"), Some("redis://second")]
+            .map(|journal| revision(json!({ "storage": null, "store": "s3://bucket", "journal": journal })));
+        assert_ne!(none, first);
+        assert_ne!(first, second);
     }
 
     /// If this test fails, upgrading the operator restarts every broker. Mention that in the changelog.
