@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from image import Image
+from klamm_harness import wait_for
 from runtime import Container, Spec
 
 OBEYED = {"build", "command", "depends_on", "entrypoint", "environment", "image", "networks", "ports", "pull_policy", "volumes"}
@@ -28,7 +29,7 @@ class Project:
         self.containers: dict[str, Container] = {}
 
     def spec(self, service: dict[str, Any]) -> Spec:
-        assert not (unknown := set(service) - OBEYED - {"stop_grace_period"}), f"not obeyed: {unknown}"
+        assert not (unknown := set(service) - OBEYED - {"healthcheck", "stop_grace_period"}), f"not obeyed: {unknown}"
         ports = {port["target"]: (port.get("host_ip", "0.0.0.0"), int(port["published"])) for port in service.get("ports", [])}
         volumes = {volume["target"]: self.folder / f"volume-{volume['source']}" for volume in service.get("volumes", [])}
         image, env = self.images[service["image"]], service.get("environment", {})
@@ -40,10 +41,17 @@ class Project:
         for name, container in self.containers.items():
             container.add_hosts({other: each.address for other, each in self.containers.items()})
             for other, need in self.services[name].get("depends_on", {}).items():
-                if need["condition"] != "service_started":
+                if need["condition"] == "service_healthy":
+                    self.wait_until_healthy(other)
+                elif need["condition"] != "service_started":
                     assert need["condition"] == "service_completed_successfully", f"not obeyed: {need}"
                     assert self.containers[other].wait() == 0, self.containers[other].log()
             container.start()
+
+    def wait_until_healthy(self, name: str) -> None:
+        form, *command = self.services[name]["healthcheck"]["test"]
+        assert form == "CMD", f"not obeyed: {form}"
+        wait_for(f"{name} is healthy", lambda: self.containers[name].exec(command).returncode == 0)
 
     def stop(self, name: str) -> int:
         """The exit status after SIGTERM, or after SIGKILL at the end of the service's grace period."""

@@ -1,6 +1,7 @@
-"""Images as folders: the last stage of deploy/Dockerfile, and stand-ins for MinIO's. The base is a few programs of this machine.
+"""Images as folders: the last stage of deploy/Dockerfile, and stand-ins for MinIO's and PostgreSQL's.
 
-The tests have one user id, so a file that is not the image's user's has no write permission instead of another owner.
+The base is a few programs of this machine. The tests have one user id, so a file that is not the image's user's has no write permission
+instead of another owner.
 """
 
 import json
@@ -17,6 +18,15 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 PROGRAMS = "awk base64 bash cat cut env grep head hostname paste perl sed sleep sort tr true".split()
 FOLDERS = "dev proc root usr/bin usr/sbin usr/local/bin etc var/lib".split()
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+# What the entry point of the image `postgres` does with its variables.
+POSTGRES_ENTRY = """
+if [ ! -e "$PGDATA/PG_VERSION" ]; then
+  initdb --username "$POSTGRES_USER" --pwfile <(echo "$POSTGRES_PASSWORD") --encoding UTF8 --no-sync
+  echo "host all all all scram-sha-256" >> "$PGDATA/pg_hba.conf"
+  echo "CREATE DATABASE $POSTGRES_USER" | postgres --single postgres
+fi
+exec postgres -c 'listen_addresses=*'
+"""
 
 
 @dataclass
@@ -54,6 +64,17 @@ def of_program(root: Path, program: Path) -> Image:
     image = base(root)
     image.mounted[f"/usr/bin/{program.name}"] = program
     image.entrypoint = [program.name]
+    return image
+
+
+def of_postgres(root: Path, prefix: Path) -> Image:
+    """A stand-in for the image `postgres`, from the installation in `prefix`."""
+    image, data = base(root), "/var/lib/postgresql/data"
+    image.mounted[str(prefix)] = prefix
+    image.env |= {"PATH": f"{prefix}/bin:{PATH}", "PGDATA": data}
+    image.entrypoint, image.user = ["bash", "-ec", POSTGRES_ENTRY], 999
+    image.path("etc/passwd").write_text(f"postgres:x:{image.user}:{image.user}::/var/lib/postgresql:/bin/bash\n")
+    image.path(data).mkdir(0o700, parents=True)
     return image
 
 

@@ -5,7 +5,7 @@ import urllib.request
 
 import compose
 import pytest
-from image import CHECKOUT, of_program
+from image import CHECKOUT, of_postgres, of_program
 from kafka_client import brokers, consume, create_topic, produce
 from klamm_harness import wait_for
 
@@ -25,6 +25,7 @@ def project(services, klamm, tools, tmp_path, create):
         "klamm": klamm,
         "quay.io/minio/minio": of_program(tmp_path / "minio", tools.parent / "minio/minio"),
         "quay.io/minio/mc": of_program(tmp_path / "mc", tools / "programs/bin/mc"),
+        "postgres:17": of_postgres(tmp_path / "postgres", tools / "postgres"),
     }
     return compose.Project(services, images, tmp_path, create)
 
