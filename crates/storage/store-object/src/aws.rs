@@ -24,6 +24,8 @@ use crate::{
     environment::{Options, flag, variable},
     error::{ConfigError, ProfileError},
     failure::error_summary,
+    refresh::with_fallback,
+    rotation::follow_files,
 };
 
 /// A source of credentials.
@@ -34,6 +36,12 @@ pub(crate) enum CredentialSource {
     Process { program: String, arguments: Vec<String> },
     Container,
     Instance,
+}
+
+impl CredentialSource {
+    fn is_machine(&self) -> bool {
+        matches!(self, Self::Container | Self::Instance)
+    }
 }
 
 /// An IAM role to assume.
@@ -113,17 +121,34 @@ fn source_from_environment(options: &Options) -> Result<Option<CredentialSource>
 }
 
 /// The settings and the HTTP client from which credential providers are created.
-pub(crate) struct ProviderFactory<'a> {
-    pub(crate) options: &'a Options,
-    pub(crate) region: &'a str,
+pub(crate) struct ProviderFactory {
+    pub(crate) options: Options,
+    pub(crate) region: String,
     pub(crate) http: HttpClient,
     /// A builder without credentials. `object_store` exposes its built-in providers only as part of a store.
-    pub(crate) builder: &'a AmazonS3Builder,
+    pub(crate) builder: AmazonS3Builder,
 }
 
-impl ProviderFactory<'_> {
-    /// Creates the provider for a credential source. No request is made yet.
-    pub(crate) fn create(&self, source: CredentialSource) -> Result<AwsCredentialProvider, ConfigError> {
+impl ProviderFactory {
+    /// Creates the provider for a credential source. One that a profile names follows the changes of the profile's files.
+    pub(crate) fn into_provider(
+        self,
+        source: CredentialSource,
+    ) -> Result<AwsCredentialProvider, ConfigError> {
+        if source.is_machine() || source_from_environment(&self.options)?.is_some() {
+            return Ok(with_fallback(&self.create(source)?));
+        }
+        let paths = Profiles::paths(&self.options).map(|(.., path)| path).collect();
+        let create = move || {
+            let name = variable(&self.options, &["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]).unwrap_or("default");
+            // A profile that has lost its keys must not fall back to the machine's identity.
+            self.create(Profiles::load(&self.options)?.source(name)?.ok_or(ConfigError::NoCredentials)?)
+        };
+        Ok(with_fallback(&follow_files(paths, create)?))
+    }
+
+    /// No request is made yet.
+    fn create(&self, source: CredentialSource) -> Result<AwsCredentialProvider, ConfigError> {
         match source {
             CredentialSource::Keys(keys) => Ok(Arc::new(StaticCredentialProvider::new(keys))),
             CredentialSource::WebIdentity { role, token_file } => self.built_in_provider(&[
@@ -134,7 +159,7 @@ impl ProviderFactory<'_> {
             ]),
             CredentialSource::AssumeRole { role, source } => {
                 let endpoint = self.sts_endpoint().parse().map_err(|_| ConfigError::InvalidStsEndpoint)?;
-                let (source, region) = (self.create(*source)?, self.region.to_owned());
+                let (source, region) = (self.create(*source)?, self.region.clone());
                 Ok(self.temporary_provider(Request::AssumeRole { role, source, endpoint, region }))
             }
             CredentialSource::Process { program, arguments } => {
@@ -142,7 +167,7 @@ impl ProviderFactory<'_> {
             }
             CredentialSource::Container => self.container_provider(),
             CredentialSource::Instance => {
-                if flag(self.options, "AWS_EC2_METADATA_DISABLED")? {
+                if flag(&self.options, "AWS_EC2_METADATA_DISABLED")? {
                     return Err(ConfigError::NoCredentials);
                 }
                 let endpoint = self.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
@@ -175,11 +200,11 @@ impl ProviderFactory<'_> {
     }
 
     fn variable(&self, name: &str) -> Option<&str> {
-        variable(self.options, &[name])
+        variable(&self.options, &[name])
     }
 
     fn sts_endpoint(&self) -> String {
-        let regional = || format!("https://sts.{}.{}", self.region, dns_domain_of_region(self.region));
+        let regional = || format!("https://sts.{}.{}", self.region, dns_domain_of_region(&self.region));
         self.variable("AWS_ENDPOINT_URL_STS").map_or_else(regional, str::to_owned)
     }
 

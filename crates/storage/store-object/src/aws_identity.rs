@@ -16,7 +16,6 @@ use crate::{
     error::ConfigError,
     failure::error_summary,
     http::HttpConnectionPool,
-    refresh::with_fallback,
 };
 
 /// The library creates credential providers only as part of a store, which needs a bucket's name. The bucket gets no request.
@@ -96,7 +95,6 @@ fn create_provider(options: &Options) -> Result<AwsCredentialProvider, ConfigErr
         .with_region(region)
         .with_retry(no_retries())
         .with_http_connector(connections.clone());
-    let providers =
-        ProviderFactory { options, region, http: HttpClient::new(connections), builder: &builder };
-    Ok(with_fallback(&providers.create(source)?))
+    let (options, region) = (options.clone(), region.to_owned());
+    ProviderFactory { options, region, http: HttpClient::new(connections), builder }.into_provider(source)
 }

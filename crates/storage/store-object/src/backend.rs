@@ -25,6 +25,7 @@ use crate::{
     error::ConfigError,
     failure::Failure,
     library::LibraryStore,
+    probes::Leftovers,
     simulated::SimulatedCloudStore,
     staging,
 };
@@ -97,6 +98,7 @@ pub(crate) struct ObjectBackend {
     pub(crate) has_credentials: bool,
     /// True once the full check has passed.
     pub(crate) is_verified: AtomicBool,
+    pub(crate) leftovers: Leftovers,
     pace: Pace,
     /// The task that removes a local directory's abandoned staging files. It runs from the first check until this backend is dropped.
     sweeper: OnceLock<JoinSet<()>>,
@@ -110,6 +112,7 @@ impl ObjectBackend {
             usage,
             has_credentials,
             is_verified: AtomicBool::new(false),
+            leftovers: Leftovers::default(),
             pace: Pace::OBJECT,
             sweeper: OnceLock::new(),
         }

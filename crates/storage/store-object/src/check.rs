@@ -6,13 +6,13 @@
 //! Some implementations of S3 evaluate a put's condition and store its object in separate steps. A plain race often misses that, so the
 //! check forces its puts to [`Overlap`], and also refuses the versions that are known for it.
 
-use std::{pin::pin, slice, sync::atomic::Ordering, time::Duration};
+use std::{pin::pin, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::{Either, join, join_all, select};
 use klamm_env::{Clock as _, Entropy, OsClock, OsEntropy};
 use klamm_store::{ConnectError, Request, Small, flatten};
-use object_store::{Error, PutMode, PutOptions, path::Path};
+use object_store::{Error, ObjectMeta, PutMode, PutOptions, path::Path};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -21,6 +21,7 @@ use crate::{
     client::backoff,
     failure::{Failure, advice, reclassify_conflict},
     overlap::Overlap,
+    probes::Probe,
 };
 
 /// The number of concurrent conditional puts of one name, of which at most one may succeed.
@@ -35,6 +36,9 @@ const SEAWEEDFS_VERSION_MIN: (u32, u32) = (4, 18);
 const PUT_ATTEMPTS_MAX: u32 = 8;
 /// How long a failing source of credentials is retried. A pod's metadata service may start after the pod.
 const CREDENTIALS_RETRY_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The age, by the store's clock, at which another process's probe counts as abandoned.
+const ABANDONED_AFTER_S: i64 = 600;
 
 const IGNORES_CONDITIONS: &str = "it overwrites objects that must not exist (If-None-Match), so brokers would overwrite each other's data: \
                                   use a store with conditional puts";
@@ -52,46 +56,44 @@ impl ObjectBackend {
         let random = u128::from_be_bytes(entropy.bytes16());
         let folder = self.folder("check").join(format!("{random:032x}"));
         let (first, raced) = (folder.clone().join("first"), folder.clone().join("raced"));
-        // Send the first put alone, so that invalid credentials cost one failed request, and an unresponsive store gets no cleanup
-        // requests.
+        let is_verified = self.is_verified.load(Ordering::Relaxed);
+        let paths = [first.clone()].into_iter().chain((!is_verified).then(|| raced.clone())).collect();
+        let mut probe = Probe { leftovers: &self.leftovers, client: &self.client, paths };
+        // Send the first put alone, so that invalid credentials cost one failed request.
         self.create(&first, 0).await?;
-        if self.is_verified.load(Ordering::Relaxed) {
-            return self.probe_read_and_delete(first).await;
+        if is_verified {
+            return self.read_and_delete(&first, probe).await;
         }
         let verified = self.verify_conditional_puts(&folder, &first, &raced).await;
-        let deleted = self.client.delete(&[first, raced]).await;
-        verified.and(deleted.map_err(|failure| self.advice(&failure)))?;
+        let deleted = self.client.delete(&probe.paths).await.map(|()| probe.paths.clear());
+        let abandoned = verified?;
+        deleted.map_err(|failure| self.advice(&failure))?;
+        if !abandoned.is_empty() && self.client.delete_once(&abandoned).await.is_err() {
+            probe.paths = abandoned;
+        }
         self.is_verified.store(true, Ordering::Relaxed);
         Ok(())
     }
 
     /// Reads and deletes an object that was just put, without waiting for a rate limit.
-    async fn probe_read_and_delete(&self, path: Path) -> Result<(), ConnectError> {
-        let read = self.read(&path).await;
-        if let Err(failure) = self.client.delete_once(slice::from_ref(&path)).await {
-            if failure.refused() {
-                return Err(self.advice(&failure));
-            }
-            let client = self.client.clone();
-            tokio::spawn(async move {
-                if let Err(failure) = client.delete(slice::from_ref(&path)).await {
-                    tracing::warn!(
-                        "the probe object {path} stays in the store, and may be deleted: {failure}"
-                    );
-                }
-            });
+    async fn read_and_delete(&self, path: &Path, mut probe: Probe<'_>) -> Result<(), ConnectError> {
+        let read = self.read(path).await;
+        match self.client.delete_once(&probe.paths).await {
+            Ok(()) => probe.paths.clear(),
+            Err(failure) if failure.refused() => return Err(self.advice(&failure)),
+            Err(_) => {}
         }
         read.map(drop)
     }
 
     /// Checks that exactly one of several conditional puts of a name succeeds, and that its object can be read and listed and is not
-    /// overwritten. `first` must already exist.
+    /// overwritten. `first` must already exist. Returns the objects of checks that were abandoned.
     async fn verify_conditional_puts(
         &self,
         folder: &Path,
         first: &Path,
         raced: &Path,
-    ) -> Result<(), ConnectError> {
+    ) -> Result<Vec<Path>, ConnectError> {
         let (overwrote, winner) = join(self.create(first, 1), self.race_conditional_puts(raced, first)).await;
         if matches!(overwrote, Ok(true)) {
             return Err(self.refused(IGNORES_CONDITIONS));
@@ -104,13 +106,23 @@ impl ObjectBackend {
                 return Err(self.refused(IGNORES_CONDITIONS));
             }
         }
-        let listed = self.client.list(folder, None, |object| Some(object.location)).await;
-        if listed.map_err(|failure| self.advice(&failure))?.len() != 2 {
+        let listed = self
+            .client
+            .list(&self.folder("check"), None, Some)
+            .await
+            .map_err(|failure| self.advice(&failure))?;
+        let (own, others): (Vec<_>, Vec<_>) =
+            listed.into_iter().partition(|object| object.location.prefix_matches(folder));
+        let [latest, _] = &own[..] else {
             return Err(self.refused(
                 "it does not list an object just written: use a store with strongly consistent listings",
             ));
-        }
-        Ok(())
+        };
+        let is_abandoned = |object: &ObjectMeta| {
+            let is_probe = matches!(object.location.filename(), Some("first" | "raced"));
+            is_probe && (latest.last_modified - object.last_modified).num_seconds() > ABANDONED_AFTER_S
+        };
+        Ok(others.into_iter().filter(is_abandoned).map(|object| object.location).collect())
     }
 
     /// Sends concurrent creates of `path`, and returns the number of the one that succeeded. A create that is rejected for contention

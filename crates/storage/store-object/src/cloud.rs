@@ -21,6 +21,7 @@ use crate::{
     failure::error_summary,
     http::HttpConnectionPool,
     refresh::with_fallback,
+    rotation::follow_files,
 };
 
 /// An open cloud store, with its interface for multipart uploads.
@@ -101,9 +102,9 @@ pub(crate) fn open_s3(
         .with_http_connector(connections.clone());
     let builder = aws::uploads::configure(builder, address, options)?;
     let has_credentials = !matches!(source, CredentialSource::Instance);
-    let providers =
-        ProviderFactory { options, region, http: HttpClient::new(connections), builder: &builder };
-    let provider = with_fallback(&providers.create(source)?);
+    let (options, region, http) = (options.clone(), region.to_owned(), HttpClient::new(connections));
+    let provider =
+        ProviderFactory { options, region, http, builder: builder.clone() }.into_provider(source)?;
     let store = builder.with_credentials(provider).build();
     Ok(CloudStore::new(
         store.map_err(|error| ConfigError::S3Library(error_summary(&error)))?,
@@ -135,11 +136,14 @@ pub(crate) fn open_gcs(
     for (key, value) in &credentials {
         builder = builder.with_config(*key, *value);
     }
-    let store = builder
-        .clone()
-        .build()
-        .and_then(|plain| builder.with_credentials(with_fallback(plain.credentials())).build())
-        .map_err(|error| ConfigError::GoogleCredentials(error_summary(&error)))?;
+    let unusable = |error| ConfigError::GoogleCredentials(error_summary(&error));
+    let files = credentials
+        .iter()
+        .filter(|(key, _)| matches!(key, Gcs::ApplicationCredentials | Gcs::ServiceAccount));
+    let plain = builder.clone();
+    let create = move || Ok(Arc::clone(plain.clone().build().map_err(unusable)?.credentials()));
+    let provider = follow_files(files.map(|(_, path)| path.into()).collect(), create)?;
+    let store = builder.with_credentials(with_fallback(&provider)).build().map_err(unusable)?;
     Ok(CloudStore::new(store, emulator.is_some() || !credentials.is_empty()))
 }
 

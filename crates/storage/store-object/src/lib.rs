@@ -47,8 +47,10 @@ mod library;
 mod names;
 mod overlap;
 mod parts;
+mod probes;
 mod proxy;
 mod refresh;
+mod rotation;
 mod simulated;
 mod staging;
 

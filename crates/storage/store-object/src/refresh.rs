@@ -20,7 +20,7 @@ const REFRESH_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The delay after a failed refresh.
 const REFRESH_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
 
-type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
+pub(crate) type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 
 /// Wraps `provider` so that its last credentials are used while a refresh fails or hangs.
 pub(crate) fn with_fallback<T: Send + Sync + 'static>(provider: &Provider<T>) -> Provider<T> {

@@ -9,6 +9,7 @@ use tokio_postgres::{
 };
 
 use crate::parameters::Parameters;
+use crate::tls::TlsOptions;
 
 /// How long a connection attempt to one host may take before the next host is tried too. It is also the default of `connect_timeout`.
 pub(crate) const NEXT_HOST_DELAY: Duration = Duration::from_secs(2);
@@ -21,7 +22,9 @@ pub(crate) struct Address {
     pub(crate) balances_load: bool,
     /// Whether a pooler may run one connection's transactions in different server sessions. If None, this is detected when connecting.
     pub(crate) is_pooled: Option<bool>,
-    pub(crate) tls: rustls::ClientConfig,
+    /// The TLS configuration from the files as they were at the start.
+    tls: rustls::ClientConfig,
+    tls_options: TlsOptions,
     pub(crate) schema: String,
     pub(crate) connections: usize,
     /// `postgres://host:port/database` without credentials, for use in messages.
@@ -45,9 +48,10 @@ impl Address {
         }
         let (server, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, database) = server.split_once('/').unwrap_or((server, ""));
-        let Parameters { schema, connections, is_pooled, tls, hosts, passthrough } =
+        let Parameters { schema, connections, is_pooled, tls: tls_options, hosts, passthrough } =
             Parameters::parse(query).map_err(|error| refused_url_error(&error.to_string()))?;
-        let (ssl_mode, mut tls) = tls.build().map_err(|error| refused_url_error(&error.to_string()))?;
+        let (ssl_mode, mut tls) =
+            tls_options.build().map_err(|error| refused_url_error(&error.to_string()))?;
 
         let mut common = config(&format!("postgres://{credentials}/{database}?{}", passthrough.join("&")))?;
         common.ssl_mode(ssl_mode).target_session_attrs(TargetSessionAttrs::ReadWrite);
@@ -65,7 +69,24 @@ impl Address {
         let balances_load = common.get_load_balance_hosts() == LoadBalanceHosts::Random;
         let display_url =
             hosts_url(&hosts) + "/" + common.get_dbname().or(common.get_user()).unwrap_or_default();
-        Ok(Self { hosts, balances_load, is_pooled, tls, schema, connections, display_url })
+        Ok(Self { hosts, balances_load, is_pooled, tls, tls_options, schema, connections, display_url })
+    }
+
+    /// Returns the TLS configuration for a new connection. It reads the URL's files again, because certificates are rotated.
+    pub(crate) fn current_tls(&self) -> rustls::ClientConfig {
+        if !self.tls_options.has_files() {
+            return self.tls.clone();
+        }
+        match self.tls_options.build() {
+            Ok((_, mut tls)) => {
+                tls.alpn_protocols.clone_from(&self.tls.alpn_protocols);
+                tls
+            }
+            Err(error) => {
+                tracing::warn!(%error, "a changed TLS file of PostgreSQL can't be used; the files from the start stay in use");
+                self.tls.clone()
+            }
+        }
     }
 }
 

@@ -34,7 +34,7 @@ impl Connector {
 
     async fn connect(&self, host: usize) -> Result<Session, Failure> {
         let config: &Config = &self.address.hosts[host];
-        let tls = MakeRustlsConnect::new(self.address.tls.clone());
+        let tls = MakeRustlsConnect::new(self.address.current_tls());
         let connected = Box::pin(config.connect(tls)).await;
         let (client, mut connection) =
             connected.map_err(|error| failure(&self.address.display_url, &error))?;

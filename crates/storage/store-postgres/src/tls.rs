@@ -99,6 +99,10 @@ impl TlsOptions {
         Ok((ssl_mode, config))
     }
 
+    pub(crate) fn has_files(&self) -> bool {
+        self.root_file().is_some() || self.certificate.is_some() || self.crl.is_some()
+    }
+
     fn root_file(&self) -> Option<&str> {
         self.root.as_deref().filter(|root| *root != "system")
     }

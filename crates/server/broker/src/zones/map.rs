@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use ipnet::IpNet;
 
-const CLIENT_ID_MARKER: &str = "klamm_zone=";
+/// The second spelling is for tools that split their properties at each `=`.
+const CLIENT_ID_MARKERS: [&str; 2] = ["klamm_zone=", "klamm_zone_"];
 
 /// The zones of clients that name none in their client id.
 #[derive(Debug, Clone, Default)]
@@ -58,7 +59,8 @@ fn parse_list<K: Ord>(
 /// Returns the zone in a client id such as `billing,klamm_zone=eu-1a`. Libraries append names to the id, as in `-consumer-1`, so this is
 /// the longest of the `known` zones that the text starts with, up to a hyphen.
 pub(crate) fn zone_in_client_id<'a>(id: &'a str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let text = id.split_once(CLIENT_ID_MARKER)?.1.split([',', ';', ' ']).next()?;
+    let text =
+        CLIENT_ID_MARKERS.iter().find_map(|marker| id.split_once(marker))?.1.split([',', ';', ' ']).next()?;
     let starts_text =
         |zone: &&str| text.strip_prefix(zone).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
     Some(known.filter(starts_text).max_by_key(|zone| zone.len()).unwrap_or(text))
@@ -76,6 +78,7 @@ mod tests {
             ("billing,klamm_zone=eu-1,team=x", Some("eu-1")),
             ("billing,klamm_zone=eu-1-StreamThread-1-producer", Some("eu-1")),
             ("klamm_zone=europe", Some("europe")),
+            ("perf-klamm_zone_eu-1-producer", Some("eu-1")),
         ] {
             assert_eq!(zone_in_client_id(id, ["eu", "eu-1"].into_iter()), zone, "{id}");
         }

@@ -29,16 +29,23 @@ pub(super) struct Profiles {
 }
 
 impl Profiles {
+    /// Returns each file's variable, default name and path.
+    pub(super) fn paths(options: &Options) -> impl Iterator<Item = (&'static str, &'static str, PathBuf)> {
+        let files = [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")];
+        files.into_iter().filter_map(|(name, file)| {
+            let path = variable(options, &[name]).map_or_else(|| format!("~/.aws/{file}"), str::to_owned);
+            let path = match path.strip_prefix("~/") {
+                Some(rest) => PathBuf::from(variable(options, &["HOME"])?).join(rest),
+                None => PathBuf::from(&path),
+            };
+            Some((name, file, path))
+        })
+    }
+
     pub(super) fn load(options: &Options) -> Result<Self, ProfileError> {
         let mut profiles = Self::default();
-        for (name, file) in [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")] {
+        for (name, file, path) in Self::paths(options) {
             let given = variable(options, &[name]);
-            let path = given.map_or_else(|| format!("~/.aws/{file}"), str::to_owned);
-            let path = match (path.strip_prefix("~/"), variable(options, &["HOME"])) {
-                (Some(rest), Some(home)) => PathBuf::from(home).join(rest),
-                (Some(_), None) => continue,
-                (None, _) => PathBuf::from(&path),
-            };
             let shown = path.display();
             match klamm_env::read_config_file(&path) {
                 Ok(text) => {

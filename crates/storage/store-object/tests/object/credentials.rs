@@ -165,6 +165,22 @@ async fn profiles_select_keys_and_region() {
 }
 
 #[tokio::test]
+async fn rotated_keys_are_used_and_a_broken_file_is_not() {
+    let (cloud, (folder, home)) = (MockCloud::new(), home(CONFIG));
+    let store = cloud.open("s3://klamm", &[("HOME", home.as_str())]).unwrap();
+    let rotated = CREDENTIALS.replace("=DEFAULT", "=ROTATED");
+    for (file, key) in
+        [(CREDENTIALS, "DEFAULT"), (&rotated, "ROTATED"), ("", "ROTATED"), (CREDENTIALS, "DEFAULT")]
+    {
+        fs::write(folder.file(".aws/credentials"), file).unwrap();
+        // The files are read at most once a second.
+        tokio::time::sleep(std::time::Duration::from_millis(1100)).await;
+        store.blobs().put("a", Vec::new()).await.unwrap();
+        assert!(cloud.authorization.lock().contains(&format!("={key}/")), "{file}");
+    }
+}
+
+#[tokio::test]
 async fn unusable_default_profile_falls_back_to_the_instance_role() {
     for config in ["[default]\nsso_session = company", "[default]\nS3CRET"] {
         let (folder, home) = home(config);

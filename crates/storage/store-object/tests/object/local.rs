@@ -46,6 +46,18 @@ fn create_file(folder: &TempDir, name: &str) -> PathBuf {
     path
 }
 
+#[tokio::test]
+async fn the_check_removes_old_probes_of_other_processes() {
+    let folder = TempDir::new();
+    let [old, recent, foreign] =
+        ["check/a/first", "check/b/first", "check/c/notes"].map(|name| create_file(&folder, name));
+    for path in [&old, &foreign] {
+        std::fs::File::open(path).unwrap().set_modified(UNIX_EPOCH).unwrap();
+    }
+    open(&format!("file://{}", folder.path().display()), &BTreeMap::new()).unwrap().check().await.unwrap();
+    assert_eq!([old, recent, foreign].map(|path| path.exists()), [false, true, true]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn abandoned_staging_files_are_removed() {
     let folder = TempDir::new();
