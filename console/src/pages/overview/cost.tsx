@@ -46,6 +46,9 @@ export function Cost(): VNode | null {
       {warnings.length > 0 && (
         <div class="card-body"><Notice tone="warning" title="The estimate is incomplete">{warnings.map(sentence).join(" ")}</Notice></div>
       )}
+      {data.limited_clients.length > 0 && (
+        <div class="card-body"><Notice tone="warning" title="The put budget limits a client">{data.limited_clients.map(sentence).join(" ")}</Notice></div>
+      )}
       <Table label="Monthly cost" columns={COLUMNS} rows={data.items} rowKey={({ item }) => item} />
     </Card>
   );

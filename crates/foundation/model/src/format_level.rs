@@ -90,6 +90,10 @@ impl FormatLevel {
     pub const PRODUCER_PAGES: Self = Self(4);
     /// The table of a broker's data directories for replicas (`docs/adr/0094`).
     pub const REPLICA_DIRECTORIES: Self = Self(4);
+    /// Journals that continue from an object store in a database (`docs/adr/0095`).
+    pub const JOURNAL_STORE: Self = Self(4);
+    /// The call with which a proxy asks an owner's put budget to yield (`docs/adr/0096`).
+    pub const HELD_STAGED_CALLS: Self = Self(4);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///

@@ -305,7 +305,7 @@ fn check_token_audience(expected: &str) -> Finding {
     Finding { subject: "token audience".to_owned(), severity, message: message.to_owned() }
 }
 
-/// Checks whether a put budget would lower the running cluster's cost. The finding is never [`Severity::Bad`].
+/// Checks whether a put budget would lower the running cluster's cost, or limits a client. The finding is never [`Severity::Bad`].
 async fn check_cost(remote: &ConnectionArgs) -> Finding {
     let finding =
         |severity: Severity, message: String| Finding { subject: "cost".to_owned(), severity, message };
@@ -322,6 +322,9 @@ async fn check_cost(remote: &ConnectionArgs) -> Finding {
     let mut total = format!("${dollars:.2} a month at the rates of the last {window_s} s");
     if !estimate.warnings.is_empty() {
         total += &format!(" (incomplete: {})", estimate.warnings.join("; "));
+    }
+    if !estimate.limited_clients.is_empty() {
+        return finding(Severity::Advice, format!("{total}; {}", estimate.limited_clients.join("; ")));
     }
     let Some(advice) = estimate.put_budget else { return finding(Severity::Good, total) };
     let (saved, interval_ms) = (advice.monthly_dollars_saved, advice.interval_ms);

@@ -59,6 +59,9 @@ pub(crate) struct ServeArgs {
     /// The store for snapshots and indexes [default: --store]
     #[arg(long, value_name = "URL")]
     pub(super) index: Option<String>,
+    /// A PostgreSQL or Redis for the newest writes to an object store, for low latency
+    #[arg(long, value_name = "URL")]
+    pub(super) journal: Option<String>,
     /// Allow listeners without authentication on addresses other than loopback
     #[arg(long)]
     pub(super) insecure: bool,
@@ -155,6 +158,7 @@ impl ServeArgs {
             ("--meta", "store.meta", &self.meta),
             ("--log", "store.log", &self.log),
             ("--index", "store.index", &self.index),
+            ("--journal", "store.journal", &self.journal),
         ];
         let insecure = self.insecure.then(|| Flag {
             flag: "--insecure",

@@ -16,6 +16,8 @@ use crate::{
 const AUDIENCE_CHECK_FEATURE: &str = "klamm.audience.check";
 /// The feature that gives a cluster a put budget by default. It is hidden in the same way.
 const PUT_BUDGET_FEATURE: &str = "klamm.put.budget";
+/// The feature that makes the default budget yield to clients.
+const PUT_YIELD_FEATURE: &str = "klamm.put.yield";
 
 /// A resource, other than a topic, that has a dynamic configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,8 +51,8 @@ impl Cluster {
     /// [`Command::Initialize`], so that a crash between the two can't leave a cluster without its features.
     pub fn initial_features(&self) -> Option<Command> {
         let enable = |feature: &str| (feature.to_owned(), ConfigChange::Set("1".to_owned()));
-        let change =
-            ConfigsChange::Incremental(vec![enable(AUDIENCE_CHECK_FEATURE), enable(PUT_BUDGET_FEATURE)]);
+        let features = [AUDIENCE_CHECK_FEATURE, PUT_BUDGET_FEATURE, PUT_YIELD_FEATURE];
+        let change = ConfigsChange::Incremental(features.map(enable).into());
         self.id().is_none().then_some(Command::Configure { owner: ConfigOwner::Features, change })
     }
 
@@ -62,6 +64,11 @@ impl Cluster {
     /// Whether the cluster was created by a version that has a put budget by default.
     pub fn has_default_put_budget(&self) -> bool {
         self.configs_of(&ConfigOwner::Features).contains_key(PUT_BUDGET_FEATURE)
+    }
+
+    /// Whether the cluster was created by a version whose default put budget yields to clients (`docs/adr/0096`).
+    pub fn has_yielding_put_budget(&self) -> bool {
+        self.configs_of(&ConfigOwner::Features).contains_key(PUT_YIELD_FEATURE)
     }
 
     /// Returns the configurations that are set for this owner itself, without inherited values.

@@ -13,6 +13,8 @@ use crate::{
 
 /// The prefix of a feature name that ends with a role. The value is a store's name, a space, and its location.
 const STORE_PREFIX: &str = "klamm.store.";
+/// The feature of the role `journal`.
+const JOURNAL_STORE_FEATURE: &str = "klamm.store.journal";
 /// The feature that lists `shard:epoch:slot` for each durable shard, separated by spaces.
 const JOURNAL_ENDS_FEATURE: &str = "klamm.journal.ends";
 /// The list leaves half of the features' space to the others. It holds at least 1,000 shards.
@@ -54,6 +56,11 @@ impl Cluster {
             Some((role.to_owned(), StoreBinding { name: name.to_owned(), location: location.to_owned() }))
         };
         self.configs_of(&ConfigOwner::Features).iter().filter_map(parse).collect()
+    }
+
+    /// Whether the journals of the cluster's object stores continue in a database (`docs/adr/0095`).
+    pub fn has_journal_store(&self) -> bool {
+        self.configs_of(&ConfigOwner::Features).contains_key(JOURNAL_STORE_FEATURE)
     }
 
     /// Returns a position that a shard's journal is known to have reached. It is zero for a shard that was never served.

@@ -13,7 +13,10 @@ type TransactionDecision = Decision<TransactionRecord, Reply>;
 
 /// Rejects a request. Most rejections are fatal for the client, so the shard must first prove that its owner was not replaced.
 fn refuse(error: TransactionError) -> TransactionDecision {
-    Decision::reply_after_ownership_proof(Reply::Refused(error))
+    match error {
+        TransactionError::ConcurrentTransactions => Decision::reply(Reply::Refused(error)),
+        _ => Decision::reply_after_ownership_proof(Reply::Refused(error)),
+    }
 }
 
 impl Transaction {

@@ -137,7 +137,8 @@ impl Participants {
         self.partitions.is_empty() && self.groups.is_empty()
     }
 
-    pub(crate) fn includes(&self, other: &Self) -> bool {
+    /// Whether all participants of `other` are among these.
+    pub fn includes(&self, other: &Self) -> bool {
         self.partitions.is_superset(&other.partitions) && self.groups.is_superset(&other.groups)
     }
 }

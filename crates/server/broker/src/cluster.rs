@@ -10,6 +10,7 @@ pub(crate) mod factors;
 pub(crate) mod faults;
 pub(crate) mod followers;
 pub(crate) mod forks;
+pub(crate) mod held_clients;
 pub(crate) mod leader_query;
 pub(crate) mod local_shards;
 pub(crate) mod metadata;

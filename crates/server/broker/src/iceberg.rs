@@ -90,6 +90,20 @@ fn wait_ms(configs: &Configs) -> u64 {
     topic_config::value_or_default(configs, "klamm.iceberg.retention.wait.ms").parse().unwrap_or(0)
 }
 
+/// The table names that the earlier items of a request take.
+#[derive(Default)]
+pub(crate) struct RequestedTables(std::collections::BTreeSet<(String, String)>);
+
+impl RequestedTables {
+    /// Notes a topic's new configuration. Returns true if an earlier item may decide whether its table name is free.
+    pub(crate) fn may_conflict(&mut self, service: &MetadataService, topic: &str, configs: &Configs) -> bool {
+        let (namespace, table) = table_name(topic, configs);
+        is_exported(configs)
+            && (!self.0.insert((namespace.to_owned(), table.to_owned()))
+                || service.require_free_table_name(topic, configs).is_err())
+    }
+}
+
 impl MetadataService {
     /// Refuses a table name that readers can't use, or that another topic's table has.
     pub(crate) fn require_free_table_name(

@@ -23,6 +23,7 @@ pub(crate) mod relay;
 mod reservation;
 pub(crate) mod response;
 pub(crate) mod schemas;
+pub(crate) mod send_pattern;
 pub(crate) mod service;
 mod staged;
 mod staged_format;

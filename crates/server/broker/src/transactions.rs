@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, time::Duration};
 use klamm_model::PartitionId;
 use klamm_peer::{PeerError, Refusal};
 use klamm_protocol::ErrorCode;
-use klamm_transaction::{Command, Participants, Producer, Reply, Request, TransactionError};
+use klamm_transaction::{Command, Participants, Producer, Reply, Request, Stage, TransactionError};
 
 use crate::{
     CoordinatorService, cluster::calls::JoinTransaction, groups::coordinators::submit_transaction_command,
@@ -23,7 +23,7 @@ use crate::{
 pub(crate) use crate::cluster::calls::JoinTransactionRequest;
 pub(crate) use commit_gate::{CommitGate, LEASE_DURATION};
 pub(crate) use marker_sender::run;
-pub(crate) use producing::join;
+pub(crate) use producing::{JoinOutcome, join};
 pub(crate) use refusal_log::log_refused_end_txn;
 
 /// How long a request waits for the previous transaction to complete. After that, the client gets CONCURRENT_TRANSACTIONS and retries.
@@ -95,7 +95,7 @@ impl CoordinatorService {
         id: &str,
         mut request: Request,
     ) -> Result<Reply, ErrorCode> {
-        let started = self.env.clock.monotonic();
+        let (started, _held) = (self.env.clock.monotonic(), self.local_shards.held_clients().hold(id));
         loop {
             let shard = self.coordinator_shard(id)?;
             let completed = shard.transaction_completed.notified();
@@ -138,10 +138,30 @@ impl CoordinatorService {
         if joining.participants.partitions.iter().any(|partition| image.partition(*partition).is_none()) {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
+        if let Some(number) = self.find_joined(id, &joining)? {
+            return Ok(number);
+        }
         match self.call_transaction_coordinator(id, joining.request()).await? {
             Reply::Joined(number) => Ok(number),
             _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
         }
+    }
+
+    /// Returns the transaction's number if the durable state has these participants already. That spares the coordinator a proof of
+    /// ownership. An outdated number is as harmless as a delayed batch: the participants refuse a transaction that has ended.
+    fn find_joined(&self, id: &str, joining: &JoinTransactionRequest) -> Result<Option<u64>, ErrorCode> {
+        let (shard, local_shards) = (self.coordinator_shard(id)?, &self.local_shards);
+        let has_peers = || local_shards.image.load().brokers().filter(|broker| broker.is_live()).count() > 1;
+        if local_shards.is_cut_off() || local_shards.may_be_fenced(self.env.clock.monotonic()) && has_peers()
+        {
+            return Ok(None);
+        }
+        let state = shard.image.load();
+        let open = state
+            .transactions
+            .get(id)
+            .filter(|known| known.stage == Stage::Ongoing && known.producer == joining.producer);
+        Ok(open.filter(|open| open.participants.includes(&joining.participants)).map(|open| open.number))
     }
 
     /// Adds partitions or groups to a transaction, or verifies that they are part of it. Returns the transaction's number.

@@ -3,7 +3,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use klamm_cluster::{BrokerStatus, Cluster, Command, IdTaken};
+use klamm_cluster::{BrokerStatus, Cluster, Command, IdTaken, ShardRole};
 use klamm_env::{Backoff, LogLimit};
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
 use klamm_peer::{PeerError, Unreachable};
@@ -295,6 +295,11 @@ async fn register_again(common: &MemberContext, controller: Option<BrokerId>) ->
     }
 }
 
+/// Takes shard 0 over from this broker itself, which moves its journal to the journal store.
+pub(crate) async fn retake_metadata_shard(common: &MemberContext) -> Result<Shard<Cluster>, FatalError> {
+    take_over_metadata_shard(common, None, Mandate::Requested).await
+}
+
 /// Takes shard 0 over from a controller that is unresponsive or has asked for it. Another broker may take it over again right away.
 async fn take_over_metadata_shard(
     common: &MemberContext,
@@ -303,7 +308,9 @@ async fn take_over_metadata_shard(
 ) -> Result<Shard<Cluster>, FatalError> {
     let store = common.stores.meta(ShardId::CLUSTER).await?;
     let only_at = if let Mandate::Vacant(end) = mandate { Some(end) } else { None };
-    let config = ShardConfig { only_at, ..common.host.shard_config(ShardId::CLUSTER, Epoch(0)) };
+    let policy = common.stores.journal_policy(&common.local_shards.image.load(), ShardRole::Groups);
+    let above = policy.map_or(Epoch(0), |policy| policy.epoch_above);
+    let config = ShardConfig { only_at, ..common.host.shard_config(ShardId::CLUSTER, above) };
     let cluster = Shard::start(common.env.clone(), store, config, common.local_shards.image.view());
     if cluster.ready().await.is_err() {
         return match cluster.state() {

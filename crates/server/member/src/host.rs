@@ -11,9 +11,12 @@ use klamm_shard::{
     Evidence, Halt, Image, Partitions, RecentWrites, Shard, ShardConfig, ShardState, TakeoverPermit,
 };
 use klamm_store::ShardStore;
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, time::timeout};
 
-use crate::{JournalEnds, OpenError, Settings, Stores, calls::ServedShard, journal_evidence, with_mark};
+use crate::{
+    JournalEnds, JournalPolicy, Marks, OpenError, Settings, Stores, calls::ServedShard, journal_evidence,
+    with_mark,
+};
 
 /// The delay before this broker tries to restart a shard that it released or that another broker took over. The metadata with the new owner
 /// may still be in flight.
@@ -21,6 +24,9 @@ const RESTART_DELAY_AFTER_RELEASE: Duration = Duration::from_secs(5);
 
 /// The delay before a shard that halted is started again.
 const HALT_BACKOFF: Backoff = Backoff::linear(Duration::from_secs(5), Duration::from_secs(60));
+
+/// How long a takeover waits for the end marks, and how long it then waits before the next attempt.
+const MARKS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A prepared store is dropped if its shard is not assigned to this broker within this time.
 const PREPARED_STORE_TTL: Duration = Duration::from_secs(10);
@@ -87,6 +93,8 @@ struct RunningShard {
     served_in: Option<Epoch>,
     /// Whether the journal gets end marks. A replicated one needs none.
     is_marked: bool,
+    /// Whether it was started with a [`JournalPolicy`].
+    has_policy: bool,
 }
 
 enum ShardHandle {
@@ -218,13 +226,17 @@ impl ShardHost {
         let now = self.env.clock.monotonic();
         let assigned: BTreeMap<_, _> =
             image.shards().filter(|(_, shard)| shard.owner == Some(self.id)).collect();
+        let policy = |shard: &klamm_cluster::Shard| self.stores.journal_policy(image, shard.role);
         let must_stop = |(id, running): (&ShardId, &RunningShard)| {
             let is_replaced = running.state() == ShardState::Replaced;
             // If the handover count differs, another broker may have owned the shard in the meantime.
             let is_same = assigned
                 .get(id)
                 .is_some_and(|shard| shard.handovers == running.handovers || planted(Bug::KeepAfterHandover));
-            (is_replaced || !is_same).then_some((*id, is_replaced))
+            // Only a takeover moves a journal to the journal store.
+            let must_move =
+                assigned.get(id).is_some_and(|shard| !running.has_policy && policy(shard).is_some());
+            (is_replaced || !is_same || must_move).then_some((*id, is_replaced))
         };
         let stopping: Vec<_> = state.running.iter().filter_map(must_stop).collect();
         self.stop(state, stopping.iter().map(|(id, _)| *id)).await;
@@ -234,17 +246,27 @@ impl ShardHost {
         state.halts.retain(|id, _| assigned.contains_key(id));
         self.prepared.lock().retain(|_, (since, _)| now < *since + PREPARED_STORE_TTL);
         let mut status = HostStatus::default();
-        for (id, shard) in assigned {
-            if state.running.contains_key(&id) || state.backoff_until.contains_key(&id) {
-                continue;
-            }
-            match self.open(id, shard, image).await {
+        let mut starting = assigned;
+        starting.retain(|id, _| !state.running.contains_key(id) && !state.backoff_until.contains_key(id));
+        let mut marks = self.journal_ends();
+        if starting.values().any(|shard| policy(shard).is_some())
+            && !self.add_stored_marks(image, &mut marks).await
+        {
+            let waiting = starting.extract_if(.., |_, shard| policy(shard).is_some());
+            state
+                .backoff_until
+                .extend(waiting.map(|(id, _)| (id, self.env.clock.monotonic() + MARKS_TIMEOUT)));
+            status.loading += 1;
+        }
+        for (id, shard) in starting {
+            match self.open(id, shard, image, with_mark(journal_evidence(image, id), &marks, id)).await {
                 Ok(handle) => {
                     let running = RunningShard {
                         handovers: shard.handovers,
                         served_in: None,
                         is_marked: shard.role != ShardRole::Partitions(StorageClass::Memory)
                             && self.stores.replication(id, shard.role).is_none(),
+                        has_policy: policy(&shard).is_some(),
                         handle,
                     };
                     state.running.insert(id, running);
@@ -338,14 +360,22 @@ impl ShardHost {
         self.ends.lock().clone()
     }
 
-    /// Returns a number that changes when this broker writes to a marked journal.
-    pub(crate) async fn durable_slots(&self) -> u64 {
+    /// Returns the current ends of the marked journals that this broker serves.
+    pub(crate) async fn serving_ends(&self) -> JournalEnds {
         let state = self.state.lock().await;
-        state.running.values().filter_map(RunningShard::end_to_mark).map(|(_, slot)| slot.0).sum()
+        state.running.iter().filter_map(|(id, running)| Some((*id, running.end_to_mark()?))).collect()
     }
 
-    fn evidence(&self, image: &Cluster, id: ShardId) -> Evidence {
-        with_mark(journal_evidence(image, id), &self.ends.lock(), id)
+    /// Adds the stores' end marks, which show if a journal store has lost another owner's entries. Returns false if a store fails.
+    async fn add_stored_marks(&self, image: &Cluster, marks: &mut JournalEnds) -> bool {
+        let Ok(Ok(stored)) = timeout(MARKS_TIMEOUT, self.stores.marked_ends(image)).await else {
+            tracing::warn!(
+                "shards can't be taken over while their object store or store.journal does not answer"
+            );
+            return false;
+        };
+        Marks::raise(marks, stored);
+        true
     }
 
     async fn open(
@@ -353,32 +383,41 @@ impl ShardHost {
         id: ShardId,
         shard: klamm_cluster::Shard,
         image: &Cluster,
+        evidence: Evidence,
     ) -> Result<ShardHandle, HostError> {
         let prepared = self.prepared.lock().remove(&id);
         let store = match prepared {
             Some((_, store)) => Some(store),
             None => self.open_store(id, shard.role).await?,
         };
+        let (store, above) = match self.stores.journal_policy(image, shard.role) {
+            Some(JournalPolicy { epoch_above, pace }) => {
+                (store.map(|store| ShardStore { pace, ..store }), epoch_above)
+            }
+            None => (store, Epoch(0)),
+        };
+        let config = ShardConfig { evidence, ..self.shard_config(id, above) };
         match (shard.role, store) {
             (ShardRole::Partitions(class), Some(store)) => {
-                Ok(self.start_partition_shard(id, class, store, image))
+                Ok(self.start_partition_shard(config, class, store, image))
             }
             (ShardRole::Partitions(class), None) => {
                 Err(HostError::NoStore { class: class.name(), partitions: shard.partitions })
             }
             (ShardRole::Groups, store) => {
-                Ok(self.start_group_shard(id, store.expect("groups have a store"), self.evidence(image, id)))
+                Ok(self.start_group_shard(config, store.expect("groups have a store")))
             }
         }
     }
 
     fn start_partition_shard(
         &self,
-        id: ShardId,
+        config: ShardConfig,
         class: StorageClass,
         store: ShardStore,
         image: &Cluster,
     ) -> ShardHandle {
+        let id = config.shard;
         let (view, filler) = Partitions::new(Arc::clone(&store.segments), self.settings.tail_bytes);
         let cluster = Arc::clone(&self.local_shards.image);
         let filler = filler
@@ -386,26 +425,24 @@ impl ShardHost {
             .with_memory(&self.settings.records_memory);
         // An in-memory journal loses its epochs on a restart, but the shard's epoch must increase with every start.
         let last = image.shards().find(|(other, _)| *other == id).map_or(Epoch(0), |(_, shard)| shard.epoch);
-        let evidence = self.evidence(image, id);
-        let above = match (class, self.local_shards.cluster().map(|cluster| cluster.state())) {
+        let epoch_above = match (class, self.local_shards.cluster().map(|cluster| cluster.state())) {
             (StorageClass::Memory, Ok(ShardState::Serving(epoch))) => {
                 epoch.max(image.memory_epoch()).max(last)
             }
             (StorageClass::Memory, _) => image.memory_epoch().max(last),
             _ if id.is_single() => image.epoch_floor(),
-            _ => evidence.end.epoch,
+            _ => config.evidence.end.epoch.max(config.epoch_above),
         };
         let replication = store.replication.clone();
         let (recent_writes, permit) = (self.recent_writes.clone(), self.takeover_permit(&store));
-        let config = ShardConfig { recent_writes, permit, evidence, ..self.shard_config(id, above) };
+        let config = ShardConfig { recent_writes, permit, epoch_above, ..config };
         let shard = Shard::start_partitions(self.env.clone(), store, config, filler);
         ShardHandle::Partitions(PartitionShard { shard, view, replication })
     }
 
-    fn start_group_shard(&self, id: ShardId, store: ShardStore, evidence: Evidence) -> ShardHandle {
+    fn start_group_shard(&self, config: ShardConfig, store: ShardStore) -> ShardHandle {
         let (image, view) = Image::new();
-        let config =
-            ShardConfig { permit: self.takeover_permit(&store), evidence, ..self.shard_config(id, Epoch(0)) };
+        let config = ShardConfig { permit: self.takeover_permit(&store), ..config };
         let shard = Shard::start(self.env.clone(), store, config, view);
         let config = self.settings.groups.clone();
         ShardHandle::Groups(GroupShard::start(self.env.clone(), shard, image, config, &self.local_shards))

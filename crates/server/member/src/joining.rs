@@ -11,12 +11,13 @@ use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
 use klamm_peer::{Member as Peer, PeerAddress, PeerError, Peers, Secret};
 use klamm_protocol::Uuid;
 use klamm_shard::{Ack, FollowError, Follower, Image, Shard, ShardConfig, ShardError, ShardState};
-use klamm_store::{Fault, ShardStore};
+use klamm_store::ShardStore;
 use tokio::time::{sleep, timeout};
 
 use crate::{
     LoadError, OpenError, Settings, Stores, VerifyError,
     calls::{Heartbeat, Register, SendHeartbeat},
+    journal_store::pending_metadata_move,
     storage::{bind_stores, check_metadata_end},
 };
 
@@ -248,8 +249,8 @@ async fn load_and_verify(
             Ok(follower) => break follower,
             Err(error) => error,
         };
-        // With a wrong store.index, the metadata's snapshot seems to be missing.
-        if error.fault == Fault::Absent
+        // With a wrong store.index or store.journal, the metadata seems to be missing or unreadable.
+        if !error.fault.is_transient()
             && let Err(VerifyError::Refused(difference)) = stores.verify_without_metadata().await
         {
             return Err(difference.into());
@@ -548,11 +549,7 @@ async fn become_controller(
         evidence: Default::default(),
         sweep_grace: settings.sweep_grace,
     };
-    let cluster = Shard::start(env.clone(), store, config, image.view());
-    cluster.ready().await.map_err(|_| match cluster.state() {
-        ShardState::Halted(halt) => JoinFailure::Metadata(LoadError::Halted(halt)),
-        _ => ShardError::NotServing.into(),
-    })?;
+    let mut cluster = start_metadata_shard(env, store, config.clone(), image).await?;
     let known = image.load();
     if let Err(unsupported) = known.check_level_support(registration) {
         cluster.stop().await;
@@ -589,6 +586,11 @@ async fn become_controller(
         }
         cluster.wait_until_durable().await?;
         wait_for_store(&error).await;
+    }
+    if let Some(epoch_above) = pending_metadata_move(stores, &cluster, &image.load()) {
+        cluster.stop().await;
+        let config = ShardConfig { epoch_above, only_at: Some(cluster.durable()), ..config };
+        cluster = start_metadata_shard(env, stores.meta(ShardId::CLUSTER).await?, config, image).await?;
     }
     let marks = loop {
         match stores.marked_ends(&known).await {
@@ -639,6 +641,20 @@ async fn become_controller(
         Reply::Done => Ok(cluster),
         _ => Err(LoadError::DiskFull.into()),
     }
+}
+
+async fn start_metadata_shard(
+    env: &Env,
+    store: ShardStore,
+    config: ShardConfig,
+    image: &Arc<Image<Cluster>>,
+) -> Result<Shard<Cluster>, JoinFailure> {
+    let cluster = Shard::start(env.clone(), store, config, image.view());
+    cluster.ready().await.map_err(|_| match cluster.state() {
+        ShardState::Halted(halt) => JoinFailure::Metadata(LoadError::Halted(halt)),
+        _ => ShardError::NotServing.into(),
+    })?;
+    Ok(cluster)
 }
 
 /// Returns whether a broker can be reached, by sending it a heartbeat.

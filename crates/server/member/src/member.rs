@@ -38,6 +38,7 @@ use crate::{
     follower,
     host::{HostError, ShardHost},
     joining::Role,
+    journal_store::{metadata_move_due, record_in_bucket},
     monitor,
     standing::Standing,
     storage::{mark_ends, mark_metadata_changes, metadata_end, watch_labels, watch_stores},
@@ -299,7 +300,9 @@ impl Member {
         }
         if state.common.stores.has_other_stores() {
             let state = Arc::clone(&state);
-            tasks.push(tokio::spawn(async move { mark_metadata_changes(&state.common).await }));
+            tasks.push(tokio::spawn(async move {
+                tokio::join!(mark_metadata_changes(&state.common), record_in_bucket(&state.common));
+            }));
         }
         if member.server.is_some() {
             let watched = Arc::clone(&state);
@@ -499,10 +502,11 @@ async fn run_roles(state: Arc<State>, mut role: Role, mut first: Option<Arc<Cont
                     Some(first) => first,
                     None => state.become_controller(cluster).await,
                 };
-                tokio::select! { biased;
-                    () = common.withdrawn() => {}
-                    () = controller.run(common) => {}
-                }
+                let must_move = tokio::select! { biased;
+                    () = common.withdrawn() => false,
+                    () = controller.run(common) => false,
+                    () = metadata_move_due(common, &controller.cluster) => true,
+                };
                 // This broker's shards may be stale until it has contact with the next controller.
                 common.local_shards.set_cut_off(common.stores.are_shared());
                 state.resign_as_controller();
@@ -510,6 +514,13 @@ async fn run_roles(state: Arc<State>, mut role: Role, mut first: Option<Arc<Cont
                 if let ShardState::Halted(reason) = controller.cluster.state() {
                     state.failure.send_replace(Some(format!("shard {} halted: {reason}", ShardId::CLUSTER)));
                     return;
+                }
+                if must_move {
+                    role = match follower::retake_metadata_shard(common).await {
+                        Ok(cluster) => Role::Controller(cluster),
+                        Err(reason) => return state.fail(reason).await,
+                    };
+                    continue;
                 }
                 if !common.stores.are_shared() {
                     let reason = "another broker took the metadata over; brokers can share a cluster only if all their \

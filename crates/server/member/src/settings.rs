@@ -11,9 +11,9 @@ use klamm_cluster::{Cluster, Command, Endpoint, ShardRole, StoreBindings};
 use klamm_env::SteadyClock;
 use klamm_evidence::{JournalEnds, OpenError, VerifyError};
 use klamm_group::GroupConfig;
-use klamm_model::{BrokerId, FormatLevel, ShardId, Slot, StorageClass};
+use klamm_model::{BrokerId, Epoch, FormatLevel, ShardId, Slot, StorageClass};
 use klamm_shard::RecordsMemory;
-use klamm_store::{Replication, ShardStore};
+use klamm_store::{Pace, Replication, ShardStore};
 
 /// This broker's settings for cluster membership.
 #[derive(Debug, Clone)]
@@ -93,8 +93,17 @@ pub struct StoreComparison {
     pub unrecorded: StoreBindings,
     /// Describes a store that is a copy or a replacement of the recorded one. No broker may still use that one.
     pub moved: Option<OpenError>,
-    /// True if the object store of the class `tiered` did not respond, and was left out.
+    /// True if the object store of the class `tiered` did not respond, or the journal store can't be recorded yet.
     pub is_partial: bool,
+}
+
+/// How a shard whose journal belongs into `store.journal` is taken over and written (`docs/adr/0095`).
+#[derive(Debug, Clone, Copy)]
+pub struct JournalPolicy {
+    /// An owner with a higher epoch writes to that store.
+    pub epoch_above: Epoch,
+    /// The pace of such an owner.
+    pub pace: Pace,
 }
 
 /// The stores that get an end mark.
@@ -155,6 +164,12 @@ pub trait Stores: Send + Sync + 'static {
         ends: &JournalEnds,
         scope: MarkScope,
     ) -> Result<(), VerifyError>;
+    /// Returns the policy for the shards of a role, once the cluster has a journal store for them. Shard 0 counts as a group shard.
+    fn journal_policy(&self, cluster: &Cluster, role: ShardRole) -> Option<JournalPolicy>;
+    /// Shows the controller that this run of the broker has a journal store which the cluster does not use yet.
+    async fn announce(&self, cluster: &Cluster, incarnation: [u8; 16]) -> Result<(), VerifyError>;
+    /// Marks in an object store how far this broker's journals have reached in the journal store.
+    async fn mark_progress(&self, cluster: &Cluster, ends: &JournalEnds) -> Result<(), VerifyError>;
     /// Describes a store that may be a copy, and whose mark of shard 0 is below `slot`. The metadata's own store gets no such marks.
     async fn find_unmarked_store(&self, cluster: &Cluster, slot: Slot)
     -> Result<Option<String>, VerifyError>;

@@ -38,6 +38,14 @@ pub(crate) async fn bind_stores(
 /// stores than this broker's.
 pub(crate) async fn watch_stores(common: &MemberContext) -> OpenError {
     let (mut changes, mut compared) = (common.local_shards.image.changes(), None);
+    while common
+        .stores
+        .announce(&common.local_shards.image.load(), common.registration.incarnation)
+        .await
+        .is_err()
+    {
+        sleep(COMPARE_BACKOFF.initial()).await;
+    }
     loop {
         let image = common.local_shards.image.load();
         let current = Some((image.controller(), image.store_bindings()));
@@ -89,11 +97,11 @@ pub(crate) async fn mark_metadata_changes(common: &MemberContext) {
 
 /// Returns if a store has lost its label, so that no more records are acknowledged into it.
 pub(crate) async fn watch_labels(common: &MemberContext) -> OpenError {
-    let mut checked = common.host.durable_slots().await;
+    let mut checked = common.host.serving_ends().await;
     loop {
         sleep(RECHECK_INTERVAL).await;
-        let slots = common.host.durable_slots().await;
-        if std::mem::replace(&mut checked, slots) != slots && lost_label(common).await.is_some() {
+        let before = std::mem::replace(&mut checked, common.host.serving_ends().await);
+        if before != checked && lost_label(common).await.is_some() {
             sleep(COMPARE_BACKOFF.initial()).await;
             if let Some(error) = lost_label(common).await {
                 return error;
@@ -144,7 +152,7 @@ pub async fn check_metadata_end(metadata: &ShardStore, marks: &JournalEnds) -> R
         )));
     }
     Err(VerifyError::Refused(OpenError(
-        "store.meta is an old or incomplete copy, because the cluster's metadata has had later changes; name the current store with \
+        "store.meta is an old or incomplete copy, or its store.journal was restored to an earlier time, because the cluster's metadata has had later changes; name the current store with \
          --meta, or complete the copy. If those changes are lost, run `klamm storage salvage`"
             .to_owned(),
     )))

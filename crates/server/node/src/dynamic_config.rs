@@ -28,7 +28,7 @@ use crate::{
         kafka::inert::{INERT_KEYS, InertKey},
     },
     memory::MemoryBudget,
-    stores::Stores,
+    stores::{BudgetFacts, Stores},
 };
 
 /// The keys that Kafka's tools know by another name: Kafka's name, Klamm's name, the prefix of a listener without a name, and Kafka's type.
@@ -218,12 +218,14 @@ impl DynamicConfig {
         let mut changes = state.parts.image.changes();
         let mut known = ClientOverrides::of(&state.parts, id);
         known.warn_of_inert_keys(None);
+        let mut known_budget = BudgetFacts::of(&state.parts.image.load());
         state.apply(&known);
         let watched = Arc::clone(&state);
         let task = tokio::spawn(async move {
             while changes.changed().await.is_ok() {
                 let now = ClientOverrides::of(&watched.parts, watched.id);
-                if now != known {
+                let budget = BudgetFacts::of(&watched.parts.image.load());
+                if std::mem::replace(&mut known_budget, budget) != budget || now != known {
                     now.warn_of_inert_keys(Some(&known));
                     watched.apply(&now);
                     known = now;
@@ -265,10 +267,11 @@ impl DynamicConfigState {
                 config.klamm_placement_bytes_per_second,
             );
             let image = self.parts.image.load();
-            stores.set_put_interval(config.klamm_put_interval_ms, image.has_default_put_budget());
-            if config.klamm_put_interval_ms > Some(0)
-                && let Err(error) =
-                    image.format_level().require(FormatLevel::BUNDLES, "klamm.put.interval.ms")
+            stores.set_put_budget(&config, BudgetFacts::of(&image));
+            let has_ceiling = config.klamm_put_max_per_second.or(config.klamm_put_max_dollars).is_some();
+            let key = if has_ceiling { "klamm.put.max.*" } else { "klamm.put.interval.ms" };
+            if (has_ceiling || config.klamm_put_interval_ms > Some(0))
+                && let Err(error) = image.format_level().require(FormatLevel::BUNDLES, key)
             {
                 tracing::warn!(why = %error, "the configuration may not do what is meant");
             }

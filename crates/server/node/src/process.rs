@@ -52,7 +52,7 @@ impl Process for NodeProcess {
     }
 
     fn put_interval(&self) -> Duration {
-        self.bundling_backends.iter().map(|backend| backend.interval()).max().unwrap_or_default()
+        self.bundling_backends.iter().map(|backend| backend.intervals().usual).max().unwrap_or_default()
     }
 
     fn staging(&self) -> Option<&Arc<dyn Staging>> {

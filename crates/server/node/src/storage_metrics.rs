@@ -79,11 +79,18 @@ pub(crate) fn host_info_source(
 
 /// Adds up the counters of all object stores. Returns None if there is none.
 fn store_counters(stores: &Stores) -> Option<StoreCounters> {
-    let all = stores.usage();
+    let (all, bundling) = (stores.usage(), stores.bundling_backends());
+    let intervals = bundling
+        .iter()
+        .map(|backend| backend.intervals())
+        .max_by_key(|intervals| intervals.usual)
+        .unwrap_or_default();
     (!all.is_empty()).then(|| StoreCounters {
         requests: Request::ALL
             .map(|request| all.iter().map(|(_, usage)| usage.count(request).requests).sum()),
         small_writes: all.iter().map(|(_, usage)| usage.small_writes()).sum(),
-        put_interval: stores.put_interval(),
+        put_interval: intervals.usual,
+        shortest_put_interval: intervals.shortest,
+        limited_time: bundling.iter().map(|backend| backend.limited_time()).max().unwrap_or_default(),
     })
 }

@@ -3,6 +3,7 @@
 mod adoption;
 mod bundling;
 pub(crate) mod disks;
+mod journal;
 mod labels;
 mod layout;
 mod marks;
@@ -44,6 +45,8 @@ use tokio::{sync::watch, time::timeout};
 
 use crate::{Config, memory::MemoryBudget};
 
+pub(crate) use bundling::BudgetFacts;
+use journal::JournalStore;
 use labels::LabelState;
 pub use plan::PlanError;
 pub(crate) use plan::{StoreLocation, StorePlan, without_secrets};
@@ -95,6 +98,7 @@ pub(crate) struct Stores {
     backends: BTreeMap<String, Arc<dyn Backend>>,
     /// Those of `backends` whose journals can share puts.
     bundling: BTreeMap<String, Arc<BundlingBackend>>,
+    journal: Option<JournalStore>,
     pub(crate) cache: Arc<BlockCache>,
     file_bytes: u64,
     /// The lifetimes by which all stores separate topics.
@@ -274,7 +278,9 @@ impl Stores {
         }
         let replicas_of = |cluster: &RaftClusterConfig| StoreLocation::replicated(&cluster.folder);
         let (replicated, mut tier_failed_at) = (plan.cluster.as_ref().map(replicas_of), None);
-        for location in plan.logs.iter().chain([&plan.meta, &plan.index]).chain(&replicated) {
+        for location in
+            plan.logs.iter().chain([&plan.meta, &plan.index]).chain(&plan.journal).chain(&replicated)
+        {
             // A directory that holds only indexes is used like an object store.
             let url = match location {
                 StoreLocation::Remote(_, url) => url.clone(),
@@ -324,6 +330,7 @@ impl Stores {
                 vacant.insert(backend);
             }
         }
+        let journal = JournalStore::attach(&plan, config, &mut backends);
         let bundling = bundling::wrap_object_stores(env, &plan, &mut backends);
         let opened = Mutex::new(opened);
         let cache = BlockCache::new(memory.cache_bytes);
@@ -338,6 +345,7 @@ impl Stores {
             initial_level: clamp_format_level(config.klamm_format_level_initial, level_max),
             backends,
             bundling,
+            journal,
             cache,
             file_bytes,
             lifetimes: Arc::new(Lifetimes::new(file_bytes)),
@@ -499,10 +507,11 @@ impl Stores {
             }
             StoreLocation::Remote(_, url) => {
                 let backend = &*self.backends[url];
-                let store = shard_store(
-                    Adapter::wrap(self.remote_shard(shard, backend.driver(shard), backend)),
-                    backend.pace(),
-                );
+                let remote = self.remote_shard(shard, backend.driver(shard), backend);
+                let store = match self.journal.as_ref().filter(|_| location.bucket_url().is_some()) {
+                    Some(journal) => journal.shard_store(shard, remote, backend.pace()),
+                    None => shard_store(Adapter::wrap(remote), backend.pace()),
+                };
                 Ok(ShardStore { replication: backend.replication(shard), ..store })
             }
             StoreLocation::Folder(path) => {

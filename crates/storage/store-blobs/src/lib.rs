@@ -24,6 +24,7 @@
 //! loads from the newest checkpoint, even if the head marker points to an older one. Slots above the checkpoint are always replayed from
 //! the journal, never taken from segments.
 
+mod backlog;
 mod blocks;
 mod check;
 mod combining;

@@ -66,7 +66,7 @@ impl RemoteShard {
 
     fn start_epoch(&self, epoch: Epoch, head: Slot) {
         self.tiers.iter().for_each(|tiers| tiers.invalidate());
-        self.entries.evict_below(head);
+        self.evict_entries_below(head);
         *self.leftovers.lock() = None;
         self.epoch.store(epoch.0, Ordering::Relaxed);
         self.head.store(head.0, Ordering::Relaxed);
@@ -456,7 +456,7 @@ impl SegmentCatalog for RemoteShard {
         self.head.fetch_max(end.0, Ordering::Relaxed);
         self.table.lock().head_moved(end);
         // A trim deletes, and so evicts, only the entries that are not in bundles.
-        self.entries.evict_below(end);
+        self.evict_entries_below(end);
     }
 
     async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentStoreError> {
@@ -563,7 +563,7 @@ impl SegmentSpace for RemoteShard {
     }
 
     fn room(&self) -> u64 {
-        u64::MAX
+        if self.backlog.as_ref().is_some_and(|backlog| backlog.is_full()) { 0 } else { u64::MAX }
     }
 
     fn room_owed(&self) -> u64 {

@@ -19,7 +19,10 @@ use klamm_store::{
 };
 use parking_lot::Mutex;
 
-use crate::{BlockCache, entries::EntryCache, part_stores::PartStores, table::SegmentTable, tiers::Tiers};
+use crate::{
+    BlockCache, backlog::Backlog, entries::EntryCache, part_stores::PartStores, table::SegmentTable,
+    tiers::Tiers,
+};
 
 /// The default for the largest share of a shard's bytes that a sweep deletes.
 const SWEEP_PERCENT_MAX: u64 = 50;
@@ -33,6 +36,8 @@ pub struct RemoteShard {
     pub(crate) part_stores: PartStores,
     pub(crate) folder: String,
     pub(crate) entries: EntryCache,
+    /// None unless the journal's store can work while that of the segments is down.
+    pub(crate) backlog: Option<Backlog>,
     pub(crate) table: Mutex<SegmentTable>,
     /// Bytes appended since the last roll.
     pub(crate) active_bytes: AtomicU64,
@@ -73,6 +78,7 @@ impl RemoteShard {
             cache,
             folder,
             entries,
+            backlog: None,
             table,
             active_bytes,
             head,
@@ -105,6 +111,30 @@ impl RemoteShard {
         Self { lifetimes, ..self }
     }
 
+    /// Refuses records while the journal holds this many bytes. It is not a stable interface.
+    #[doc(hidden)]
+    pub fn with_backlog_max(self, bytes_max: Option<u64>) -> Self {
+        Self { backlog: bytes_max.map(|bytes| Backlog::new(self.shard, bytes)), ..self }
+    }
+
+    /// Caches an entry that was read.
+    fn on_entry_read(&self, key: Key, value: &Value) {
+        self.entries.insert(key, value);
+        self.add_to_backlog(key, value);
+    }
+
+    fn add_to_backlog(&self, key: Key, value: &Value) {
+        if let Some(backlog) = self.backlog.as_ref().filter(|_| key.slot >= self.head()) {
+            backlog.on_entry(key.slot, value_bytes(value) as u64);
+        }
+    }
+
+    /// Forgets the entries below the journal's new head.
+    pub(crate) fn evict_entries_below(&self, head: Slot) {
+        self.entries.evict_below(head);
+        self.backlog.iter().for_each(|backlog| backlog.on_head(head));
+    }
+
     pub(crate) fn epoch(&self) -> Epoch {
         Epoch(self.epoch.load(Ordering::Relaxed))
     }
@@ -122,7 +152,7 @@ impl JournalRead for RemoteShard {
         }
         let value = self.driver.get(name).await?;
         if let Some(value) = &value {
-            self.entries.insert(key, value);
+            self.on_entry_read(key, value);
         }
         Ok(value)
     }
@@ -134,7 +164,7 @@ impl JournalRead for RemoteShard {
         }
         let small = self.driver.get_small(name, bytes_max).await?;
         if let Small::Value(Some(value)) = &small {
-            self.entries.insert(key, value);
+            self.on_entry_read(key, value);
         }
         Ok(small)
     }
@@ -167,6 +197,9 @@ impl JournalRead for RemoteShard {
 
 impl JournalAppend for RemoteShard {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
+        if let Name::Entry(key) = name {
+            self.add_to_backlog(key, &value);
+        }
         self.driver.put(name, value.clone(), written).await?;
         if let Name::Entry(key) = name {
             self.active_bytes.fetch_add(value_bytes(&value) as u64, Ordering::Relaxed);

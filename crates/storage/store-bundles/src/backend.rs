@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, task::JoinSet};
 
 use crate::{
-    WriterId,
+    PutIntervals, WriterId,
     cleanup::{self, LiveWriters},
     driver::BundlingDriver,
     gate::Gate,
@@ -47,15 +47,21 @@ impl BundlingBackend {
     }
 
     /// Starts to write and delete bundles, unless that has started already. Call it once the cluster's format level allows bundles.
-    /// `writer` must be unique to this process. A log is closed at the latest after `log_lifetime_max`.
-    pub fn start(&self, writer: WriterId, log_lifetime_max: Duration) {
+    /// `writer` must be unique to this process. A log is closed at the latest after `log_lifetime_max`. `held_clients` counts the
+    /// requests that the budget should yield to.
+    pub fn start(
+        &self,
+        writer: WriterId,
+        log_lifetime_max: Duration,
+        held_clients: klamm_env::watch::Receiver<usize>,
+    ) {
         let (shared, mut state) = (&self.shared, self.shared.state.lock());
         if state.is_started {
             return;
         }
         state.start(writer);
         let mut tasks = self.tasks.lock();
-        tasks.spawn(BundleWriter::new(Arc::clone(shared), log_lifetime_max).run());
+        tasks.spawn(BundleWriter::new(Arc::clone(shared), log_lifetime_max, held_clients).run());
         tasks.spawn(cleanup::delete_closed_logs(Arc::clone(shared)));
         tasks.spawn(cleanup::sweep(Arc::clone(shared), self.live_writers.subscribe()));
     }
@@ -68,16 +74,21 @@ impl BundlingBackend {
         Ok(Adapter::wrap(UnchainedDriver::open(Arc::clone(&self.shared), shard).await?))
     }
 
-    /// Sets the mean time between small puts. With zero, shards put their entries directly.
-    pub fn set_interval(&self, interval: Duration) {
-        self.shared.state.lock().interval = interval;
+    /// Sets the mean times between small puts. With zero, shards put their entries directly.
+    pub fn set_intervals(&self, intervals: PutIntervals) {
+        self.shared.state.lock().intervals = intervals;
         self.shared.wake_writer.notify_one();
     }
 
-    /// Returns the interval in effect, which is zero before [`Self::start`].
-    pub fn interval(&self) -> Duration {
+    /// Returns the intervals in effect, which are zero before [`Self::start`].
+    pub fn intervals(&self) -> PutIntervals {
         let state = self.shared.state.lock();
-        if state.is_started { state.interval } else { Duration::ZERO }
+        if state.is_started { state.intervals } else { PutIntervals::default() }
+    }
+
+    /// Returns the total time for which the budget has delayed a client that it held back.
+    pub fn limited_time(&self) -> Duration {
+        self.shared.state.lock().limited_time
     }
 
     /// Makes this broker delete the logs of all other writers than these, or of none. Taking a live writer for gone loses nothing.
@@ -135,7 +146,7 @@ impl Staging for BundlingBackend {
         let (now, mut state) = (self.shared.clock.monotonic(), self.shared.state.lock());
         // The entries of this broker's own shards must not wait for another broker.
         if state.log.last_keys.is_empty() {
-            let interval = state.interval;
+            let interval = state.intervals.usual;
             state.alignment.request(now, time, interval);
             self.shared.wake_writer.notify_one();
         }

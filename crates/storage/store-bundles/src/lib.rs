@@ -9,7 +9,8 @@
 //! - [`BundlingBackend`] wraps an object store, and runs the tasks `writer` and `cleanup`.
 //! - `driver` finds an entry in either of its two places, `direct_names` saves its trims their listings, and `reader` reads and seals logs.
 //! - `gate` tells a shard when to write. `state` is the state that gates, drivers and tasks share.
-//! - `budget` is the token bucket, `alignment` times the bundles of a proxy, and `format` has the names and encodings.
+//! - `budget` has the token buckets, `alignment` times the bundles of a proxy, and `format` has the names and encodings.
+//! - [`JournalBackend`] is the alternative to a budget: it lies below the wrapper, and sends new entries to a database (`docs/adr/0095`).
 
 mod alignment;
 mod backend;
@@ -19,6 +20,7 @@ mod direct_names;
 mod driver;
 mod format;
 mod gate;
+mod journal_store;
 mod reader;
 mod state;
 #[cfg(test)]
@@ -27,4 +29,6 @@ mod unchained;
 mod writer;
 
 pub use backend::BundlingBackend;
+pub use budget::PutIntervals;
 pub use format::{FOLDER, WriterId};
+pub use journal_store::{FIRST_DATABASE_EPOCH, JOURNAL_STORE_PACE, JournalBackend};

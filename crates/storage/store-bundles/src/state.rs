@@ -12,6 +12,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::{
     alignment::Alignment,
+    budget::PutIntervals,
     format::{ENTRIES_MAX, LogId, WriterId},
     reader::LogReader,
 };
@@ -35,8 +36,9 @@ pub(crate) struct Shared {
 pub(crate) struct State {
     /// Whether the writer task runs. Until then, no log is linked.
     pub(crate) is_started: bool,
-    /// The mean time between small puts; zero if there is no budget.
-    pub(crate) interval: Duration,
+    pub(crate) intervals: PutIntervals,
+    /// The total time for which the budget has delayed a client that it held back.
+    pub(crate) limited_time: Duration,
     /// The monotonic time from which the budget allows the next bundle.
     pub(crate) next_bundle: Duration,
     pub(crate) alignment: Alignment,
@@ -117,7 +119,7 @@ impl State {
     }
 
     pub(crate) fn has_budget(&self) -> bool {
-        self.is_started && !self.interval.is_zero()
+        self.is_started && !self.intervals.usual.is_zero()
     }
 
     pub(crate) fn new_log_id(&mut self) -> LogId {

@@ -19,7 +19,7 @@ use klamm_store::{
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::{BundlingBackend, WriterId, format::SEAL};
+use crate::{BundlingBackend, PutIntervals, WriterId, format::SEAL};
 
 const INTERVAL: Duration = Duration::from_millis(250);
 const LOG_LIFETIME: Duration = Duration::from_secs(120);
@@ -63,8 +63,8 @@ impl Store {
 
     fn broker(self: &Arc<Self>, id: u128) -> BundlingBackend {
         let broker = BundlingBackend::wrap(&(Arc::clone(self) as _), Arc::clone(self) as _).unwrap();
-        broker.set_interval(INTERVAL);
-        broker.start(WriterId(id), LOG_LIFETIME);
+        broker.set_intervals(PutIntervals { usual: INTERVAL, shortest: INTERVAL });
+        broker.start(WriterId(id), LOG_LIFETIME, klamm_env::watch::channel(0).1);
         broker
     }
 
@@ -171,7 +171,7 @@ async fn scan_finds_entries_in_both_places_and_across_logs() {
     owner.write_all(&[LARGE_PUT_BYTES, 100_000]).await;
     sleep(2 * LOG_LIFETIME).await;
     owner.write_all(&[4, 5]).await;
-    broker.set_interval(Duration::ZERO);
+    broker.set_intervals(PutIntervals::default());
     owner.write_all(&[6]).await;
     assert_eq!(store.scan(1).await.unwrap(), [3, 4 << 20, 100_000, 4, 5, 6]);
     assert_eq!(store.bundles().await.len(), 4);

@@ -4,7 +4,7 @@
 
 use std::{mem, sync::Arc, time::Duration};
 
-use klamm_env::{Backoff, LogLimit};
+use klamm_env::{Backoff, LogLimit, watch};
 use klamm_store::{LARGE_PUT_BYTES, PutError, Staged, StagedLocation, Usage, Value, flatten, value_bytes};
 use tokio::time::{sleep, timeout};
 
@@ -16,6 +16,8 @@ use crate::{
 
 /// How long a bundle waits for a gate that has not used its grant.
 const GRANT_TIMEOUT: Duration = Duration::from_millis(50);
+/// The pause between a bundle and one for a client that is held back. The clients of the first send their next requests meanwhile.
+const GATHER_TIME: Duration = Duration::from_millis(3);
 /// The time for a bundle's put with its retries, plus a second for each MiB. After it, the items are put on their own.
 const PUT_TIMEOUT: Duration = Duration::from_secs(10);
 const PUT_TRIES_MAX: u32 = 8;
@@ -32,12 +34,21 @@ pub(crate) struct BundleWriter {
     /// The small bundles so far, which the budget counts if the store has no counters.
     small_bundles: u64,
     budget: PutBudget,
+    held_clients: watch::Receiver<usize>,
+    /// The time at which the last bundle was stored.
+    last_stored: Duration,
+    /// The time since which the budget has been delaying a client that it holds back.
+    limited_since: Option<Duration>,
     log_lifetime_max: Duration,
     log_limit: LogLimit,
 }
 
 impl BundleWriter {
-    pub(crate) fn new(shared: Arc<Shared>, log_lifetime_max: Duration) -> Self {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        log_lifetime_max: Duration,
+        held_clients: watch::Receiver<usize>,
+    ) -> Self {
         let usage = shared.backend.usage();
         let requests = usage.as_ref().map_or(0, |usage| usage.small_writes());
         let budget = PutBudget::new(shared.clock.monotonic(), requests);
@@ -46,6 +57,9 @@ impl BundleWriter {
             usage,
             small_bundles: 0,
             budget,
+            held_clients,
+            last_stored: Duration::ZERO,
+            limited_since: None,
             log_lifetime_max,
             log_limit: LogLimit::once_per_minute(),
         }
@@ -56,7 +70,11 @@ impl BundleWriter {
             match self.time_until_next_step() {
                 None => self.shared.wake_writer.notified().await,
                 Some(Duration::ZERO) => self.write_bundle().await,
-                Some(delay) => drop(timeout(delay, self.shared.wake_writer.notified()).await),
+                Some(delay) => tokio::select! { biased;
+                    () = self.shared.wake_writer.notified() => {}
+                    Ok(()) = self.held_clients.changed() => {}
+                    () = sleep(delay) => {}
+                },
             }
         }
     }
@@ -72,10 +90,19 @@ impl BundleWriter {
             close_in = None;
             self.shared.wake_cleanup.notify_one();
         }
-        let delay = update_budget(&mut self.budget, &mut state, now, requests);
-        let delay = state.alignment.delay(now).filter(|_| self.budget.can_borrow()).unwrap_or(delay);
+        let (usual, shortest) = update_budget(&mut self.budget, &mut state, now, requests);
+        let mut delay = state.alignment.delay(now).filter(|_| self.budget.can_borrow()).unwrap_or(usual);
+        let (is_awaited, is_held) =
+            (state.has_gate_in(Phase::Waiting), *self.held_clients.borrow_and_see() > 0);
+        if is_held {
+            delay = delay.min(shortest.max((self.last_stored + GATHER_TIME).saturating_sub(now)));
+        }
         let delay = if state.pending_bytes() >= LARGE_PUT_BYTES { Duration::ZERO } else { delay };
-        close_in.into_iter().chain(state.has_gate_in(Phase::Waiting).then_some(delay)).min()
+        let limited_since = (is_awaited && is_held && !delay.min(shortest).is_zero()).then_some(now);
+        if let Some(since) = mem::replace(&mut self.limited_since, limited_since) {
+            state.limited_time += now.saturating_sub(since);
+        }
+        close_in.into_iter().chain(is_awaited.then_some(delay)).min()
     }
 
     fn small_writes(&self) -> u64 {
@@ -86,17 +113,18 @@ impl BundleWriter {
         let age = now.saturating_sub(state.log.started?);
         let bundles_max = (LOG_BUNDLES_PER_SHARD * state.log.last_keys.len() as u32)
             .clamp(LOG_BUNDLES_MIN, LOG_BUNDLES_MAX);
-        let lifetime = (state.interval.max(LIFETIME_PER_BUNDLE_MIN) * bundles_max).min(self.log_lifetime_max);
+        let lifetime =
+            (state.intervals.usual.max(LIFETIME_PER_BUNDLE_MIN) * bundles_max).min(self.log_lifetime_max);
         Some(if state.log.bundles >= bundles_max { Duration::ZERO } else { lifetime.saturating_sub(age) })
     }
 
     async fn write_bundle(&mut self) {
-        let now = self.shared.clock.monotonic();
+        let (now, is_held) = (self.shared.clock.monotonic(), *self.held_clients.borrow() > 0);
         let mut items = self.collect_items().await;
         let (name, pin) = {
             let mut state = self.shared.state.lock();
             if mem::take(&mut state.has_direct_put) || !items.is_empty() {
-                self.budget.on_bundle(now);
+                self.budget.on_bundle(now, is_held && state.intervals.shortest < state.intervals.usual);
                 state.alignment.on_bundle_started();
             }
             if items.is_empty() {
@@ -142,6 +170,7 @@ impl BundleWriter {
     fn on_bundle_stored(&mut self, started: Duration) {
         let (now, requests, mut state) =
             (self.shared.clock.monotonic(), self.small_writes(), self.shared.state.lock());
+        self.last_stored = now;
         state.alignment.on_bundle_stored(now.saturating_sub(started));
         update_budget(&mut self.budget, &mut state, now, requests);
     }
@@ -188,9 +217,14 @@ impl BundleWriter {
     }
 }
 
-/// Charges the requests so far, and publishes and returns the time until the budget allows the next bundle.
-fn update_budget(budget: &mut PutBudget, state: &mut State, now: Duration, requests: u64) -> Duration {
-    let delay = budget.delay(now, state.interval, requests);
-    state.next_bundle = now + delay;
-    delay
+/// Charges the requests so far, publishes the time of the next bundle, and returns [`PutBudget::delays`].
+fn update_budget(
+    budget: &mut PutBudget,
+    state: &mut State,
+    now: Duration,
+    requests: u64,
+) -> (Duration, Duration) {
+    let delays = budget.delays(now, state.intervals, requests);
+    state.next_bundle = now + delays.0;
+    delays
 }

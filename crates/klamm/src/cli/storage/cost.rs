@@ -12,7 +12,7 @@ use klamm::{
     Config, Env,
     config::Kind,
     storage::{
-        cost::{BYTES_MAX, Costs, Load, Part, Step, measure},
+        cost::{BYTES_MAX, Costs, Load, Part, Step, measure_with},
         prices::PRICES,
     },
 };
@@ -40,6 +40,7 @@ Examples:
   klamm storage cost                                           without a store: one is simulated in memory
   klamm storage cost --store s3://bucket/prefix --rate 2MB/s
   klamm storage cost --rate 100kB/s --for 5min -o json
+  klamm storage cost --rate 100kB/s --journal                  without the price of the database itself
 
 With --cluster it extrapolates the cluster's last five minutes to 30 days, at the prices in the keys klamm.price.*.
 
@@ -48,16 +49,19 @@ directory of its own under the prefix, and removes it at the end, also after Ctr
 Prices are list prices in US dollars, without tax, discounts and traffic between regions.")]
 pub(crate) struct CostArgs {
     /// Estimate the monthly cost of the running cluster: requests, stored bytes and traffic between zones
-    #[arg(long, conflicts_with_all = ["store", "rate", "time", "record_bytes"])]
+    #[arg(long, conflicts_with_all = ["store", "rate", "time", "record_bytes", "journal"])]
     pub(super) cluster: bool,
     /// The object store, such as s3://BUCKET/PREFIX [default: simulated in memory, with the latency of S3]
     #[arg(long, value_name = "URL")]
     store: Option<String>,
+    /// Measure with a journal store in front of the object store. One is simulated, and --for defaults to 5min
+    #[arg(long)]
+    journal: bool,
     /// The write rate
     #[arg(long, default_value = "10MB/s", value_parser = rate)]
     rate: u64,
     /// How long to write
-    #[arg(long = "for", value_name = "TIME", default_value = "1min", value_parser = parse_load_duration)]
+    #[arg(long = "for", value_name = "TIME", default_value = "1min", default_value_if("journal", "true", "5min"), value_parser = parse_load_duration)]
     time: Duration,
     /// The size of a record
     #[arg(long, value_name = "BYTES", default_value = "1000", value_parser = parse_record_bytes)]
@@ -78,14 +82,14 @@ fn parse_record_bytes(text: &str) -> Result<usize, InvalidValue> {
 
 /// Runs `klamm storage cost`.
 pub(super) async fn run(args: CostArgs) -> Result<(), CliError> {
-    let CostArgs { store, rate: bytes_per_s, time, record_bytes, list, .. } = args;
+    let CostArgs { store, rate: bytes_per_s, time, record_bytes, journal, list, .. } = args;
     log::start(&Config { klamm_log: "error".to_owned(), ..Config::default() }).map_err(CliError::failed)?;
     let load = Load { store, bytes_per_s, time, record_bytes };
     let (env, progress, mut signals) = (Env::os(), Progress::new(), Signals::new()?);
     let (stop, stopped) = oneshot::channel::<()>();
     let mut stop = Some(stop);
     let stopped = async { drop(stopped.await) };
-    let mut measured = pin!(measure(&load, &env, |step| progress.report(&step), stopped));
+    let mut measured = pin!(measure_with(&load, journal, &env, |step| progress.report(&step), stopped));
     let costs = loop {
         tokio::select! { biased;
             _ = signals.next() => {
@@ -173,6 +177,9 @@ impl Progress {
                 return print_stderr(format_args!("measuring in {location}"));
             }
             Step::Writing(bytes) => ("writing", Some(bytes)),
+            Step::Sealing(wait) if wait.as_secs() > 90 => {
+                ("waiting for the last segment, a few minutes", None)
+            }
             Step::Sealing(_) => ("waiting for the last segment, about a minute", None),
             Step::Reading(bytes) => ("reading", Some(bytes)),
             Step::Removing => ("removing what was written", None),

@@ -84,7 +84,8 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     fn is_file_size_reached(&self) -> bool {
         let (store, file_bytes) = (&self.context.store, self.context.config.file_bytes);
         let bytes = store.segments.active_bytes();
-        if store.is_shared && bytes >= self.view.unsealed_bytes_max() {
+        // A backlog that an earlier owner left is not in `bytes`.
+        if store.is_shared && (bytes >= self.view.unsealed_bytes_max() || store.segments.room() == 0) {
             return true;
         }
         // A remote segment is built in memory, so it does not grow. On a full disk, only sealed files can be freed.
@@ -146,9 +147,12 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         Ok(())
     }
 
-    /// Lets a checkpoint start although the batch that rolled the file wrote nothing. A bundle log may be waiting for that checkpoint.
+    /// Lets a checkpoint start although the batch that rolled the file wrote nothing. A bundle log or a full backlog may be
+    /// waiting for that checkpoint.
     pub(super) async fn follow_roll_with_entry(&mut self) {
-        if self.budget.exists() && self.boundaries.back().is_some_and(|boundary| boundary.entry.is_none()) {
+        let store = &self.context.store;
+        let is_awaited = self.budget.exists() || store.is_shared && store.segments.room() == 0;
+        if is_awaited && self.boundaries.back().is_some_and(|boundary| boundary.entry.is_none()) {
             self.append_empty_entry().await;
         }
     }

@@ -91,6 +91,8 @@ klamm_peer::calls! {
         ReadShareOffer = 60: (PartitionId, Raw) => Raw,
         /// To any broker: return the bytes, or the number of groups or producers, that it holds for each of these names. Since format level 4.
         MeasureNames = 61: Repeated<NameSelector> => Repeated<u64>,
+        /// Like `AppendStaged`, from a proxy whose put budget is yielding to a client. Since format level 4.
+        AppendStagedForHeld = 62: StagedReference => (Bytes, u32),
     }
 }
 

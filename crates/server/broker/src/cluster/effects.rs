@@ -61,10 +61,13 @@ impl LocalShards {
                 requests.push(Request::DeleteTopicOffsets { topic: name.clone(), id });
                 let groups = self.groups().get(&effect.shard).cloned().ok_or(ShardError::NotServing)?;
                 groups.shard.ready().await.map_err(|_| ShardError::NotServing)?;
-                for request in requests {
-                    let reply =
-                        submit_group_command(&groups.shard, GroupCommand { epoch: None, request }).await?;
-                    if matches!(reply, GroupReply::Full) {
+                let _held = self.held_clients().hold("");
+                let submit =
+                    |request| submit_group_command(&groups.shard, GroupCommand { epoch: None, request });
+                for reply in
+                    futures_util::future::join_all(Vec::from_iter(requests.into_iter().map(submit))).await
+                {
+                    if matches!(reply?, GroupReply::Full) {
                         return Err(EffectError::Full);
                     }
                 }

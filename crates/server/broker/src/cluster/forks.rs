@@ -24,6 +24,7 @@ use crate::{
         calls::ForkPoint,
         topics::{MAY_BE_CREATED, TopicError, create_reply_to_result},
     },
+    concurrent::Concurrent,
     offsets_topic,
     request::{context::Incoming, errors},
 };
@@ -57,6 +58,11 @@ fn parse(value: &str) -> Result<(&str, ForkPoint), InvalidForkConfig> {
 }
 
 impl Fork {
+    /// Returns the topic that a new topic's configurations name as its source.
+    pub(crate) fn source_name(configs: &Configs) -> Option<&str> {
+        Some(parse(configs.get(FORK_CONFIG_KEY)?).ok()?.0)
+    }
+
     /// Removes `FORK_CONFIG_KEY` from a new topic's configurations and parses it, or returns None if it is absent. Adds the source's
     /// configurations for keys that the new topic does not set.
     pub(crate) fn extract(incoming: &Incoming, configs: &mut Configs) -> Result<Option<Self>, TopicError> {
@@ -103,16 +109,16 @@ impl AdminService {
             .admit_fork(&fork.source, new.name.as_str())
             .await
             .map_err(|error| self.limits.refuse_state(&error))?;
-        let mut cuts = Vec::with_capacity(fork.source.partitions.len());
+        let mut cuts = Concurrent::new();
         for index in 0..fork.source.partitions.len() as i32 {
-            let cut = self
-                .metadata
-                .find_fork_boundary(PartitionId { topic: fork.source.id, index }, fork.until)
-                .await;
-            cuts.push(cut.map_err(|code| {
+            let cut =
+                self.metadata.find_fork_boundary(PartitionId { topic: fork.source.id, index }, fork.until);
+            let unreadable = move |code| {
                 (code, format!("partition {index} of topic '{}' can't be read", fork.source.name))
-            })?);
+            };
+            cuts.add(async move { cut.await.map_err(unreadable) }).await;
         }
+        let cuts = cuts.finish().await.into_iter().collect::<Result<Vec<_>, _>>()?;
         let (name, id, source) = (new.name.clone(), new.id, fork.source.id);
         let end_offsets = cuts.iter().map(|cut| cut.end).collect();
         let failed = || errors::timed_out(MAY_BE_CREATED);
@@ -122,13 +128,16 @@ impl AdminService {
             .await
             .map_err(|error| error.or_timed_out(MAY_BE_CREATED))?;
         create_reply_to_result(&name, reply)?;
+        let mut appends = Concurrent::new();
         for (index, cut) in (0..).zip(cuts) {
             if let Some(batch) = cut.partial_batch {
-                self.produce
-                    .append_internal_batch(PartitionId { topic: id, index }, batch)
-                    .await
-                    .map_err(|_| failed())?;
+                appends
+                    .add(self.produce.append_internal_batch(PartitionId { topic: id, index }, batch))
+                    .await;
             }
+        }
+        if appends.finish().await.iter().any(Result::is_err) {
+            return Err(failed());
         }
         // The fork's storage class may differ from its source's, so the mover may have to move its partitions.
         self.controller.wake_controller_tasks();

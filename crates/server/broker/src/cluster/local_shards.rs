@@ -20,6 +20,7 @@ use tokio::sync::Notify;
 
 use super::{
     faults::ClusterCondition,
+    held_clients::HeldClients,
     placement::ReplicaPlacement,
     store_waits::{ReadWaits, StoreWaits},
 };
@@ -61,6 +62,7 @@ struct ServingState {
     tunables_changed: Notify,
     proxy_waits: StoreWaits,
     read_waits: ReadWaits,
+    held_clients: HeldClients,
     condition: ArcSwap<ClusterCondition>,
     connections: Arc<Connections>,
     ledger: Arc<Ledger>,
@@ -216,6 +218,11 @@ impl LocalShards {
     /// Returns the waits of this broker's fetches.
     pub fn read_waits(&self) -> &ReadWaits {
         &self.served.read_waits
+    }
+
+    /// Returns the requests that the put budget yields to.
+    pub fn held_clients(&self) -> &HeldClients {
+        &self.served.held_clients
     }
 
     pub(crate) fn proxy_waits(&self) -> &StoreWaits {

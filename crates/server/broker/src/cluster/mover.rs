@@ -77,6 +77,9 @@ impl Drop for Mover {
     }
 }
 
+/// The most topics that one write places.
+const TOPICS_PER_PLACEMENT_MAX: usize = 512;
+
 /// Makes shard 0 choose target shards for all misplaced partitions. Returns whether any topic was misplaced.
 pub(crate) async fn choose_move_targets(
     cluster: &Shard<Cluster>,
@@ -84,10 +87,19 @@ pub(crate) async fn choose_move_targets(
 ) -> Result<bool, ShardError> {
     let mut placed_any = false;
     loop {
-        let Some(topic) = image.load().misplaced().next() else { return Ok(placed_any) };
+        let commands: Vec<_> =
+            image.load().misplaced().take(TOPICS_PER_PLACEMENT_MAX).map(Command::PlacePartitions).collect();
+        if commands.is_empty() {
+            return Ok(placed_any);
+        }
         placed_any = true;
         cluster.ready().await.map_err(|_| ShardError::NotServing)?;
-        if cluster.submit_one(Command::PlacePartitions(topic)).await? != Reply::Done {
+        if cluster
+            .submit(commands, klamm_shard::Ack::Durable)
+            .await?
+            .iter()
+            .any(|reply| *reply != Reply::Done)
+        {
             // The disk is full.
             return Err(ShardError::Busy);
         }

@@ -1,5 +1,5 @@
-//! Delivers the cluster's effects to other shards. Each effect is delivered at least once, and the effects of one
-//! topic are delivered in order. A record in the cluster's journal then marks the effect as done. Effects are
+//! Delivers the cluster's effects to other shards. Each effect is delivered at least once, and a shard gets the
+//! effects of one topic in order. A record in the cluster's journal then marks the effect as done. Effects are
 //! idempotent, so a crash between delivery and that record repeats the effect without harm.
 //!
 //! One task delivers the effects and retries those that failed. A request that caused an effect waits for it here.
@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{FutureExt as _, future::join_all};
 use klamm_cluster::{Cluster, Command, Effect, EffectKind, OFFSETS_PER_RESERVATION, Reply, Topic};
 use klamm_env::{Backoff, Clock, LogLimit, watch};
 use klamm_model::{Bug, Epoch, Offset, PartitionId, ProducerId, ShardId, StorageClass, TopicId, planted};
@@ -21,6 +22,7 @@ use tokio::{sync::Notify, task::JoinHandle};
 use crate::{
     ControllerService, LocalShards,
     cluster::effects::{EffectError, check_not_full, create_partition_commands},
+    concurrent::Concurrent,
     produce::producer_ids::ProducerIds,
     request::errors,
 };
@@ -28,7 +30,9 @@ use crate::{
 /// The maximum time that a request waits for the effects that it caused. It outlasts a failover, and ends before clients give up at 30 s.
 const EFFECT_WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// The timeout of one delivery. After it, the effects for other shards get their turn, and this one is retried later.
+/// The most effects that are being delivered to one shard.
+const WAVE_EFFECTS_MAX: usize = 256;
+/// The timeout of one delivery. After it, newer effects for other shards get their turn, and this one is retried later.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(4);
 const _: () = assert!(
     2 * DELIVERY_TIMEOUT.as_secs() < EFFECT_WAIT_MAX.as_secs(),
@@ -86,7 +90,7 @@ struct DeliveryProgress {
 }
 
 /// The outcome of one attempt to deliver an effect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum DeliveryOutcome {
     Delivered,
     Failed,
@@ -215,62 +219,31 @@ impl OutboxWorker {
             tracing::warn!(%error, "topics in memory are not served yet; trying again");
         }
         let image = self.local_shards.image.load();
-        let (mut blocked_topics, mut stuck_shards, mut done) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-        // Topics with a failed effect. An effect that is blocked only by a waiting effect counts as waiting, not as failed.
-        let mut failed = BTreeSet::new();
-        let mut has_deferred = false;
+        let (mut by_shard, mut outcomes) = (BTreeMap::<ShardId, Vec<_>>::new(), Vec::new());
         for (sequence, effect) in image.outbox() {
-            let mut delivered = self.progress.borrow().is_delivered(sequence);
-            if !delivered && is_deferrable_cleanup(&image, effect) {
-                has_deferred = true;
-                self.progress
-                    .send_modify(|progress| progress.record_attempt(sequence, DeliveryOutcome::Failed));
+            let progress = self.progress.borrow();
+            if progress.is_delivered(sequence) {
                 continue;
             }
-            let is_unblocked = effect.topics().all(|topic| !blocked_topics.contains(&topic));
-            let mut is_waiting = effect.topics().all(|topic| !failed.contains(&topic));
-            if !delivered && is_unblocked && !stuck_shards.contains(&effect.shard) {
-                let delivery = self.deliver(&image, sequence, effect);
-                let delivery = tokio::time::timeout(DELIVERY_TIMEOUT, delivery).await;
-                match delivery.unwrap_or(Err(EffectError::TimedOut)) {
-                    Ok(()) => delivered = true,
-                    Err(error) => {
-                        let is_slow = matches!(error, EffectError::TimedOut);
-                        if is_slow {
-                            stuck_shards.insert(effect.shard);
-                        }
-                        is_waiting = is_slow || self.local_shards.peers().is_some() && error.is_transient();
-                        // Log only the first failure. The delivery is retried indefinitely.
-                        let is_first = !is_waiting && !self.progress.borrow().failed.contains(&sequence);
-                        if is_first || is_slow && self.log_limit.allows(self.clock.monotonic()) {
-                            let topic = image.topic(effect.topic).map(|topic| topic.name.as_str());
-                            tracing::warn!(
-                                topic,
-                                topic_id = %effect.topic,
-                                shard = effect.shard.0,
-                                %error,
-                                "a change of a topic did not reach its shard; trying again"
-                            );
-                        }
-                    }
-                }
+            if is_deferrable_cleanup(&image, effect) {
+                outcomes.push((sequence, DeliveryOutcome::Failed));
+                continue;
             }
-            match delivered {
-                true => done.push(Command::EffectDone { sequence }),
-                false => {
-                    blocked_topics.extend(effect.topics());
-                    if !is_waiting {
-                        failed.extend(effect.topics());
-                    }
-                }
-            }
-            let outcome = match (delivered, is_waiting) {
-                (true, _) => DeliveryOutcome::Delivered,
-                (_, true) => DeliveryOutcome::Waiting,
-                _ => DeliveryOutcome::Failed,
-            };
-            self.progress.send_modify(|progress| progress.record_attempt(sequence, outcome));
+            by_shard.entry(effect.shard).or_default().push((sequence, &**effect));
+            // Shards progress independently, so an effect must not count as delivered because a later one was tried.
+            outcomes.extend(
+                (progress.tried_up_to < Some(sequence)).then_some((sequence, DeliveryOutcome::Waiting)),
+            );
         }
+        self.record_attempts(&outcomes);
+        let deliveries: Vec<_> =
+            by_shard.values().map(|effects| self.deliver_to_shard(&image, effects)).collect();
+        join_all(deliveries).await;
+        let (delivered, undelivered): (Vec<_>, Vec<_>) = image
+            .outbox()
+            .map(|(sequence, _)| sequence)
+            .partition(|sequence| self.progress.borrow().is_delivered(*sequence));
+        let done: Vec<_> = delivered.into_iter().map(|sequence| Command::EffectDone { sequence }).collect();
         if !done.is_empty() {
             // Don't wait for the `EffectDone` records, because their effects are already delivered. If the write fails, a later round
             // submits them again.
@@ -278,7 +251,70 @@ impl OutboxWorker {
                 tokio::spawn(async move { cluster.submit(done, Ack::Durable).await });
             }
         }
-        blocked_topics.is_empty() && !has_deferred && revived.is_ok()
+        undelivered.is_empty() && revived.is_ok()
+    }
+
+    fn record_attempts(&self, outcomes: &[(u64, DeliveryOutcome)]) {
+        self.progress.send_modify(|progress| {
+            outcomes.iter().for_each(|(sequence, outcome)| progress.record_attempt(*sequence, *outcome));
+        });
+    }
+
+    /// Delivers one shard's effects in waves. The effects of a wave have no topic in common, so they can share a write.
+    async fn deliver_to_shard(&self, image: &Cluster, mut effects: &[(u64, &Effect)]) {
+        // An effect behind an undelivered one of its topic has that one's outcome.
+        let (mut blocked, mut is_stuck) = (BTreeMap::<TopicId, DeliveryOutcome>::new(), false);
+        while !effects.is_empty() {
+            let mut topics = BTreeSet::new();
+            let is_independent =
+                |(_, effect): &&(u64, &Effect)| effect.topics().all(|topic| topics.insert(topic));
+            let count = effects.iter().take(WAVE_EFFECTS_MAX).take_while(is_independent).count().max(1);
+            let (wave, rest) = effects.split_at(count);
+            let mut attempts = Vec::with_capacity(count);
+            for &(sequence, effect) in wave {
+                let inherited = effect.topics().filter_map(|topic| blocked.get(&topic).copied()).min();
+                let skipped = inherited.or(is_stuck.then_some(DeliveryOutcome::Waiting));
+                attempts.push(async move {
+                    match skipped {
+                        Some(outcome) => (outcome, false),
+                        None => Box::pin(self.attempt(image, sequence, effect)).await,
+                    }
+                });
+            }
+            let mut outcomes = Vec::with_capacity(count);
+            for (&(sequence, effect), (outcome, is_slow)) in wave.iter().zip(join_all(attempts).await) {
+                if outcome != DeliveryOutcome::Delivered {
+                    blocked.extend(effect.topics().map(|topic| (topic, outcome)));
+                }
+                is_stuck |= is_slow;
+                outcomes.push((sequence, outcome));
+            }
+            self.record_attempts(&outcomes);
+            effects = rest;
+        }
+    }
+
+    /// Tries to deliver one effect. Returns its outcome, and whether its shard was too slow.
+    async fn attempt(&self, image: &Cluster, sequence: u64, effect: &Effect) -> (DeliveryOutcome, bool) {
+        let delivery = tokio::time::timeout(DELIVERY_TIMEOUT, self.deliver(image, sequence, effect)).await;
+        let Err(error) = delivery.unwrap_or(Err(EffectError::TimedOut)) else {
+            return (DeliveryOutcome::Delivered, false);
+        };
+        let is_slow = matches!(error, EffectError::TimedOut);
+        let is_waiting = is_slow || self.local_shards.peers().is_some() && error.is_transient();
+        // Log only the first failure. The delivery is retried indefinitely.
+        let is_first = !is_waiting && !self.progress.borrow().failed.contains(&sequence);
+        if is_first || is_slow && self.log_limit.allows(self.clock.monotonic()) {
+            let topic = image.topic(effect.topic).map(|topic| topic.name.as_str());
+            tracing::warn!(
+                topic,
+                topic_id = %effect.topic,
+                shard = effect.shard.0,
+                %error,
+                "a change of a topic did not reach its shard; trying again"
+            );
+        }
+        (if is_waiting { DeliveryOutcome::Waiting } else { DeliveryOutcome::Failed }, is_slow)
     }
 
     async fn deliver(&self, image: &Cluster, number: u64, effect: &Effect) -> Result<(), EffectError> {
@@ -343,9 +379,11 @@ impl OutboxWorker {
                 if last.is_none() { self.next_producer_id_at_start } else { image.next_producer_id() };
             // Skip empty shards: every broker has an in-memory shard, and most hold no partitions.
             if metadata.partitions > 0 {
+                let mut topics = Concurrent::new();
                 for topic in image.topics() {
-                    self.recreate_topic_partitions(&image, topic, shard, forgotten_below).await?;
+                    topics.add(self.recreate_topic_partitions(&image, topic, shard, forgotten_below)).await;
                 }
+                topics.finish().await.into_iter().collect::<Result<(), _>>()?;
             }
             self.revived.insert(shard, epoch);
         }
@@ -402,7 +440,7 @@ impl ControllerService {
             .admit_topic_change(&command)
             .map_err(|error| TopicChangeError::Refused(self.limits.refuse_state(&error)))?;
         let service = Arc::clone(self);
-        let change = tokio::spawn(async move {
+        let mut change = Box::pin(async move {
             let _claim = claim;
             let (cluster, tasks) = (service.local_shards.cluster()?, service.controller_tasks()?);
             let reply = match cluster.submit_one(command).await {
@@ -420,7 +458,12 @@ impl ControllerService {
             service.metadata.followers.await_propagation(cluster.durable()).await;
             Ok(reply)
         });
-        change.await.unwrap_or(Err(ShardError::NotServing)).map_err(TopicChangeError::Shard)
+        // The first poll queues the command, so the changes of one request keep their order.
+        let result = match change.as_mut().now_or_never() {
+            Some(result) => result,
+            None => tokio::spawn(change).await.unwrap_or(Err(ShardError::NotServing)),
+        };
+        result.map_err(TopicChangeError::Shard)
     }
 }
 

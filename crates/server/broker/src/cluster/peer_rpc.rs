@@ -279,6 +279,12 @@ impl Broker {
                 })
                 .await
             }
+            Kind::AppendStagedForHeld => {
+                serve(calls::AppendStagedForHeld, input, |reference| {
+                    Box::pin(self.produce.handle_append_staged_for_held(reference))
+                })
+                .await
+            }
             Kind::CopyDeadLetters => {
                 serve(calls::CopyDeadLetters, input, |request| {
                     Box::pin(self.shares.handle_copy_dead_letters(request))

@@ -17,8 +17,10 @@ use crate::{
     AdminService,
     auth::authorizer::{Operation, Resource},
     cluster::mover,
+    concurrent::Concurrent,
     config::entries::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC},
     config::{dead_letter_owner, export_owner, topic_configs::reject_internal_keys},
+    iceberg::RequestedTables,
     observability::{audit, loggers, telemetry},
     request::{context::Routed, errors, occurrences::Occurrences},
 };
@@ -66,24 +68,51 @@ pub(crate) async fn apply_all(
     changes: Vec<Result<Change, Refusal>>,
     validate_only: bool,
 ) -> Vec<(ErrorCode, Option<Str<'static>>)> {
-    let mut results = Vec::with_capacity(changes.len());
+    let (service, mut results) = (incoming.service, Concurrent::new());
+    let (mut tables, mut changes_topics) = (RequestedTables::default(), false);
     for change in changes {
-        let result = match change {
-            Ok(Change::Topic(topic, change)) => alter_topic(incoming, &topic, change, validate_only).await,
-            Ok(Change::Drain(..) | Change::Loggers(_) | Change::Owner(..)) if validate_only => Ok(()),
-            Ok(Change::Owner(owner, change)) => alter_owner_configs(incoming, owner, change).await,
-            Ok(Change::Loggers(changes)) => {
-                audit::log_levels_changed(incoming, &changes);
-                incoming.service.configs.loggers.change(changes);
-                Ok(())
+        if let Ok(Change::Topic(topic, change)) = &change {
+            changes_topics = !validate_only;
+            let after = service.local_shards.image.load().topic_configs_after(topic.id, change);
+            if after
+                .is_ok_and(|(after, _)| tables.may_conflict(&service.metadata, topic.name.as_str(), &after))
+            {
+                results.wait_for_earlier().await;
             }
-            Ok(Change::Drain(broker, drains)) => set_broker_draining(incoming, broker, drains).await,
-            Err(refusal) => Err(refusal),
-        };
-        results
-            .push(result.err().map_or((ErrorCode::NONE, None), |(code, reason)| (code, Some(reason.into()))));
+        }
+        results.add(Box::pin(apply(incoming, change, validate_only))).await;
     }
-    results
+    let results = results.finish().await;
+    if let Some(cluster) =
+        service.local_shards.cluster().ok().filter(|_| changes_topics && results.iter().any(Result::is_ok))
+    {
+        // A storage class may have changed. If placing the partitions fails here, the mover does it later.
+        let _ = mover::choose_move_targets(&cluster, &service.local_shards.image).await;
+        service.controller.wake_controller_tasks();
+        service.metadata.followers.await_propagation(cluster.durable()).await;
+    }
+    let to_response = |result: Result<(), Refusal>| {
+        result.err().map_or((ErrorCode::NONE, None), |(code, reason)| (code, Some(reason.into())))
+    };
+    results.into_iter().map(to_response).collect()
+}
+
+async fn apply(
+    incoming: &Routed<'_, AdminService>,
+    change: Result<Change, Refusal>,
+    validate_only: bool,
+) -> Result<(), Refusal> {
+    match change? {
+        Change::Topic(topic, change) => alter_topic(incoming, &topic, change, validate_only).await,
+        Change::Drain(..) | Change::Loggers(_) | Change::Owner(..) if validate_only => Ok(()),
+        Change::Owner(owner, change) => alter_owner_configs(incoming, owner, change).await,
+        Change::Loggers(changes) => {
+            audit::log_levels_changed(incoming, &changes);
+            incoming.service.configs.loggers.change(changes);
+            Ok(())
+        }
+        Change::Drain(broker, drains) => set_broker_draining(incoming, broker, drains).await,
+    }
 }
 
 /// Rejects duplicate keys and missing values. Each item is a key, and a flag that is true if the key needs a value but has none.
@@ -361,16 +390,7 @@ async fn alter_topic(
             |error| (errors::shard_error_code(&error), "it may have been changed; try again".to_owned());
         let cluster = service.local_shards.cluster().map_err(failed)?;
         match cluster.submit_one(Command::AlterConfigs { topic: topic.id, change }).await.map_err(failed)? {
-            Reply::Configured(result) => {
-                if result.is_ok() {
-                    audit::topic_configs_changed(incoming, topic);
-                    // The storage class may have changed. If placing the partitions fails here, the mover does it later.
-                    let _ = mover::choose_move_targets(&cluster, &service.local_shards.image).await;
-                    service.controller.wake_controller_tasks();
-                    service.metadata.followers.await_propagation(cluster.durable()).await;
-                }
-                result
-            }
+            Reply::Configured(result) => result.inspect(|()| audit::topic_configs_changed(incoming, topic)),
             _ => return Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),
         }
     };

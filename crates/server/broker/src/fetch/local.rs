@@ -138,17 +138,18 @@ async fn confirm_log_ends(
     cursors: &RequestedPartitions,
     confirmed_shards: &mut BTreeSet<ShardId>,
 ) -> bool {
-    let mut waited = false;
+    let mut proofs = Vec::new();
     for (lookup, (_, cursor)) in found.iter().zip(cursors) {
         let Ok(readable) = lookup else { continue };
         let is_ahead = cursor.offset > readable.view.watermarks().high_watermark;
         if is_ahead && confirmed_shards.insert(readable.shard_id) {
-            waited = true;
-            // If the shard has stopped, the next lookup reports that.
-            let _ = readable.shard.shard.prove_ownership().await;
+            proofs.push(readable.shard.shard.prove_ownership());
         }
     }
-    waited
+    let waits = !proofs.is_empty();
+    // If a shard has stopped, the next lookup reports that.
+    futures_util::future::join_all(proofs).await;
+    waits
 }
 
 fn availability(

@@ -15,8 +15,11 @@ use crate::{
     ProduceService,
     auth::authorizer::{Operation, Resource},
     produce::{
-        admission::BatchAdmission, append::append, loading::wait_for_loading_shards,
-        relay::wait_if_routes_changed, response::with_leader_hints,
+        admission::BatchAdmission,
+        append::{append, wait_for_first_batches},
+        loading::wait_for_loading_shards,
+        relay::wait_if_routes_changed,
+        response::with_leader_hints,
     },
     request::context::{NoResponse, Routed},
 };
@@ -29,6 +32,7 @@ pub(crate) async fn handle<'a>(
     let arrived = incoming.service.env.clock.monotonic();
     let mut enqueue_guard = incoming.produce_order.lock_enqueue().await;
     wait_for_loading_shards(incoming, &request, arrived).await;
+    wait_for_first_batches(incoming, &request, &mut enqueue_guard).await;
     wait_if_routes_changed(incoming, &mut enqueue_guard).await;
 
     // Authorize and validate the batches, and group them by shard. `admission` accounts for their memory until the handler returns.

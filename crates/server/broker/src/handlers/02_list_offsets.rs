@@ -91,13 +91,13 @@ pub(crate) async fn handle<'a>(
     Ok(forward::list_offsets(incoming, ListOffsetsResponse { topics, ..Default::default() }).await)
 }
 
-/// Under a put budget, waits for the pending writes of all requested shards at once. Returns the shards for which that succeeded.
+/// On an object store, waits for the pending writes of all requested shards at once. Returns the shards for which that succeeded.
 async fn settle_shards_together(
     incoming: &Routed<'_, FetchService>,
     topics: &[ListOffsetsTopic<'_>],
 ) -> BTreeSet<ShardId> {
     let (service, mut shards) = (&incoming.service, BTreeMap::new());
-    if service.process.put_interval().is_zero() || service.local_shards.is_cut_off() {
+    if !service.process.has_object_store() || service.local_shards.is_cut_off() {
         return BTreeSet::new();
     }
     for requested in

@@ -17,6 +17,7 @@ use crate::{
     AdminService,
     auth::authorizer::{Operation, Resource},
     cluster::nodes::Node,
+    concurrent::Concurrent,
     observability::audit,
     offsets_topic,
     request::context::{NoResponse, Routed},
@@ -46,35 +47,28 @@ pub(crate) async fn handle<'a>(
             let derived = offsets_topic::derived(&image);
             image.topics().chain(&derived).filter(may_describe).map(describe).collect()
         }
-        Some(requested) => {
-            let mut topics = Vec::with_capacity(requested.len());
+        Some(mut requested) => {
+            // As in Kafka, a topic appears once in the response, however often the request lists it.
             let mut seen = BTreeSet::new();
-            for topic in requested {
-                // As in Kafka, a topic appears once in the response, however often the request lists it.
-                if !seen.insert((topic.name.clone(), topic.topic_id)) {
-                    continue;
-                }
-                topics.push(
-                    match find_or_create_topic(incoming, &topic, request.allow_auto_topic_creation).await {
-                        Ok(topic) => describe(&topic),
-                        Err(error_code) => MetadataResponseTopic {
-                            error_code,
-                            topic_authorized_operations: match topic.name.as_deref() {
-                                Some(name) if error_code != ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
-                                    operations(name)
-                                }
-                                _ => AUTHORIZED_OPERATIONS_OMITTED,
-                            },
-                            name: topic
-                                .name
-                                .or_else(|| (incoming.version < TOPIC_IDS_SINCE).then(Str::default)),
-                            topic_id: topic.topic_id,
-                            ..Default::default()
+            requested.retain(|topic| seen.insert((topic.name.clone(), topic.topic_id)));
+            let found = find_or_create_topics(incoming, &requested, request.allow_auto_topic_creation).await;
+            let to_response =
+                |(topic, found): (MetadataRequestTopic<'a>, Result<Arc<Topic>, ErrorCode>)| match found {
+                    Ok(topic) => describe(&topic),
+                    Err(error_code) => MetadataResponseTopic {
+                        error_code,
+                        topic_authorized_operations: match topic.name.as_deref() {
+                            Some(name) if error_code != ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
+                                operations(name)
+                            }
+                            _ => AUTHORIZED_OPERATIONS_OMITTED,
                         },
+                        name: topic.name.or_else(|| (incoming.version < TOPIC_IDS_SINCE).then(Str::default)),
+                        topic_id: topic.topic_id,
+                        ..Default::default()
                     },
-                );
-            }
-            topics
+                };
+            requested.into_iter().zip(found).map(to_response).collect()
         }
     };
     let node = |node: Node| MetadataResponseBroker {
@@ -98,11 +92,32 @@ pub(crate) async fn handle<'a>(
     })
 }
 
-async fn find_or_create_topic(
+async fn find_or_create_topics(
+    incoming: &Routed<'_, AdminService>,
+    requested: &[MetadataRequestTopic<'_>],
+    may_create: bool,
+) -> Vec<Result<Arc<Topic>, ErrorCode>> {
+    let (mut found, mut creations) = (Vec::with_capacity(requested.len()), None);
+    for (position, topic) in requested.iter().enumerate() {
+        let existing = find_topic(incoming, topic, may_create).transpose();
+        if let (None, Some(name)) = (&existing, topic.name.as_deref()) {
+            let creation = Box::pin(async move { (position, create_topic(incoming, name).await) });
+            creations.get_or_insert_with(Concurrent::new).add(creation).await;
+        }
+        found.push(existing.unwrap_or(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)));
+    }
+    if let Some(creations) = creations {
+        creations.finish().await.into_iter().for_each(|(position, created)| found[position] = created);
+    }
+    found
+}
+
+/// Returns None for a topic that is to be created.
+fn find_topic(
     incoming: &Routed<'_, AdminService>,
     requested: &MetadataRequestTopic<'_>,
     may_create: bool,
-) -> Result<Arc<Topic>, ErrorCode> {
+) -> Result<Option<Arc<Topic>>, ErrorCode> {
     let service = &incoming.service;
     if incoming.version < TOPIC_IDS_SINCE && (requested.name.is_none() || requested.topic_id != Uuid::ZERO) {
         return Err(ErrorCode::INVALID_REQUEST);
@@ -110,22 +125,24 @@ async fn find_or_create_topic(
     let Some(name) = requested.name.as_deref().filter(|_| requested.topic_id == Uuid::ZERO) else {
         let topic = service.metadata.topic("", requested.topic_id)?;
         let is_authorized = incoming.authorize(Operation::Describe, Resource::Topic(topic.name.as_str()));
-        return if is_authorized { Ok(topic) } else { Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) };
+        return if is_authorized { Ok(Some(topic)) } else { Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) };
     };
     if !incoming.authorize(Operation::Describe, Resource::Topic(name)) {
         return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     }
     match service.metadata.topic(name, Uuid::ZERO) {
-        Ok(topic) => return Ok(topic),
-        Err(error) if offsets_topic::is_reserved(name) => return Err(error),
-        Err(error) if !(may_create && service.configs.tunables().auto_create_topics) => {
-            // An invalid topic name gets its own error, so that clients do not wait for the topic to appear.
-            return Err(
-                klamm_model::TopicName::parse(name).map_or(ErrorCode::INVALID_TOPIC_EXCEPTION, |_| error)
-            );
+        Ok(topic) => Ok(Some(topic)),
+        Err(error) if offsets_topic::is_reserved(name) => Err(error),
+        Err(_) if may_create && service.configs.tunables().auto_create_topics => Ok(None),
+        // An invalid topic name gets its own error, so that clients do not wait for the topic to appear.
+        Err(error) => {
+            Err(klamm_model::TopicName::parse(name).map_or(ErrorCode::INVALID_TOPIC_EXCEPTION, |_| error))
         }
-        Err(_) => {}
     }
+}
+
+async fn create_topic(incoming: &Routed<'_, AdminService>, name: &str) -> Result<Arc<Topic>, ErrorCode> {
+    let service = &incoming.service;
     if !incoming.may_create(name) {
         return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     }

@@ -13,6 +13,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     groups,
     observability::audit,
+    produce::send_pattern::BatchShape,
     request::context::{NoResponse, Routed},
 };
 
@@ -96,13 +97,19 @@ pub(crate) async fn commit_offsets(
 ) -> Vec<ErrorCode> {
     let count = commit.offsets.len();
     let group = commit.group.as_str().to_owned();
+    let (clock, held_clients) = (&incoming.service.env.clock, incoming.service.local_shards.held_clients());
+    let tracked = incoming.produce_order.commit_pattern.on_request(clock.monotonic(), BatchShape::default());
+    let _held = (tracked.holds_client_back || commit.transaction.is_some())
+        .then(|| held_clients.hold(&incoming.client.name));
     // Commits can overlap. Each waits here, with no earlier await, until the coordinator has received the previous one.
     let turn = incoming.produce_order.lock_commits().await;
     let event = move |token| {
         drop(turn);
         Event::Commit(token, commit)
     };
-    match incoming.service.send_group_event(&group, event).await {
+    let response = incoming.service.send_group_event(&group, event).await;
+    tracked.on_response(clock.monotonic());
+    match response {
         Ok(GroupResponse::Offsets(Ok(results))) => results
             .into_iter()
             .map(|result| result.err().map_or(ErrorCode::NONE, groups::wire_code))

@@ -16,11 +16,13 @@ use crate::{
     AdminService,
     auth::authorizer::{Operation, Resource},
     cluster::{forks::Fork, topics::TopicError},
+    concurrent::Concurrent,
     config::{
         entries::ConfigRow,
         export_owner,
         topic_configs::{self, reject_internal_keys},
     },
+    iceberg::RequestedTables,
     observability::audit,
     request::{
         context::{NoResponse, Routed},
@@ -34,22 +36,47 @@ pub(crate) async fn handle<'a>(
     request: CreateTopicsRequest<'a>,
 ) -> Result<CreateTopicsResponse<'a>, NoResponse> {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| topic.name.to_string()));
-    let mut topics = Vec::with_capacity(request.topics.len());
+    let (mut results, mut tables) = (Concurrent::new(), RequestedTables::default());
+    let (timeout_ms, validate_only) = (request.timeout_ms, request.validate_only);
     for topic in request.topics {
-        topics.push(match occurrences.next(&*topic.name) {
-            Occurrence::Duplicate => continue,
-            Occurrence::First => error_result(topic, errors::duplicate_topic()),
-            Occurrence::Only if request.timeout_ms < 0 => CreatableTopicResult {
-                error_message: None,
-                ..error_result(topic, (errors::TIMEOUT_ALREADY_EXPIRED, String::new()))
-            },
-            Occurrence::Only => match create(incoming, &topic, request.validate_only).await {
-                Ok(new) => success_result(incoming, topic, &new),
-                Err(error) => error_result(topic, error),
-            },
-        });
+        let occurrence = occurrences.next(&*topic.name);
+        if matches!(occurrence, Occurrence::Duplicate) {
+            continue;
+        }
+        if depends_on_earlier(incoming, &topic, &mut tables) {
+            results.wait_for_earlier().await;
+        }
+        let result = async move {
+            match occurrence {
+                Occurrence::First | Occurrence::Duplicate => error_result(topic, errors::duplicate_topic()),
+                Occurrence::Only if timeout_ms < 0 => CreatableTopicResult {
+                    error_message: None,
+                    ..error_result(topic, (errors::TIMEOUT_ALREADY_EXPIRED, String::new()))
+                },
+                Occurrence::Only => match create(incoming, &topic, validate_only).await {
+                    Ok(new) => success_result(incoming, topic, &new),
+                    Err(error) => error_result(topic, error),
+                },
+            }
+        };
+        results.add(Box::pin(result)).await;
     }
-    Ok(CreateTopicsResponse { topics, ..Default::default() })
+    Ok(CreateTopicsResponse { topics: results.finish().await, ..Default::default() })
+}
+
+/// Whether an earlier topic of the request may be the source of this fork, or take its table name.
+fn depends_on_earlier(
+    incoming: &Routed<'_, AdminService>,
+    topic: &CreatableTopic<'_>,
+    tables: &mut RequestedTables,
+) -> bool {
+    let set = topic
+        .configs
+        .iter()
+        .filter_map(|config| Some((config.name.to_string(), config.value.as_deref()?.to_owned())));
+    let (configs, metadata): (Configs, _) = (set.collect(), &incoming.service.metadata);
+    tables.may_conflict(metadata, &topic.name, &configs)
+        || Fork::source_name(&configs).is_some_and(|source| metadata.topic(source, Uuid::ZERO).is_err())
 }
 
 async fn create(
@@ -114,15 +141,19 @@ async fn create(
             service.controller.check_name_available(&plan.name)?;
             incoming.check_mutation_quota()?;
         }
-        match &fork {
-            Some(fork) => service.fork_topic(fork, plan.clone()).await?,
-            None if topic.assignments.is_empty() => service.controller.create_topic(plan.clone()).await?,
-            None => {
-                Box::pin(service.controller.create_topic_with_replicas(plan.clone(), replica_lists(topic)))
-                    .await?
+        let creation = async {
+            match &fork {
+                Some(fork) => Box::pin(service.fork_topic(fork, plan.clone())).await,
+                None if topic.assignments.is_empty() => service.controller.create_topic(plan.clone()).await,
+                None => {
+                    Box::pin(
+                        service.controller.create_topic_with_replicas(plan.clone(), replica_lists(topic)),
+                    )
+                    .await
+                }
             }
-        }
-        incoming.charge(Quota::Mutations, plan.partitions.into());
+        };
+        incoming.with_mutation_charge(plan.partitions.into(), creation).await?;
         audit::topic_created(incoming, &plan);
         if let Some(fork) = &fork {
             audit::topic_forked(incoming, &fork.source, &plan);

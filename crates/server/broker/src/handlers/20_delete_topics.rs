@@ -1,14 +1,17 @@
 //! DeleteTopics v1-6, by name and by id (KIP-516). A data file is deleted once everything in it is deleted.
 
+use std::sync::Arc;
+
+use klamm_cluster::Topic;
 use klamm_protocol::{
     DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode, Uuid,
     delete_topics::{DeletableTopicResult, DeleteTopicState},
 };
-use klamm_security::Quota;
 
 use crate::{
     AdminService,
     auth::authorizer::{Operation, Resource},
+    concurrent::Concurrent,
     observability::audit,
     request::{
         context::{NoResponse, Routed},
@@ -40,25 +43,34 @@ pub(crate) async fn handle<'a>(
         Occurrences::of(all.iter().filter_map(|requested| requested.name.as_ref().map(ToString::to_string)));
     let by_id = all.iter().filter(|requested| requested.name.is_none() && requested.topic_id != Uuid::ZERO);
     let mut ids = Occurrences::of(by_id.map(|requested| requested.topic_id));
-    let mut responses = Vec::new();
+    let mut responses = Concurrent::new();
     for requested in all {
         // A topic that is listed twice is not deleted.
         let (occurrence, field) = match &requested.name {
             Some(name) => (names.next(&**name), "name"),
             None => (ids.next(&requested.topic_id), "id"),
         };
-        responses.push(match occurrence {
+        let (result, topic) = match occurrence {
             Occurrence::Duplicate => continue,
-            Occurrence::First => invalid_request_result(requested, format!("Duplicate topic {field}.")),
-            Occurrence::Only if request.timeout_ms < 0 => DeletableTopicResult {
-                error_code: errors::TIMEOUT_ALREADY_EXPIRED,
-                error_message: None,
-                ..invalid_request_result(requested, String::new())
-            },
-            Occurrence::Only => delete(incoming, requested, &mut ids).await,
-        });
+            Occurrence::First => {
+                (invalid_request_result(requested, format!("Duplicate topic {field}.")), None)
+            }
+            Occurrence::Only if request.timeout_ms < 0 => {
+                let result = invalid_request_result(requested, String::new());
+                (
+                    DeletableTopicResult {
+                        error_code: errors::TIMEOUT_ALREADY_EXPIRED,
+                        error_message: None,
+                        ..result
+                    },
+                    None,
+                )
+            }
+            Occurrence::Only => resolve(incoming, requested, &mut ids),
+        };
+        responses.add(Box::pin(delete(incoming, result, topic))).await;
     }
-    Ok(DeleteTopicsResponse { responses, ..Default::default() })
+    Ok(DeleteTopicsResponse { responses: responses.finish().await, ..Default::default() })
 }
 
 fn invalid_request_result(requested: DeleteTopicState<'_>, message: String) -> DeletableTopicResult<'_> {
@@ -79,20 +91,27 @@ fn deletion_disabled_result(requested: DeleteTopicState<'_>, version: i16) -> De
     result
 }
 
-async fn delete<'a>(
+/// Returns a topic's result so far, and the topic if it may be deleted.
+fn resolve<'a>(
     incoming: &Routed<'_, AdminService>,
     requested: DeleteTopicState<'a>,
     ids: &mut Occurrences<Uuid>,
-) -> DeletableTopicResult<'a> {
+) -> (DeletableTopicResult<'a>, Option<Arc<Topic>>) {
     let service = &incoming.service;
     match (&requested.name, requested.topic_id) {
         (None, Uuid::ZERO) => {
-            return invalid_request_result(requested, "Neither topic name nor id were specified.".to_owned());
+            return (
+                invalid_request_result(requested, "Neither topic name nor id were specified.".to_owned()),
+                None,
+            );
         }
         (Some(_), id) if id != Uuid::ZERO => {
-            return invalid_request_result(
-                requested,
-                "You may not specify both topic name and topic id.".to_owned(),
+            return (
+                invalid_request_result(
+                    requested,
+                    "You may not specify both topic name and topic id.".to_owned(),
+                ),
+                None,
             );
         }
         _ => {}
@@ -107,19 +126,19 @@ async fn delete<'a>(
     // Without the Describe permission, the client must not learn whether the topic exists.
     if result.name.as_deref().is_some_and(|name| !is_authorized(Operation::Describe, name)) {
         result.error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
-        return result;
+        return (result, None);
     }
     let topic = match service.metadata.topic(result.name.as_deref().unwrap_or_default(), result.topic_id) {
         Ok(topic) => topic,
         Err(error_code) => {
             result.error_code = error_code;
             result.error_message = Some(unknown_topic_message(error_code).into());
-            return result;
+            return (result, None);
         }
     };
     if !is_authorized(Operation::Delete, topic.name.as_str()) {
         result.error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
-        return result;
+        return (result, None);
     }
     let by_name = result.topic_id == Uuid::ZERO;
     result.topic_id = Uuid(topic.id.0);
@@ -127,23 +146,37 @@ async fn delete<'a>(
     // The request also lists this topic by its id: report one error, and do not delete the topic.
     if by_name && ids.mark_handled(&result.topic_id) {
         let message = "The provided topic name maps to an ID that was already supplied.";
-        return DeletableTopicResult {
-            error_code: ErrorCode::INVALID_REQUEST,
-            error_message: Some(message.into()),
-            ..result
-        };
+        return (
+            DeletableTopicResult {
+                error_code: ErrorCode::INVALID_REQUEST,
+                error_message: Some(message.into()),
+                ..result
+            },
+            None,
+        );
     }
-    let deleted = async {
-        incoming.check_mutation_quota()?;
+    (result, Some(topic))
+}
+
+async fn delete<'a>(
+    incoming: &Routed<'_, AdminService>,
+    mut result: DeletableTopicResult<'a>,
+    topic: Option<Arc<Topic>>,
+) -> DeletableTopicResult<'a> {
+    let (Some(topic), service) = (topic, incoming.service) else { return result };
+    let deletion = async {
         service.metadata.finish_export(&topic).await?;
         service.controller.delete_topic(topic.id).await
     };
-    if let Err((error_code, message)) = deleted.await {
-        result.error_code = error_code;
-        result.error_message = Some(message.into());
-    } else {
-        incoming.charge(Quota::Mutations, topic.partitions.len() as f64);
-        audit::topic_deleted(incoming, &topic);
+    let deleted = async {
+        incoming.check_mutation_quota()?;
+        incoming.with_mutation_charge(topic.partitions.len() as f64, deletion).await
+    };
+    match deleted.await {
+        Ok(()) => audit::topic_deleted(incoming, &topic),
+        Err((error_code, message)) => {
+            (result.error_code, result.error_message) = (error_code, Some(message.into()))
+        }
     }
     result
 }

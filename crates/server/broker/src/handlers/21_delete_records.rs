@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::join_all;
 use klamm_partition::{Command, MoveLogStartError, Reply};
 use klamm_protocol::{
     DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, Uuid,
@@ -13,6 +12,7 @@ use klamm_protocol::{
 use crate::{
     MetadataService,
     auth::authorizer::{Operation, Resource},
+    concurrent::Concurrent,
     observability::audit,
     request::{
         context::{NoResponse, Routed},
@@ -28,31 +28,30 @@ pub(crate) async fn handle<'a>(
     incoming: &Routed<'_, MetadataService>,
     request: DeleteRecordsRequest<'a>,
 ) -> Result<DeleteRecordsResponse<'a>, NoResponse> {
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in request.topics {
+    let (mut topics, mut deletions) = (Vec::with_capacity(request.topics.len()), Concurrent::new());
+    for topic in &request.topics {
         // As in Kafka, the last entry wins if a partition is listed twice, and a topic without partitions is omitted from the response.
-        let mut by_index = BTreeMap::new();
-        for requested in topic.partitions {
-            by_index.insert(requested.partition_index, requested);
-        }
-        if by_index.is_empty() {
+        let offsets =
+            BTreeMap::from_iter(topic.partitions.iter().map(|each| (each.partition_index, each.offset)));
+        if offsets.is_empty() {
             continue;
         }
-        // Delete concurrently, because each deletion waits for the store.
-        let deleted = by_index.into_values().map(async |requested| {
-            let (low_watermark, error_code) =
-                match delete(incoming, &topic.name, requested.partition_index, requested.offset).await {
-                    Ok(low_watermark) => (low_watermark, ErrorCode::NONE),
-                    Err(error_code) => (-1, error_code),
-                };
-            DeleteRecordsPartitionResult {
-                partition_index: requested.partition_index,
-                low_watermark,
-                error_code,
-            }
+        let (position, name) = (topics.len(), &*topic.name);
+        topics.push(DeleteRecordsTopicResult { name: topic.name.clone(), partitions: Vec::new() });
+        for (index, offset) in offsets {
+            deletions
+                .add(async move { (position, index, delete(incoming, name, index, offset).await) })
+                .await;
+        }
+    }
+    for (position, partition_index, result) in deletions.finish().await {
+        let (low_watermark, error_code) =
+            result.map_or_else(|code| (-1, code), |start| (start, ErrorCode::NONE));
+        topics[position].partitions.push(DeleteRecordsPartitionResult {
+            partition_index,
+            low_watermark,
+            error_code,
         });
-        let partitions = join_all(deleted).await;
-        topics.push(DeleteRecordsTopicResult { name: topic.name, partitions });
     }
     Ok(forward::delete_records(incoming, DeleteRecordsResponse { topics, ..Default::default() }).await)
 }

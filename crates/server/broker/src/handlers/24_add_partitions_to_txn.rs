@@ -16,6 +16,7 @@ use klamm_transaction::Producer;
 use crate::{
     CoordinatorService,
     auth::authorizer::{Operation, Resource},
+    concurrent::Concurrent,
     offsets_topic,
     request::{
         context::{NoResponse, Routed},
@@ -50,17 +51,19 @@ pub(crate) async fn handle<'a>(
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(AddPartitionsToTxnResponse { error_code, ..Default::default() });
     }
-    let mut results = Vec::with_capacity(request.transactions.len());
+    let mut results = Concurrent::new();
     for requested in request.transactions {
         let producer = Producer { id: requested.producer_id, epoch: requested.producer_epoch };
-        let should_add = !requested.verify_only;
-        let topic_results =
-            add_partitions(incoming, &requested.transactional_id, producer, requested.topics, should_add)
-                .await?;
-        results
-            .push(AddPartitionsToTxnResult { transactional_id: requested.transactional_id, topic_results });
+        let (transactional_id, topics, should_add) =
+            (requested.transactional_id, requested.topics, !requested.verify_only);
+        let result = async move {
+            let added = add_partitions(incoming, &transactional_id, producer, topics, should_add).await;
+            added.map(|topic_results| AddPartitionsToTxnResult { transactional_id, topic_results })
+        };
+        results.add(Box::pin(result)).await;
     }
-    Ok(AddPartitionsToTxnResponse { results_by_transaction: results, ..Default::default() })
+    let results_by_transaction = results.finish().await.into_iter().collect::<Result<_, _>>()?;
+    Ok(AddPartitionsToTxnResponse { results_by_transaction, ..Default::default() })
 }
 
 async fn add_partitions<'a>(

@@ -12,6 +12,7 @@ use klamm_protocol::{
 use crate::{
     AccessService,
     auth::authorizer::{Operation, Resource},
+    concurrent::Concurrent,
     observability::audit,
     request::{
         context::{NoResponse, Routed},
@@ -27,9 +28,8 @@ pub(crate) async fn handle<'a>(
 ) -> Result<WriteTxnMarkersResponse<'a>, NoResponse> {
     let is_authorized = incoming.may(Operation::ClusterAction, Resource::Cluster)
         || incoming.authorize(Operation::Alter, Resource::Cluster);
-    let (mut markers, mut unknown) =
-        (Vec::with_capacity(request.markers.len()), UnknownPartitionCounter::default());
-    for marker in request.markers {
+    let mut writes = Concurrent::new();
+    for marker in &request.markers {
         let ending = TransactionEnd {
             producer_id: marker.producer_id,
             producer_epoch: marker.producer_epoch,
@@ -37,17 +37,21 @@ pub(crate) async fn handle<'a>(
             commit: marker.transaction_result,
             coordinator_epoch: marker.coordinator_epoch,
         };
+        for topic in marker.topics.iter().take(if is_authorized { usize::MAX } else { 0 }) {
+            for &index in &topic.partition_indexes {
+                writes.add(write_marker(incoming, &topic.name, index, ending)).await;
+            }
+        }
+    }
+    let mut codes = writes.finish().await.into_iter();
+    let (mut markers, mut unknown) =
+        (Vec::with_capacity(request.markers.len()), UnknownPartitionCounter::default());
+    for marker in request.markers {
         let mut topics = Vec::with_capacity(marker.topics.len());
         for topic in marker.topics {
             let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
             for partition_index in topic.partition_indexes {
-                let error_code = match is_authorized {
-                    true => write_marker(incoming, &topic.name, partition_index, ending).await,
-                    false => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-                };
-                if error_code == ErrorCode::NONE {
-                    audit::transaction_marker_written(incoming, &topic.name, partition_index, ending);
-                }
+                let error_code = codes.next().unwrap_or(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
                 if error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
                     unknown.count_one()?;
                 }
@@ -62,18 +66,18 @@ pub(crate) async fn handle<'a>(
 
 async fn write_marker(
     incoming: &Routed<'_, AccessService>,
-    topic: &str,
+    name: &str,
     index: i32,
     ending: TransactionEnd,
 ) -> ErrorCode {
     if ending.producer_id < 0 {
         return ErrorCode::INVALID_REQUEST;
     }
-    let resource = Resource::Topic(topic);
+    let resource = Resource::Topic(name);
     if incoming.service.is_audit_topic(resource) && !incoming.authorize(Operation::Write, resource) {
         return ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     }
-    let topic = incoming.service.metadata.topic(topic, Uuid::ZERO);
+    let topic = incoming.service.metadata.topic(name, Uuid::ZERO);
     let topic = topic.and_then(|topic| {
         incoming.service.metadata.require_not_mirrored(&topic).map(|()| topic).map_err(|(code, _)| code)
     });
@@ -82,7 +86,10 @@ async fn write_marker(
         Err(code) => return code,
     };
     match located.shard.shard.submit_one(Command::End { partition: located.id, ending }).await {
-        Ok(Reply::Ended(Ok(()))) => ErrorCode::NONE,
+        Ok(Reply::Ended(Ok(()))) => {
+            audit::transaction_marker_written(incoming, name, index, ending);
+            ErrorCode::NONE
+        }
         Ok(Reply::Ended(Err(error))) => match error {
             EndTransactionError::UnknownPartition | EndTransactionError::Moving => {
                 ErrorCode::NOT_LEADER_OR_FOLLOWER

@@ -21,28 +21,38 @@ pub(crate) async fn handle<'a>(
     incoming: &Routed<'_, AccessService>,
     request: DeleteAclsRequest<'a>,
 ) -> Result<DeleteAclsResponse<'a>, NoResponse> {
-    let mut filter_results = Vec::with_capacity(request.filters.len());
+    // An ACL that several filters match is reported for the first.
+    let image = incoming.service.local_shards.image.load();
+    let mut remaining: Vec<&Acl> = image.acls().iter().collect();
+    let mut matches = Vec::with_capacity(request.filters.len());
     for filter in &request.filters {
-        filter_results.push(match delete(incoming, filter).await {
-            Ok(deleted) => DeleteAclsFilterResult {
-                matching_acls: deleted.iter().map(matching_acl).collect(),
-                error_message: None,
-                ..Default::default()
-            },
-            Err((error_code, message)) => DeleteAclsFilterResult {
-                error_code,
-                error_message: Some(message.into()),
-                ..Default::default()
-            },
-        });
+        matches.push(take_matching(incoming, filter, &mut remaining));
     }
-    Ok(DeleteAclsResponse { filter_results, ..Default::default() })
+    let changes = matches.iter().flatten().flatten().cloned().map(SecurityChange::RemoveAcl).collect();
+    let removed = incoming.service.alter_security(changes).await;
+    let to_result = |matched: Result<Vec<Acl>, Refusal>| match matched
+        .and_then(|acls| removed.map(|()| acls).map_err(with_default_message))
+    {
+        Ok(deleted) => {
+            deleted.iter().for_each(|acl| audit::acl_changed(incoming, "removed", acl));
+            let matching_acls = deleted.iter().map(matching_acl).collect();
+            DeleteAclsFilterResult { matching_acls, error_message: None, ..Default::default() }
+        }
+        Err((error_code, message)) => {
+            DeleteAclsFilterResult { error_code, error_message: Some(message.into()), ..Default::default() }
+        }
+    };
+    Ok(DeleteAclsResponse {
+        filter_results: matches.into_iter().map(to_result).collect(),
+        ..Default::default()
+    })
 }
 
-/// Deletes the ACLs that match a filter, and returns them.
-async fn delete(
+/// Removes the ACLs that match a filter from `remaining`, and returns them.
+fn take_matching(
     incoming: &Routed<'_, AccessService>,
     filter: &DeleteAclsFilter<'_>,
+    remaining: &mut Vec<&Acl>,
 ) -> Result<Vec<Acl>, Refusal> {
     if !incoming.authorize(Operation::Alter, Resource::Cluster) {
         return Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
@@ -60,12 +70,7 @@ async fn delete(
         permission: filter.permission_type,
     };
     let filter = fields.filter()?;
-    let image = incoming.service.local_shards.image.load();
-    let deleted: Vec<Acl> = image.acls().iter().filter(|acl| filter.matches(acl)).cloned().collect();
-    let changes = deleted.iter().cloned().map(SecurityChange::RemoveAcl).collect();
-    incoming.service.alter_security(changes).await.map_err(with_default_message)?;
-    deleted.iter().for_each(|acl| audit::acl_changed(incoming, "removed", acl));
-    Ok(deleted)
+    Ok(remaining.extract_if(.., |acl| filter.matches(acl)).cloned().collect())
 }
 
 fn matching_acl<'a>(acl: &Acl) -> DeleteAclsMatchingAcl<'a> {

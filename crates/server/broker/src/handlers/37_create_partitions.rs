@@ -1,17 +1,17 @@
 //! CreatePartitions v0-3 (KIP-195). A manual assignment chooses the leaders (`cluster/assignments.rs`).
 
-use klamm_cluster::{AddPartitionsError, Command, Reply};
+use klamm_cluster::{AddPartitionsError, Command, Reply, Topic};
 use klamm_model::TopicName;
 use klamm_protocol::{
     CreatePartitionsRequest, CreatePartitionsResponse, ErrorCode, Uuid,
     create_partitions::{CreatePartitionsTopic, CreatePartitionsTopicResult},
 };
-use klamm_security::Quota;
 
 use crate::{
     AdminService,
     auth::authorizer::{Operation, Resource},
     cluster::topics::{PARTITIONS_MAX, TopicError},
+    concurrent::Concurrent,
     observability::audit,
     offsets_topic,
     request::{
@@ -25,30 +25,35 @@ pub(crate) async fn handle<'a>(
     incoming: &Routed<'_, AdminService>,
     request: CreatePartitionsRequest<'a>,
 ) -> Result<CreatePartitionsResponse<'a>, NoResponse> {
-    let mut results = Vec::with_capacity(request.topics.len());
+    let (mut results, timeout_ms, validate_only) =
+        (Concurrent::new(), request.timeout_ms, request.validate_only);
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| topic.name.to_string()));
     for topic in request.topics {
-        let result = match occurrences.next(&*topic.name) {
+        let refusal = match occurrences.next(&*topic.name) {
             Occurrence::Duplicate => continue,
-            Occurrence::First => Err(errors::duplicate_topic()),
-            Occurrence::Only if request.timeout_ms < 0 => {
-                Err((errors::TIMEOUT_ALREADY_EXPIRED, String::new()))
+            Occurrence::First => Some(errors::duplicate_topic()),
+            Occurrence::Only => (timeout_ms < 0).then(|| (errors::TIMEOUT_ALREADY_EXPIRED, String::new())),
+        };
+        let result = async move {
+            let result = match refusal {
+                Some(refusal) => Err(refusal),
+                None => add_partitions(incoming, &topic, validate_only).await,
+            };
+            let (error_code, message) = match result {
+                Ok(()) => (ErrorCode::NONE, None),
+                // As in Kafka, the error for a missing topic has no message.
+                Err((code @ ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, _)) => (code, None),
+                Err((code, message)) => (code, Some(message).filter(|message| !message.is_empty())),
+            };
+            CreatePartitionsTopicResult {
+                name: topic.name,
+                error_code,
+                error_message: message.map(Into::into),
             }
-            Occurrence::Only => add_partitions(incoming, &topic, request.validate_only).await,
         };
-        let (error_code, message) = match result {
-            Ok(()) => (ErrorCode::NONE, None),
-            // As in Kafka, the error for a missing topic has no message.
-            Err((code @ ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, _)) => (code, None),
-            Err((code, message)) => (code, Some(message).filter(|message| !message.is_empty())),
-        };
-        results.push(CreatePartitionsTopicResult {
-            name: topic.name,
-            error_code,
-            error_message: message.map(Into::into),
-        });
+        results.add(Box::pin(result)).await;
     }
-    Ok(CreatePartitionsResponse { results, ..Default::default() })
+    Ok(CreatePartitionsResponse { results: results.finish().await, ..Default::default() })
 }
 
 async fn add_partitions(
@@ -91,6 +96,16 @@ async fn add_partitions(
             .map_err(|error| service.limits.refuse_state(&error));
     }
     incoming.check_mutation_quota()?;
+    let added = f64::from(requested.count) - topic.partitions.len() as f64;
+    incoming.with_mutation_charge(added, grow_topic(incoming, &topic, requested)).await
+}
+
+async fn grow_topic(
+    incoming: &Routed<'_, AdminService>,
+    topic: &Topic,
+    requested: &CreatePartitionsTopic<'_>,
+) -> Result<(), TopicError> {
+    let service = &incoming.service;
     let doubt = "the partitions may have been created";
     let assignment = match &requested.assignments {
         Some(lists) => {
@@ -114,9 +129,8 @@ async fn add_partitions(
         .map_err(|error| error.or_timed_out(doubt))?
     {
         Reply::PartitionsAdded(result) => {
-            result.map_err(refused)?;
-            incoming.charge(Quota::Mutations, f64::from(requested.count) - topic.partitions.len() as f64);
-            audit::partitions_added(incoming, &topic, requested.count);
+            result.map_err(|error| to_topic_error(&topic.name, requested.count, error))?;
+            audit::partitions_added(incoming, topic, requested.count);
             if let Some(assignment) = assignment {
                 let first = requested.count - assignment.shards.len() as i32;
                 service.controller.pin_leaders(topic.id, first, assignment).await;

@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 
-use futures_util::future::join_all;
 use klamm_group::{Event, GroupId, GroupResponse};
 use klamm_protocol::{
     DeleteGroupsRequest, DeleteGroupsResponse, ErrorCode, delete_groups::DeletableGroupResult,
@@ -11,13 +10,11 @@ use klamm_protocol::{
 use crate::{
     CoordinatorService,
     auth::authorizer::{Operation, Resource},
+    concurrent::Concurrent,
     groups,
     observability::audit,
     request::context::{NoResponse, Routed},
 };
-
-/// Each deletion waits for the store, so they run concurrently.
-const CONCURRENT_DELETIONS_MAX: usize = 128;
 
 pub(crate) async fn handle<'a>(
     incoming: &Routed<'_, CoordinatorService>,
@@ -26,18 +23,15 @@ pub(crate) async fn handle<'a>(
     // As in Kafka, a group that is listed twice gets one result.
     let (mut groups, mut seen) = (request.groups_names, HashSet::new());
     groups.retain(|group| seen.insert(group.to_string()));
-    let mut results = Vec::with_capacity(groups.len());
-    for chunk in groups.chunks(CONCURRENT_DELETIONS_MAX) {
-        let deletions: Vec<_> = chunk.iter().map(|group| delete(incoming, group)).collect();
-        for (group_id, result) in chunk.iter().cloned().zip(join_all(deletions).await) {
-            results.push(DeletableGroupResult {
-                group_id,
-                error_code: result.err().unwrap_or_default(),
-                error_message: None,
-            });
-        }
+    let mut results = Concurrent::new();
+    for group_id in groups {
+        let result = async move {
+            let error_code = delete(incoming, &group_id).await.err().unwrap_or_default();
+            DeletableGroupResult { group_id, error_code, error_message: None }
+        };
+        results.add(result).await;
     }
-    Ok(DeleteGroupsResponse { results, ..Default::default() })
+    Ok(DeleteGroupsResponse { results: results.finish().await, ..Default::default() })
 }
 
 async fn delete(incoming: &Routed<'_, CoordinatorService>, group: &str) -> Result<(), ErrorCode> {

@@ -7,7 +7,7 @@
 //! On the brokers' own disks, a longer list raises the replication factor (`cluster/factor_change.rs`). v1: the request can forbid
 //! that.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use klamm_cluster::{Cluster, Command, Pool, Reply, Topic};
 use klamm_model::{BrokerId, PartitionId, ShardId, StorageClass};
@@ -23,6 +23,7 @@ use crate::{
     AdminService,
     auth::authorizer::{Operation, Resource},
     cluster::{factor_change::FactorChange, topics::TopicError},
+    concurrent::Concurrent,
     observability::audit,
     offsets_topic,
     request::{
@@ -58,14 +59,23 @@ pub(crate) async fn handle<'a>(
     let leaders = requested_leaders(incoming, &image, keeping_factor.map(|(topic, _)| topic));
     let transfers = image.transferable_shards(&leaders);
     let mut shard_loads = ShardPartitionCounts::new(&image, &transfers);
+    let mut responses = Concurrent::new();
     for (topic, factor_change) in request.topics.into_iter().zip(factor_changes) {
-        let results = match factor_change {
-            Ok(None) => reassign(incoming, &mut shard_loads, &topic).await,
-            Ok(Some(change)) => vec![Box::pin(change.apply(incoming)).await; topic.partitions.len()],
-            Err(error) => vec![Err(error); topic.partitions.len()],
+        let placements = match &factor_change {
+            Ok(None) => choose_shards(incoming, &mut shard_loads, &topic),
+            Ok(Some(_)) | Err(_) => Vec::new(),
         };
-        response.responses.push(topic_response(topic, results));
+        let response = async move {
+            let results = match factor_change {
+                Ok(None) => reassign(incoming, &topic, placements).await,
+                Ok(Some(change)) => vec![Box::pin(change.apply(incoming)).await; topic.partitions.len()],
+                Err(error) => vec![Err(error); topic.partitions.len()],
+            };
+            topic_response(topic, results)
+        };
+        responses.add(Box::pin(response)).await;
     }
+    response.responses = responses.finish().await;
     // Wait for the shard transfers before responding, because ListPartitionReassignments does not show them.
     incoming.wait_for(incoming.service.controller.await_pinned_leaders(&transfers)).await;
     Ok(response)
@@ -117,35 +127,50 @@ impl ShardPartitionCounts {
     }
 }
 
-/// Moves partitions of a topic that keeps its replication factor. Returns the result for each requested partition.
-async fn reassign(
+/// The topic of a requested partition, its index, and its new shard.
+type Placement = Result<(Arc<Topic>, i32, ShardId), TopicError>;
+
+/// Places the requested partitions of a topic that keeps its replication factor.
+fn choose_shards(
     incoming: &Routed<'_, AdminService>,
     shard_loads: &mut ShardPartitionCounts,
     requested: &ReassignableTopic<'_>,
-) -> Vec<Result<(), TopicError>> {
+) -> Vec<Placement> {
     let unknown =
         |subject: String| (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format!("Unable to find {subject}."));
     let topic = incoming.service.metadata.topic(&requested.name, Uuid::ZERO);
     let topic = topic.map_err(|_| unknown(format!("a topic named {}", requested.name.escape_debug())));
     let placement = |partition: &ReassignablePartition| {
-        let topic = topic.as_deref().map_err(TopicError::clone)?;
+        let topic = topic.clone()?;
         if !topic.has_partition(partition.partition_index) {
             return Err(unknown(format!("partition {}:{}", topic.name, partition.partition_index)));
         }
-        target_shard(incoming, shard_loads, topic, partition)
+        let (index, shard) = target_shard(incoming, shard_loads, &topic, partition)?;
+        Ok((topic, index, shard))
     };
-    let mut placements: Vec<_> = requested.partitions.iter().map(placement).collect();
-    let changes: Vec<_> = placements.iter().flatten().copied().collect();
-    let (mut pins, mut orders) = (BTreeMap::new(), Vec::new());
+    requested.partitions.iter().map(placement).collect()
+}
+
+/// Moves the partitions that were placed. Returns the result for each requested partition.
+async fn reassign(
+    incoming: &Routed<'_, AdminService>,
+    requested: &ReassignableTopic<'_>,
+    mut placements: Vec<Placement>,
+) -> Vec<Result<(), TopicError>> {
+    let (mut changes, mut pins, mut orders, mut placed_topic) =
+        (Vec::new(), BTreeMap::new(), Vec::new(), None);
     for (partition, placement) in requested.partitions.iter().zip(&placements) {
+        let Ok((topic, index, shard)) = placement else { continue };
+        changes.push((*index, *shard));
+        placed_topic = Some(Arc::clone(topic));
         // A cancellation has no replica list, so it pins no shard.
-        if let (Some(replicas), Ok((index, shard)), Ok(topic)) = (&partition.replicas, placement, &topic) {
+        if let Some(replicas) = &partition.replicas {
             pins.insert(*shard, replicas[0]);
             orders.push((PartitionId { topic: topic.id, index: *index }, replicas.clone()));
         }
     }
-    if let (Ok(topic), false) = (&topic, changes.is_empty())
-        && let Err(error) = apply_reassignments(incoming, topic, changes, pins, orders).await
+    if let Some(topic) = placed_topic
+        && let Err(error) = apply_reassignments(incoming, &topic, changes, pins, orders).await
     {
         placements
             .iter_mut()

@@ -17,6 +17,7 @@ use crate::{
         acls::{Refusal, with_default_message},
         authorizer::{Operation, Resource},
     },
+    concurrent::Concurrent,
     observability::audit,
     request::{
         context::{NoResponse, Routed},
@@ -29,29 +30,37 @@ pub(crate) async fn handle<'a>(
     request: AlterClientQuotasRequest<'a>,
 ) -> Result<AlterClientQuotasResponse<'a>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::AlterConfigs, Resource::Cluster);
-    let mut entries = Vec::with_capacity(request.entries.len());
+    let mut entries = Concurrent::new();
     for entry in request.entries {
-        let changed = match parse_changes(&entry) {
-            _ if !is_authorized => Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
-            Ok(_) if request.validate_only => Ok(()),
-            Ok(changes) => {
-                let done = incoming.service.alter_security(changes).await.map_err(with_default_message);
-                done.inspect(|()| audit::quotas_changed(incoming, &entry))
-            }
-            Err(refusal) => Err(refusal),
-        };
-        let entity = |entity: RequestEntityData<'a>| ResponseEntityData {
-            entity_type: entity.entity_type,
-            entity_name: entity.entity_name,
-        };
-        let (error_code, error_message) = match changed {
-            Ok(()) => (ErrorCode::NONE, None),
-            Err((code, message)) => (code, Some(message.into())),
-        };
-        let entity = entry.entity.into_iter().map(entity).collect();
-        entries.push(ResponseEntryData { error_code, error_message, entity });
+        entries.add(alter(incoming, entry, is_authorized, request.validate_only)).await;
     }
-    Ok(AlterClientQuotasResponse { entries, ..Default::default() })
+    Ok(AlterClientQuotasResponse { entries: entries.finish().await, ..Default::default() })
+}
+
+async fn alter<'a>(
+    incoming: &Routed<'_, AccessService>,
+    entry: RequestEntryData<'a>,
+    is_authorized: bool,
+    validate_only: bool,
+) -> ResponseEntryData<'a> {
+    let changed = match parse_changes(&entry) {
+        _ if !is_authorized => Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
+        Ok(_) if validate_only => Ok(()),
+        Ok(changes) => {
+            let done = incoming.service.alter_security(changes).await.map_err(with_default_message);
+            done.inspect(|()| audit::quotas_changed(incoming, &entry))
+        }
+        Err(refusal) => Err(refusal),
+    };
+    let entity = |entity: RequestEntityData<'a>| ResponseEntityData {
+        entity_type: entity.entity_type,
+        entity_name: entity.entity_name,
+    };
+    let (error_code, error_message) = match changed {
+        Ok(()) => (ErrorCode::NONE, None),
+        Err((code, message)) => (code, Some(message.into())),
+    };
+    ResponseEntryData { error_code, error_message, entity: entry.entity.into_iter().map(entity).collect() }
 }
 
 fn parse_changes(entry: &RequestEntryData<'_>) -> Result<Vec<SecurityChange>, Refusal> {

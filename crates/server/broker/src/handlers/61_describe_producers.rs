@@ -1,7 +1,10 @@
 //! DescribeProducers v0 (KIP-664): lists the producers for which a partition has state, and their open transactions. As in Kafka,
 //! every replica responds; a follower gets the state from the leader.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use klamm_cluster::Topic;
 use klamm_model::{PartitionId, TopicName};
@@ -15,6 +18,7 @@ use crate::{
     MetadataService,
     auth::authorizer::{Operation, Resource},
     cluster::leader_query::{self, LeaderQuery},
+    concurrent::Concurrent,
     offsets_topic,
     request::{
         context::{NoResponse, Routed},
@@ -31,6 +35,7 @@ pub(crate) async fn handle<'a>(
     request: DescribeProducersRequest<'a>,
 ) -> Result<DescribeProducersResponse<'a>, NoResponse> {
     let followed = describe_followed_partitions(incoming, &request).await;
+    let led = describe_led_partitions(incoming, &request, &followed).await;
     let mut topics = Vec::with_capacity(request.topics.len());
     let (mut repeats, mut unknown) = (RepeatedNameBudget::of(incoming), UnknownPartitionCounter::default());
     for topic in request.topics {
@@ -43,11 +48,10 @@ pub(crate) async fn handle<'a>(
             let found = match &found {
                 Ok(found) => {
                     let id = PartitionId { topic: found.id, index: partition_index };
-                    match followed.get(&id) {
-                        Some(producers) => Ok((id, producers.clone())),
-                        None => describe_producers(incoming, found, partition_index)
-                            .await
-                            .map_err(|code| (code, None)),
+                    match (followed.get(&id), led.get(&id)) {
+                        (Some(producers), _) | (_, Some(Ok(producers))) => Ok((id, producers.clone())),
+                        (_, Some(Err(code))) => Err((*code, None)),
+                        (None, None) => Err((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None)),
                     }
                 }
                 Err(refusal) => Err(refusal.clone()),
@@ -70,6 +74,28 @@ pub(crate) async fn handle<'a>(
         topics.push(TopicResponse { name: topic.name, partitions });
     }
     Ok(DescribeProducersResponse { topics, ..Default::default() })
+}
+
+/// Asks the local shards about the requested partitions that exist and are not in `followed`, once for each.
+async fn describe_led_partitions(
+    incoming: &Routed<'_, MetadataService>,
+    request: &DescribeProducersRequest<'_>,
+    followed: &BTreeMap<PartitionId, Vec<ProducerState>>,
+) -> BTreeMap<PartitionId, Result<Vec<ProducerState>, ErrorCode>> {
+    let (mut seen, mut described) = (BTreeSet::new(), Concurrent::new());
+    for requested in &request.topics {
+        let Ok(topic) = incoming.service.topic(&requested.name, Uuid::ZERO) else { continue };
+        if !incoming.may(Operation::Read, Resource::Topic(&requested.name)) {
+            continue;
+        }
+        for &index in &requested.partition_indexes {
+            let (id, topic) = (PartitionId { topic: topic.id, index }, Arc::clone(&topic));
+            if topic.has_partition(index) && !followed.contains_key(&id) && seen.insert(id) {
+                described.add(async move { (id, describe_producers(incoming, topic, index).await) }).await;
+            }
+        }
+    }
+    described.finish().await.into_iter().collect()
 }
 
 /// Returns the producers of the requested partitions that this broker follows. A partition whose leader does not respond is missing.
@@ -138,16 +164,15 @@ fn find_authorized_topic<'a>(
         .map_err(|code| (code, Some(errors::UNKNOWN_PARTITION_MESSAGE.into())))
 }
 
-/// Returns the partition's id and the state of its producers.
 async fn describe_producers(
     incoming: &Routed<'_, MetadataService>,
-    topic: &Arc<Topic>,
+    topic: Arc<Topic>,
     index: i32,
-) -> Result<(PartitionId, Vec<ProducerState>), ErrorCode> {
-    if topic.id == offsets_topic::ID && topic.has_partition(index) {
-        return Ok((PartitionId { topic: topic.id, index }, Vec::new()));
+) -> Result<Vec<ProducerState>, ErrorCode> {
+    if topic.id == offsets_topic::ID {
+        return Ok(Vec::new());
     }
-    let located = incoming.service.locate(Arc::clone(topic), index)?;
+    let located = incoming.service.locate(topic, index)?;
     // Without a majority, the shard would not reply until the brokers are back.
     if incoming.service.local_shards.is_cut_off() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -166,5 +191,5 @@ async fn describe_producers(
         coordinator_epoch: producer.coordinator_epoch,
         current_txn_start_offset: producer.transaction_start,
     };
-    Ok((located.id, producers.into_iter().map(state).collect()))
+    Ok(producers.into_iter().map(state).collect())
 }

@@ -20,9 +20,13 @@ use crate::{
 
 const WINDOW_MAX: Duration = Duration::from_secs(300);
 const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// The log names a client that the put budget has delayed for this share of the time between two samples.
+const LOGGED_LIMITED_SHARE: f64 = 0.2;
+const LIMITED_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Cumulative counters: the five kinds of request, small writes, and cross-zone, unknown-zone and replicated bytes.
-type Counters = [u64; 9];
+/// Cumulative counters: the five kinds of request, small writes, and cross-zone, unknown-zone and replicated bytes, and the
+/// milliseconds for which the put budget has limited a client.
+type Counters = [u64; 10];
 /// The incarnations of the live brokers, and the put interval. A change of either restarts the window.
 type Generation = (Vec<[u8; 16]>, Duration);
 
@@ -35,6 +39,8 @@ pub(super) struct UsageWindow {
     appended_bytes: BTreeMap<ShardId, u64>,
     /// The appended bytes since the broker started, counted once for each replica in another rack.
     replicated_bytes: u64,
+    /// The time before which the log does not name a limited client again.
+    next_limited_log: Duration,
 }
 
 impl UsageWindow {
@@ -50,12 +56,17 @@ impl UsageWindow {
     }
 
     /// Returns the window's length and each counter's rate per second, or None before the second sample.
-    fn rates(&self) -> Option<(Duration, [f64; 9])> {
+    fn rates(&self) -> Option<(Duration, [f64; 10])> {
         let ((start, first), (end, last)) = (self.samples.front()?, self.samples.back()?);
         let length = end.saturating_sub(*start);
         let rate = |index: usize| last[index].saturating_sub(first[index]) as f64 / length.as_secs_f64();
         (!length.is_zero()).then(|| (length, std::array::from_fn(rate)))
     }
+}
+
+/// Converts an interval to a rate, with one decimal. Zero stays zero.
+fn puts_per_second(interval: Duration) -> f64 {
+    if interval.is_zero() { 0.0 } else { (10.0 / interval.as_secs_f64()).round() / 10.0 }
 }
 
 /// Samples the counters until the broker is dropped.
@@ -93,11 +104,34 @@ impl MonitoringService {
         }
         let [put, get, list, delete, copy] = store.requests;
         let (cross, unknown) = (zones.cross_zone_bytes, zones.unknown_zone_bytes);
-        let counters =
-            [put, get, list, delete, copy, store.small_writes, cross, unknown, window.replicated_bytes];
+        let (now, limited_ms) = (self.env.clock.monotonic(), store.limited_time.as_millis() as u64);
+        if let Some((at, [.., earlier_ms])) = window.samples.back().filter(|_| now >= window.next_limited_log)
+            && limited_ms.saturating_sub(*earlier_ms) as f64
+                > LOGGED_LIMITED_SHARE * now.saturating_sub(*at).as_millis() as f64
+        {
+            window.next_limited_log = now + LIMITED_LOG_INTERVAL;
+            tracing::warn!(
+                client = ?self.local_shards.held_clients().last_name(),
+                puts_per_second_max = puts_per_second(store.shortest_put_interval),
+                "the put budget limits a client; {}",
+                BrokerUsage::PUT_LIMIT_REMEDY
+            );
+        }
+        let counters = [
+            put,
+            get,
+            list,
+            delete,
+            copy,
+            store.small_writes,
+            cross,
+            unknown,
+            window.replicated_bytes,
+            limited_ms,
+        ];
         let live = image.brokers().filter(|broker| broker.is_live());
         let incarnations = live.map(|broker| broker.registration.incarnation).collect();
-        window.push((incarnations, store.put_interval), self.env.clock.monotonic(), counters);
+        window.push((incarnations, store.put_interval), now, counters);
     }
 
     /// Returns this broker's billable usage. The caller must already be authorized to describe the cluster.
@@ -105,7 +139,8 @@ impl MonitoringService {
         let (image, store) =
             (self.local_shards.image.load(), self.process.host_info().and_then(|host| host.object_stores));
         let (window, rates) = self.history.lock().usage.rates().unwrap_or_default();
-        let [requests @ .., small_writes, cross_zone_bytes, unknown_zone_bytes, replicated_bytes] = rates;
+        let [requests @ .., small_writes, cross_zone_bytes, unknown_zone_bytes, replicated_bytes, limited_ms] =
+            rates;
         let live = image.brokers().filter(|broker| broker.is_live());
         let racks: BTreeSet<_> = live.filter_map(|broker| broker.registration.rack.clone()).collect();
         let mut usage = BrokerUsage {
@@ -118,16 +153,20 @@ impl MonitoringService {
             zones: racks.len() as u32,
             put_interval_ms: store.map_or(0, |store| store.put_interval.as_millis() as u64),
             prices: self.prices(),
+            limited_share: limited_ms / 1000.0,
+            held_client: self.local_shards.held_clients().last_name(),
+            puts_per_second_max: store.map_or(0.0, |store| puts_per_second(store.shortest_put_interval)),
             is_restricted: !self.may_describe_every(principal, from, ResourceType::Topic),
             needs_upgrade: image.format_level() < FormatLevel::BUNDLES,
             ..BrokerUsage::default()
         };
+        let has_journal_store = image.has_journal_store();
         for topic in image.topics() {
             let is_visible =
                 self.access.may(principal, from, Operation::Describe, Resource::Topic(topic.name.as_str()));
             for (index, location) in (0..).zip(&topic.partitions) {
                 let class = image.class_of(location.shard).unwrap_or(topic.class);
-                usage.has_object_journals |= class == StorageClass::Object;
+                usage.has_object_journals |= class == StorageClass::Object && !has_journal_store;
                 if !is_visible || !matches!(class, StorageClass::Object | StorageClass::Tiered) {
                     continue;
                 }
@@ -160,7 +199,7 @@ impl MonitoringService {
 fn window_slides_and_restarts_with_any_broker() {
     let mut window = UsageWindow::default();
     let mut push = |incarnation: u8, second: u64, count: u64| {
-        window.push((vec![[incarnation; 16]], Duration::ZERO), Duration::from_secs(second), [count; 9]);
+        window.push((vec![[incarnation; 16]], Duration::ZERO), Duration::from_secs(second), [count; 10]);
         window.rates().map(|(length, rates)| (length.as_secs(), rates[0]))
     };
     assert_eq!(push(1, 0, 50), None);

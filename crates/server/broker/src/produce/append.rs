@@ -7,11 +7,12 @@ use std::{collections::BTreeMap, future::poll_fn, pin::pin, sync::Arc, task::Pol
 
 use futures_util::future::join_all;
 use klamm_model::{PartitionId, ShardId};
-use klamm_partition::{Command, ProduceError, Reply};
+use klamm_partition::{ProduceError, Reply};
 use klamm_protocol::{
-    ErrorCode,
+    ErrorCode, ProduceRequest,
     produce::{PartitionProduceResponse, TopicProduceResponse},
 };
+use klamm_records::BatchHeader;
 use klamm_shard::{Ack, ShardError};
 use tokio::time::{sleep, timeout};
 
@@ -26,6 +27,7 @@ use crate::{
         relay::relay,
         reservation::{is_reservation_due, reserve_offsets_in_background},
         response::{ResponseIndex, error_response},
+        send_pattern::{BatchShape, TrackedRequest},
         staged_format::{Outcome, StagedRequest},
         window::InFlightGuard,
     },
@@ -61,8 +63,14 @@ pub(crate) async fn append<'a>(
     acks: i16,
     timeout_ms: i32,
 ) -> Vec<TopicProduceResponse<'a>> {
-    let blocks_next_request = has_reorderable_first_batch(incoming, &plan);
-    let AppendPlan { shards, relayed, transactional_id, idempotent, mut responses } = plan;
+    let first_batches = reorderable_first_batches(incoming, &plan);
+    if !first_batches.is_empty() {
+        incoming.produce_order.first_batches.lock().extend(&first_batches);
+    }
+    let tracked = if acks == 0 { None } else { track_send_pattern(incoming, &plan) };
+    let AppendPlan { shards, relayed, transactional_id, joins_transaction, idempotent, mut responses } = plan;
+    let is_held = joins_transaction || tracked.as_ref().is_some_and(|tracked| tracked.holds_client_back);
+    let held = is_held.then(|| incoming.service.local_shards.held_clients().hold(&incoming.client.name));
     let is_idempotent = !idempotent.is_empty();
     let completion = is_idempotent.then(|| enqueue_guard.reserve_completion_position());
     let in_flight =
@@ -89,8 +97,7 @@ pub(crate) async fn append<'a>(
         expedite_stalled_shards(incoming, in_flight);
     }
 
-    // Release the enqueue lock, unless the next request has to wait for this one's outcome.
-    let enqueue_guard = blocks_next_request.then_some(enqueue_guard);
+    drop(enqueue_guard);
 
     // Wait for the shards.
     let results = match first_poll {
@@ -104,31 +111,84 @@ pub(crate) async fn append<'a>(
         apply_relay_result(&targets, &outcomes.await, &mut responses);
     }
 
+    drop(held);
+
     // The error of an idempotent batch depends on the outcomes of earlier ones, so requests complete in order.
     if let Some(mut completion) = completion {
         let stored = in_flight.map(|in_flight| (in_flight, incoming.service.env.clock.monotonic()));
         completion.wait_for_previous().await;
         record_idempotent_outcomes(incoming, &idempotent, &mut responses);
-        if let Some((in_flight, stored_at)) = stored {
+        for partition in &first_batches {
+            incoming.produce_order.first_batches.lock().remove(partition);
+        }
+        if let Some((in_flight, stored_at)) = stored
+            && !incoming.produce_order.produce_pattern.is_held_back()
+        {
             pace_response(incoming.service, in_flight, stored_at).await;
         }
     }
-    drop(enqueue_guard);
+    if let Some(tracked) = tracked {
+        tracked.on_response(incoming.service.env.clock.monotonic());
+    }
     responses
 }
 
-/// Whether the request has a producer's first batch for a partition that may accept any sequence number from that producer (ADR 0010).
-/// If the shard refused that batch, it would append the next one in its place.
-fn has_reorderable_first_batch(incoming: &Routed<'_, ProduceService>, plan: &AppendPlan<'_>) -> bool {
-    let local =
-        plan.shards.values().flat_map(|batches| &batches.commands).filter_map(|command| match command {
-            Command::Produce(produce) => Some(produce.batch.header()),
-            _ => None,
-        });
-    local.chain(plan.relayed.values().flatten().map(|(_, relayed)| relayed.batch.header())).any(|header| {
+/// Returns the partitions that get a producer's first batch, and may accept any sequence number from that producer (ADR 0010). If the
+/// shard refused that batch, it would append the next one in its place.
+fn reorderable_first_batches(
+    incoming: &Routed<'_, ProduceService>,
+    plan: &AppendPlan<'_>,
+) -> Vec<PartitionId> {
+    let is_reorderable = |(_, header): &(PartitionId, &BatchHeader)| {
         let is_first = header.has_producer_id() && (header.producer_epoch, header.base_sequence) == (0, 0);
         is_first && header.producer_id < incoming.service.local_shards.image.load().forgotten_below()
-    })
+    };
+    plan.batch_headers().filter(is_reorderable).map(|(partition, _)| partition).collect()
+}
+
+/// Waits for the connection's earlier requests if this one has a partition whose first batch has no outcome yet.
+pub(crate) async fn wait_for_first_batches(
+    incoming: &Routed<'_, ProduceService>,
+    request: &ProduceRequest<'_>,
+    guard: &mut EnqueueGuard<'_>,
+) {
+    let must_wait = {
+        let unsettled = incoming.produce_order.first_batches.lock();
+        !unsettled.is_empty()
+            && request.topic_data.iter().any(|data| {
+                let Ok(topic) = incoming.service.metadata.topic(&data.name, data.topic_id) else {
+                    return false;
+                };
+                data.partition_data
+                    .iter()
+                    .any(|each| unsettled.contains(&PartitionId { topic: topic.id, index: each.index }))
+            })
+    };
+    if must_wait {
+        guard.wait_for_earlier_requests().await;
+    }
+}
+
+/// Adds the request to its connection's pattern, if it may wait for the put budget.
+fn track_send_pattern<'r>(
+    incoming: &'r Routed<'r, ProduceService>,
+    plan: &AppendPlan<'_>,
+) -> Option<TrackedRequest<'r>> {
+    let is_remote =
+        !plan.relayed.is_empty() || plan.shards.values().any(|batches| batches.shard.shard.is_remote());
+    if !is_remote || incoming.service.process.put_interval().is_zero() {
+        return None;
+    }
+    let (largest, clock) = (
+        plan.batch_headers().map(|(_, header)| header).max_by_key(|header| header.batch_length)?,
+        &incoming.service.env.clock,
+    );
+    Some(
+        incoming
+            .produce_order
+            .produce_pattern
+            .on_request(clock.monotonic(), BatchShape::of(largest, clock.wall_ms())),
+    )
 }
 
 /// Counts the request in its connection's window of in-flight requests, if it writes to a remote store.

@@ -3,15 +3,16 @@
 //! - Requests queue their batches in order. Each holds an [`EnqueueGuard`] until its batches are queued.
 //! - Requests with idempotent batches record their outcomes in order. Each waits in a [`CompletionPosition`] for the previous one.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use klamm_model::PartitionId;
 use parking_lot::Mutex;
 use tokio::{
     sync::{OwnedMutexGuard, oneshot},
     task::coop::unconstrained,
 };
 
-use super::{failed_batches::FailedBatches, window::ProduceWindow};
+use super::{failed_batches::FailedBatches, send_pattern::SendPattern, window::ProduceWindow};
 
 /// The state that the Produce requests of a connection share.
 #[derive(Default)]
@@ -21,7 +22,11 @@ pub(crate) struct ProduceOrder {
     pub(super) failed_batches: Mutex<FailedBatches>,
     /// No request waits for a loading shard before this monotonic time.
     pub(super) loading_cooldown_end: Mutex<Duration>,
+    /// The partitions with a batch in flight that no later one may pass (`docs/adr/0010`).
+    pub(super) first_batches: Mutex<BTreeSet<PartitionId>>,
     pub(super) window: ProduceWindow,
+    pub(super) produce_pattern: SendPattern,
+    pub(crate) commit_pattern: SendPattern,
     /// The routes of the requests in flight, if this broker is their proxy.
     pub(super) routes: Mutex<RouteVersion>,
     commits: Arc<tokio::sync::Mutex<()>>,

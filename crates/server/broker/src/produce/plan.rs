@@ -5,7 +5,9 @@ use std::{collections::BTreeMap, mem, time::Duration};
 use klamm_model::{BrokerId, PartitionId, ShardId};
 use klamm_partition::{Command, Produce};
 use klamm_protocol::produce::TopicProduceResponse;
+use klamm_records::BatchHeader;
 
+use crate::transactions::JoinOutcome;
 use crate::{
     PartitionShard, ProduceService,
     cluster::metadata::LocatedPartition,
@@ -21,6 +23,8 @@ pub(crate) struct AppendPlan<'a> {
     pub(super) relayed: BTreeMap<BrokerId, Vec<(ResponseIndex, PartitionBatch)>>,
     /// The transactional id that the owners verify relayed batches with; empty if there is none.
     pub(super) transactional_id: String,
+    /// Whether a batch is its transaction's first one in a partition.
+    pub(super) joins_transaction: bool,
     /// All idempotent batches of the request, including the refused ones.
     pub(super) idempotent: Vec<(ResponseIndex, BatchSequence)>,
     /// A response for each partition. It is final if the batch was refused, and empty otherwise.
@@ -76,8 +80,26 @@ pub(super) fn produce_command(service: &ProduceService, batch: PartitionBatch) -
 
 impl AppendPlan<'_> {
     pub(super) fn with_topic_capacity(topics: usize) -> Self {
-        let (shards, relayed, transactional_id, idempotent) = Default::default();
-        Self { shards, relayed, transactional_id, idempotent, responses: Vec::with_capacity(topics) }
+        let (shards, relayed, transactional_id, joins_transaction, idempotent) = Default::default();
+        Self {
+            shards,
+            relayed,
+            transactional_id,
+            joins_transaction,
+            idempotent,
+            responses: Vec::with_capacity(topics),
+        }
+    }
+
+    pub(super) fn batch_headers(&self) -> impl Iterator<Item = (PartitionId, &BatchHeader)> {
+        let local =
+            self.shards.values().flat_map(|batches| &batches.commands).filter_map(|command| match command {
+                Command::Produce(produce) => Some((produce.partition, produce.batch.header())),
+                _ => None,
+            });
+        local.chain(
+            self.relayed.values().flatten().map(|(_, relayed)| (relayed.partition, relayed.batch.header())),
+        )
     }
 
     /// Adds a batch whose result goes into the response at `at`.
@@ -105,17 +127,21 @@ impl AppendPlan<'_> {
         transactional_id: &str,
     ) {
         transactional_id.clone_into(&mut self.transactional_id);
+        // A proxy does not know the partitions' transactions, but a client that bumps its epoch starts each at the first sequence.
+        let is_relayed_first =
+            self.relayed.values().flatten().any(|(_, relayed)| relayed.batch.header().base_sequence == 0);
         let commands = self.shards.values_mut().flat_map(|batches| {
             let shard = &batches.shard;
             batches.commands.iter_mut().map(move |command| (shard, command))
         });
-        let refused = transactions::join(
+        let JoinOutcome { refused, has_new_partitions } = transactions::join(
             &incoming.service.coordinators,
             incoming.version,
             transactional_id,
             commands.collect(),
         )
         .await;
+        self.joins_transaction = has_new_partitions || is_relayed_first;
         if refused.is_empty() {
             return;
         }

@@ -15,7 +15,7 @@ use std::{
 
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesOrdered};
 use klamm_machine::Corrupt;
-use klamm_model::{BrokerId, Bug, planted};
+use klamm_model::{BrokerId, Bug, FormatLevel, planted};
 use klamm_peer::PeerError;
 use klamm_protocol::ErrorCode;
 use klamm_shard::{Admission, BlobError, StagingWriter};
@@ -33,7 +33,7 @@ use super::{
 };
 use crate::{
     ProduceService,
-    cluster::calls::{AppendStaged, StagedReference},
+    cluster::calls::{AppendStaged, AppendStagedForHeld, StagedReference},
     request::context::Routed,
 };
 
@@ -209,6 +209,7 @@ impl Lane {
         let count = requests.iter().map(|request| request.batches.len()).sum();
         let (value, checksum) = encode_requests(requests);
         let (staging, service) = (self.writer.stage(value), &self.service);
+        let is_held = service.local_shards.held_clients().is_any_held();
         Box::pin(async move {
             let mut wait = service.local_shards.proxy_waits().start(&*service.env.clock);
             let staged = timeout(STAGING_TIMEOUT, staging).await.map_err(|_| RelayError::StoreTimeout)??;
@@ -220,7 +221,13 @@ impl Lane {
             let (peers, image) = (service.local_shards.peers(), service.local_shards.image.load());
             let peers = peers.ok_or(RelayError::OwnerGone)?;
             let (response, next_call_ms) =
-                peers.call_or_relay(AppendStaged, &image, self.key.0, &reference, APPEND_TIMEOUT).await?;
+                if is_held && image.format_level() >= FormatLevel::HELD_STAGED_CALLS {
+                    peers
+                        .call_or_relay(AppendStagedForHeld, &image, self.key.0, &reference, APPEND_TIMEOUT)
+                        .await?
+                } else {
+                    peers.call_or_relay(AppendStaged, &image, self.key.0, &reference, APPEND_TIMEOUT).await?
+                };
             drop(staged);
             if let Some(staging) = service.process.staging() {
                 staging.align_next_bundle(Duration::from_millis(next_call_ms.into()));

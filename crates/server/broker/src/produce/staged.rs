@@ -120,6 +120,15 @@ impl ProduceService {
         Ok((encode_outcomes(&outcomes), next_bundle.saturating_sub(read_time).as_millis() as u32))
     }
 
+    /// Serves [`crate::cluster::calls::AppendStagedForHeld`].
+    pub(crate) async fn handle_append_staged_for_held(
+        self: &Arc<Self>,
+        reference: StagedReference,
+    ) -> Result<(Bytes, u32), Refusal> {
+        let _held = self.local_shards.held_clients().hold("");
+        self.handle_append_staged(reference).await
+    }
+
     /// Returns the outcomes, and the time that it took to read the batches.
     async fn append_staged(
         self: &Arc<Self>,
@@ -192,7 +201,8 @@ impl ProduceService {
         }
         let refused =
             transactions::join(&self.coordinators, request.version, &request.transactional_id, commands)
-                .await;
+                .await
+                .refused;
         for (number, each) in checked.iter_mut().filter(|each| each.admitted.is_ok()).enumerate() {
             if let Some(&code) = refused.get(&number) {
                 each.admitted = Err(BatchRejection::new(

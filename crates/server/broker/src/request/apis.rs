@@ -12,7 +12,7 @@ macro_rules! with_apis {
             Fetch = fetch, CompactFetchRequest, fetch, overlaps: false;
             ListOffsets = list_offsets, ListOffsetsRequest, fetch, overlaps: false;
             Metadata = metadata, MetadataRequest, admin, overlaps: false;
-            OffsetCommit = offset_commit, OffsetCommitRequest, coordinators, overlaps: false;
+            OffsetCommit = offset_commit, OffsetCommitRequest, coordinators, overlaps: true;
             OffsetFetch = offset_fetch, OffsetFetchRequest, coordinators, overlaps: false;
             FindCoordinator = find_coordinator, FindCoordinatorRequest, metadata, overlaps: false;
             JoinGroup = join_group, JoinGroupRequest, coordinators, overlaps: false;

@@ -99,7 +99,10 @@ pub(crate) fn produce_error(error: ProduceError) -> (ErrorCode, String) {
         ProduceError::TooLarge => {
             (ErrorCode::MESSAGE_TOO_LARGE, "the batch is too large for the journal".to_owned())
         }
-        ProduceError::Full => (ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned()),
+        ProduceError::Full => (
+            ErrorCode::KAFKA_STORAGE_ERROR,
+            "the disk is full, or the journal waits for its object store".to_owned(),
+        ),
     }
 }
 

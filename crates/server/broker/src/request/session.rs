@@ -413,12 +413,7 @@ impl Session {
         }
         let (overlaps, parsed) = match self.parse_request(frame) {
             // Throttled requests don't overlap, so that they stay in order.
-            Ok((served, incoming)) => {
-                // With one commit in each bundle, asynchronous commits would pile up in front of the member's heartbeats.
-                let shares_bundle =
-                    served.key == ApiKey::OffsetCommit && !self.broker.process.put_interval().is_zero();
-                ((served.overlaps || shares_bundle) && self.throttle_remaining().is_zero(), Ok(incoming))
-            }
+            Ok((served, incoming)) => (served.overlaps && self.throttle_remaining().is_zero(), Ok(incoming)),
             Err(action) => (false, Err(action)),
         };
         let broker = Arc::clone(&self.broker);

@@ -232,6 +232,20 @@ impl Incoming {
         Err((code, code.text().to_owned()))
     }
 
+    /// Runs a change of this many partitions. It is charged first, so that the request's next change sees the debt, and refunded if it fails.
+    pub(crate) async fn with_mutation_charge<T, E>(
+        &self,
+        partitions: f64,
+        change: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        self.charge(Quota::Mutations, partitions);
+        let result = change.await;
+        if let Some((key, rate)) = self.account(Quota::Mutations).filter(|_| result.is_err()) {
+            self.requests.limits.accounts.refund(key, partitions, rate, self.requests.env.clock.monotonic());
+        }
+        result
+    }
+
     /// Returns true if the request may create or delete partitions.
     fn mutates_partitions(&self) -> bool {
         match self.api {

@@ -17,6 +17,8 @@ use crate::{
 };
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+/// A member whose delivery has this many records is limited by the latency of writes. It is the default of `max.poll.records`.
+const BACKLOG_RECORDS_MIN: i64 = 500;
 
 /// The reason why a delivery command got no reply. The command may still have taken effect.
 #[derive(Debug, thiserror::Error)]
@@ -64,6 +66,13 @@ impl ShareService {
             .coordinators
             .coordinator_shard(delivery.group.as_str())
             .map_err(|_| DeliveryError::NoCoordinator)?;
+        let records = |each: &klamm_group::PartitionDelivery| -> i64 {
+            let ranges = each.offered.iter().chain(each.acknowledged.iter().map(|(offsets, _)| offsets));
+            ranges.map(|offsets| offsets.end.saturating_sub(offsets.start)).fold(0, i64::saturating_add)
+        };
+        let has_backlog =
+            delivery.partitions.iter().map(records).fold(0, i64::saturating_add) >= BACKLOG_RECORDS_MIN;
+        let _held = has_backlog.then(|| self.local_shards.held_clients().hold(delivery.group.as_str()));
         let command = Command { epoch: None, request: Request::Deliver(Box::new(delivery)) };
         match timeout(CALL_TIMEOUT, submit_group_command(&groups.shard, command))
             .await

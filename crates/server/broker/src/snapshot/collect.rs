@@ -37,6 +37,10 @@ pub struct StoreCounters {
     pub small_writes: u64,
     /// The put budget's interval. Zero if the budget is off.
     pub put_interval: Duration,
+    /// Its interval while it holds a client back.
+    pub shortest_put_interval: Duration,
+    /// The total time for which it has delayed such clients.
+    pub limited_time: Duration,
 }
 
 /// How clients reach a broker's first listener.

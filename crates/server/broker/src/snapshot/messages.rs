@@ -111,6 +111,21 @@ pub struct BrokerUsage {
     /// The broker's current prices.
     #[prost(message, required, tag = "15")]
     pub prices: Prices,
+    /// The share of the window in which the put budget delayed a client that it held back.
+    #[prost(double, tag = "16")]
+    pub limited_share: f64,
+    /// The client id, transactional id or share group of the latest client that was held back.
+    #[prost(string, tag = "17")]
+    pub held_client: String,
+    /// The budget's ceiling, in puts a second. Zero if the budget is off.
+    #[prost(double, tag = "18")]
+    pub puts_per_second_max: f64,
+}
+
+impl BrokerUsage {
+    /// The remedies for a client that the put budget limits.
+    pub const PUT_LIMIT_REMEDY: &str = "raise the ceiling with `klamm config set klamm.put.max.per.second=N` or klamm.put.max.dollars, \
+        give the client larger batches (batch.size, linger.ms), or start the brokers with --journal";
 }
 
 /// The values of the `klamm.price.*` keys, in dollars.

@@ -39,6 +39,8 @@ impl LocalShards {
 
     async fn end_transaction_locally(&self, endings: &EndTransactionRequest) -> Result<(), EffectError> {
         let EndTransactionRequest { shard, ending, partitions, groups } = endings;
+        // The producer's next transaction waits for these writes.
+        let _held = self.held_clients().hold("");
         let transaction = Transaction { producer: ending.producer_id, number: ending.number.unwrap_or(0) };
         if !groups.is_empty() {
             let shard = self.groups().get(shard).cloned().ok_or(ShardError::NotServing)?;

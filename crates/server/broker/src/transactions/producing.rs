@@ -35,14 +35,21 @@ fn producer_of(produce: &Produce) -> Option<Producer> {
     is_transactional.then_some(Producer { id: header.producer_id, epoch: header.producer_epoch })
 }
 
-/// Sets the transaction number in each transactional batch. Returns the error codes of the batches that belong to no open transaction, by
-/// their index in `commands`.
+/// The result of [`join`].
+pub(crate) struct JoinOutcome {
+    /// The error codes of the batches that belong to no open transaction, by their index among the commands.
+    pub(crate) refused: BTreeMap<usize, ErrorCode>,
+    /// Whether a partition did not know the transaction yet.
+    pub(crate) has_new_partitions: bool,
+}
+
+/// Sets the transaction number in each transactional batch.
 pub(crate) async fn join(
     service: &CoordinatorService,
     version: i16,
     id: &str,
     commands: Vec<(&PartitionShard, &mut Command)>,
-) -> BTreeMap<usize, ErrorCode> {
+) -> JoinOutcome {
     let (mut unknown, mut joining) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
     for (index, (shard, command)) in commands.into_iter().enumerate() {
         let Command::Produce(produce) = command else { continue };
@@ -76,5 +83,5 @@ pub(crate) async fn join(
             Err(code) => drop(refused.insert(index, produce_error_code(version, code))),
         }
     }
-    refused
+    JoinOutcome { refused, has_new_partitions: !numbers.is_empty() }
 }

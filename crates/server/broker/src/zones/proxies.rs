@@ -8,7 +8,9 @@ use crate::{ZoneService, cluster::nodes::PartitionLeadership, request::context::
 impl ZoneService {
     /// Whether the clients of a zone reach a shard with this owner through a proxy.
     fn needs_proxy(&self, image: &Cluster, shard: ShardId, owner: BrokerId, zone: &str) -> bool {
+        // With a journal store, a proxy would add the latency of the object store, and save no traffic.
         self.process.staging().is_some()
+            && !image.has_journal_store()
             && image.class_of(shard) == Some(StorageClass::Object)
             && image.broker(owner).is_some_and(|owner| owner.registration.rack.as_deref() != Some(zone))
     }

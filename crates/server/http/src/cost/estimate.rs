@@ -16,6 +16,8 @@ const MONTH_S: f64 = 30.0 * 86_400.0;
 const GB: f64 = (1_u64 << 30) as f64;
 const MILLION: f64 = 1e6;
 const ADVISED_PUT_INTERVAL_MS: u32 = 250;
+/// A put budget counts as a limit if it has delayed a client for this long within the window.
+const LIMITED_MS_MIN: f64 = 3000.0;
 
 /// The reason why a live broker's usage is unknown.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +47,8 @@ pub struct CostEstimate {
     pub warnings: Vec<String>,
     /// Null unless a broker has no put budget, and would save money with one.
     pub put_budget: Option<PutBudgetAdvice>,
+    /// One message for each broker whose put budget has limited a client, with the remedies.
+    pub limited_clients: Vec<String>,
 }
 
 /// One line of a cost estimate.
@@ -97,6 +101,10 @@ impl CostEstimate {
             monthly_dollars: items.iter().map(|item| item.monthly_dollars).sum::<f64>().abs(),
             items,
             warnings: warnings(brokers),
+            limited_clients: brokers
+                .iter()
+                .filter_map(|(id, usage)| describe_limit(*id, usage.as_ref().ok()?))
+                .collect(),
             put_budget: (saved > 0.0).then(|| PutBudgetAdvice {
                 interval_ms: ADVISED_PUT_INTERVAL_MS,
                 monthly_dollars_saved: saved,
@@ -150,6 +158,24 @@ fn put_budget_saving(usage: &BrokerUsage) -> f64 {
     }
     let excess = (usage.small_writes - 1000.0 / f64::from(ADVISED_PUT_INTERVAL_MS)).max(0.0);
     excess * MONTH_S / MILLION * usage.prices.million_writes
+}
+
+fn describe_limit(broker: i32, usage: &BrokerUsage) -> Option<String> {
+    let limited_ms = usage.limited_share * usage.window_ms as f64;
+    let client = if usage.held_client.is_empty() {
+        "a client".to_owned()
+    } else {
+        format!("the client {:?}", usage.held_client)
+    };
+    (limited_ms >= LIMITED_MS_MIN).then(|| {
+        format!(
+            "the put budget of broker {broker}, {} puts a second, has limited {client} for {:.0} of the last {} s; {}",
+            usage.puts_per_second_max,
+            limited_ms / 1000.0,
+            usage.window_ms / 1000,
+            BrokerUsage::PUT_LIMIT_REMEDY
+        )
+    })
 }
 
 fn warnings(brokers: &BTreeMap<i32, Result<BrokerUsage, UsageError>>) -> Vec<String> {
@@ -236,6 +262,19 @@ mod tests {
         let limited = BrokerUsage { put_interval_ms: 100, ..broker(10.0) };
         let tiered = BrokerUsage { has_object_journals: false, ..broker(10.0) };
         assert!(estimate([broker(4.0), limited, tiered]).put_budget.is_none());
+    }
+
+    #[test]
+    fn names_a_limited_client_and_the_remedy() {
+        let limited = |limited_share| BrokerUsage {
+            limited_share,
+            held_client: "a\nb".into(),
+            puts_per_second_max: 4.0,
+            ..broker(4.0)
+        };
+        let messages = estimate([limited(0.001), limited(0.5)]).limited_clients;
+        let expected = r#"the put budget of broker 2, 4 puts a second, has limited the client "a\nb" for 150 of the last 300 s; raise"#;
+        assert!(messages.len() == 1 && messages[0].starts_with(expected), "{messages:?}");
     }
 
     #[test]

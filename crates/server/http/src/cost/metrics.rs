@@ -34,6 +34,8 @@ pub(crate) fn encode(
     ] {
         float_gauges(out, name, help, one(ms as f64 / 1000.0))?;
     }
+    let help = "The share of the cost window in which the put budget limited a client";
+    float_gauges(out, "klamm_put_limited_ratio", help, one(usage.limited_share))?;
     // Unknown rates are a gap in the series, not a cost of zero.
     let items = if usage.window_ms == 0 { Vec::new() } else { broker_items(usage) };
     let labels = |item: &CostItem| [("item", item.item.to_owned()), ("basis", item.basis.to_owned())];

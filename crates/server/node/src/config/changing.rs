@@ -11,6 +11,8 @@ const DYNAMIC_KEYS: &[&str] = &[
     "klamm.placement.bytes.per.second",
     "klamm.repair.after.ms",
     "klamm.put.interval.ms",
+    "klamm.put.max.per.second",
+    "klamm.put.max.dollars",
     "klamm.consolidate.bytes",
     "klamm.write.interval.ms",
     "klamm.price.million.writes",

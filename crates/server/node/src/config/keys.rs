@@ -277,6 +277,8 @@ keys! {
     store_log: String, "store.log" = "", Kind::Stores;
     /// The store for snapshots and indexes. Empty: the first of store.
     store_index: String, "store.index" = "", Kind::Stores;
+    /// A PostgreSQL or Redis for the newest writes to the object stores, for low latency. It can't be removed later.
+    store_journal: String, "store.journal" = "", Kind::Stores;
     /// The cluster's stores that the configured ones replace, by the names that a refused start prints.
     store_replace: String, "store.replace" = "", Kind::Text;
     /// The peer addresses of all brokers of a cluster on local disks: a:9093,b:9093,c:9093.
@@ -304,6 +306,10 @@ keys! {
     klamm_zone_subnets: String, "klamm.zone.subnets" = "", Kind::Text;
     /// The mean time between a broker's small puts to an object store; 0: no limit. Empty: 250 in new clusters.
     klamm_put_interval_ms: Option<i64>, "klamm.put.interval.ms" = "", Kind::Optional(&Kind::Millis { min: 0, max: 1500 });
+    /// The most small puts a second that a broker makes for waiting clients. Empty: 20 in new clusters without an interval.
+    klamm_put_max_per_second: Option<i64>, "klamm.put.max.per.second" = "", Kind::Optional(&Kind::Int { min: 1, max: 1000 });
+    /// The same ceiling in dollars a month, for all brokers together. If both are set, the lower one counts.
+    klamm_put_max_dollars: Option<i64>, "klamm.put.max.dollars" = "", Kind::Optional(&Kind::Int { min: 1, max: 1_000_000 });
     /// Bytes a second up to which one broker owns all object shards. Empty: 8MiB at put intervals over 250 ms.
     klamm_consolidate_bytes: Option<i64>, "klamm.consolidate.bytes" = "", Kind::Optional(&Kind::Bytes { min: 0, max: 1 << 40 });
     /// A shard writes small produce requests at most once in this time, which saves CPU time and syncs; 0: at once.
@@ -611,6 +617,8 @@ keys! {
     klamm_cache_bytes: u64, "klamm.cache.bytes" = "128MiB", Kind::Bytes { min: 16 * MIB, max: 1 << 40 };
     /// The size of a journal file. In a local shard with over 256 files it grows, up to 16-fold and 1 GiB.
     klamm_journal_file_bytes: u64, "klamm.journal.file.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 16 << 30 };
+    /// The most that a shard keeps in store.journal while its object store is down. Empty: four journal files.
+    klamm_journal_backlog_bytes: Option<i64>, "klamm.journal.backlog.bytes" = "", Kind::Optional(&Kind::Bytes { min: 2 * MIB, max: 1 << 40 });
     /// The log level, or levels by module, such as info,klamm_net=debug.
     klamm_log: String, "klamm.log" = "info", Kind::LogFilter;
     /// The log format: text, or json with one object per line.

@@ -7,7 +7,7 @@ const BROKERS_MAX: usize = 9;
 
 /// Whether all data is stored in memory, and so is lost when the broker stops.
 pub(super) fn is_in_memory(config: &Config) -> bool {
-    let other_stores = [&config.store_meta, &config.store_log, &config.store_index];
+    let other_stores = [&config.store_meta, &config.store_log, &config.store_index, &config.store_journal];
     let cluster = [&config.cluster_brokers, &config.cluster_seeds];
     config.store == "memory:" && other_stores.into_iter().chain(cluster).all(String::is_empty)
 }

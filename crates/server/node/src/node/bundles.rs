@@ -47,7 +47,9 @@ pub(super) fn start(
                 return;
             }
         }
-        backends.iter().for_each(|backend| backend.start(writer_id(incarnation), log_lifetime_max));
+        backends.iter().for_each(|backend| {
+            backend.start(writer_id(incarnation), log_lifetime_max, shards.held_clients().subscribe())
+        });
         let live_writers = report_live_writers(&backends, &shards, id);
         let proxy = async move {
             let Some(staging) = staging else { return };

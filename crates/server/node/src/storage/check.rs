@@ -42,7 +42,7 @@ async fn inspect_metadata(
     store: &ShardStore,
 ) -> Result<ShardInspection<Cluster>, StoreError> {
     let found = inspect::<Cluster>(store, Evidence::default()).await;
-    if found.as_ref().is_err_and(|error| error.fault == Fault::Absent) {
+    if found.as_ref().is_err_and(|error| !error.fault.is_transient()) {
         stores.verify_without_metadata().await.map_err(refused)?;
     }
     found.map_err(|error| unreadable(ShardId::CLUSTER, error))

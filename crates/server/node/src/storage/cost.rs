@@ -19,6 +19,7 @@ use klamm_client::{
 };
 use klamm_env::Env;
 use klamm_store::{Backend, Count, Request, Usage};
+use klamm_store_bundles::JOURNAL_STORE_PACE;
 use tokio::{task::JoinSet, time::sleep};
 
 use crate::{
@@ -30,6 +31,7 @@ use crate::{
 pub const BYTES_MAX: u64 = 512 << 20;
 const TOPIC: &str = "cost";
 const PARTITIONS: i32 = 8;
+const JOURNAL_URL: &str = "postgres://simulated";
 /// The write rate of one producer. Each producer waits for its responses, so a higher rate needs more producers.
 const PRODUCER_BYTES_PER_S: u64 = 1_000_000;
 const PRODUCERS_MAX: u64 = 100;
@@ -119,7 +121,24 @@ pub async fn measure(
     on_progress: impl Fn(Step),
     stop: impl Future<Output = ()>,
 ) -> Result<Costs, CostError> {
-    let stores = MeasuredStores::open(load.store.as_deref(), env).await?;
+    measure_with(load, false, env, on_progress, stop).await
+}
+
+/// Like [`measure`]. With `has_journal`, a store in memory stands in for `store.journal`, whose requests are free. Not a stable interface.
+#[doc(hidden)]
+pub async fn measure_with(
+    load: &Load,
+    has_journal: bool,
+    env: &Env,
+    on_progress: impl Fn(Step),
+    stop: impl Future<Output = ()>,
+) -> Result<Costs, CostError> {
+    let mut stores = MeasuredStores::open(load.store.as_deref(), env).await?;
+    if has_journal {
+        stores.backends.insert(JOURNAL_URL.to_owned(), stores::in_memory());
+        JOURNAL_URL.clone_into(&mut stores.config.store_journal);
+        stores.config.klamm_erase_interval_ms = Config::default().klamm_erase_interval_ms;
+    }
     on_progress(Step::Begun(stores.description.clone()));
     let mut running = None;
     let measured = tokio::select! { biased;
@@ -231,7 +250,7 @@ impl MeasuredStores {
         let (started_at, before) = (env.clock.monotonic(), self.counts());
         let bytes = run_producers(&client, load, env, on_progress).await?;
         let time = env.clock.monotonic() - started_at;
-        self.wait_until_sealed(on_progress).await;
+        self.wait_until_sealed(time, on_progress).await;
         let written = Part { bytes, time, counts: self.counts_since(&before) };
 
         // Restart the broker, so that reads come from the store and not from memory.
@@ -246,9 +265,16 @@ impl MeasuredStores {
         Ok(Costs { written, read })
     }
 
-    /// Waits until the newest records are sealed into a segment, which is part of their cost.
-    async fn wait_until_sealed(&self, on_progress: &impl Fn(Step)) {
-        let age_max = self.backends[&self.config.store_log].pace().file_age_max.unwrap_or_default();
+    /// Waits until the newest records are sealed into a segment, which is part of their cost. The writes have lasted for `time`.
+    async fn wait_until_sealed(&self, time: Duration, on_progress: &impl Fn(Step)) {
+        let age_max = match JOURNAL_STORE_PACE.file_age_max.filter(|_| !self.config.store_journal.is_empty())
+        {
+            // Each period of that length has one checkpoint, so the measurement ends with a period.
+            Some(period) => {
+                Duration::from_secs(time.as_secs().next_multiple_of(period.as_secs()) - time.as_secs())
+            }
+            None => self.backends[&self.config.store_log].pace().file_age_max.unwrap_or_default(),
+        };
         on_progress(Step::Sealing(age_max));
         sleep(age_max).await;
         let mut before = self.counts();

@@ -75,6 +75,7 @@ impl Stores {
                 match other.role {
                     Role::Meta | Role::Index => cluster.id().is_some(),
                     Role::Log(class) => cluster.first_unhomed_shard(class).is_some(),
+                    Role::Journal => false,
                 }
             });
         Ok(is_recorded || was_used || !has_data(backend, url).await?)

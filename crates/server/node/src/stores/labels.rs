@@ -79,7 +79,8 @@ impl Stores {
         let all = [(Role::Meta, url(&self.plan.meta))]
             .into_iter()
             .chain(logs)
-            .chain([(Role::Index, self.index_url())]);
+            .chain([(Role::Index, self.index_url())])
+            .chain(self.plan.journal_url().map(|url| (Role::Journal, Some(url.clone()))));
         all.map(|(role, url)| ConfiguredStore { role, url }).collect()
     }
 
@@ -174,6 +175,12 @@ impl Stores {
                     return Err(unavailable("a store does not return the label that it has just stored"));
                 }
             }
+            if let Some(binding) = differences.unrecorded.get(&Role::Journal.name()).filter(|_| writes)
+                && !self.prepare_journal_binding(cluster, binding).await?
+            {
+                differences.unrecorded.remove(&Role::Journal.name());
+                is_partial = true;
+            }
             comparison = StoreComparison {
                 unrecorded: differences.unrecorded,
                 moved: differences.moved.map(OpenError),
@@ -227,7 +234,9 @@ impl Stores {
             reference = self.directory_label(folder).await?.or(reference);
         }
         let Some(reference) = reference else { return Ok(None) };
-        roles::compare_with_label(&stores, &labels, &reference, &self.labels.replaced).map_err(refused)?;
+        let journal = self.noted_journal_binding().await?;
+        roles::compare_with_label(&stores, &labels, &reference, journal, &self.labels.replaced)
+            .map_err(refused)?;
         Ok(Some(reference.cluster))
     }
 

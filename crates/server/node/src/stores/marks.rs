@@ -18,16 +18,18 @@ use super::{
 };
 
 async fn list_marks(blobs: &dyn Blobs, marks: &Marks) -> Result<Vec<(ShardId, JournalEnd)>, BlobError> {
-    Ok(blobs.list(&marks.folder).await?.iter().filter_map(|blob| marks.parse(&blob.name)).collect())
+    Ok(blobs.list(&marks.folder).await?.iter().flat_map(|blob| marks.parse(&blob.name)).collect())
 }
 
 async fn replace_marks(blobs: &dyn Blobs, marks: &Marks, ends: &JournalEnds) -> Result<(), BlobError> {
     let names: Vec<_> = ends.iter().map(|(shard, end)| marks.name(*shard, *end)).collect();
     let puts: Vec<_> = names.iter().map(|name| blobs.put(name, vec![Bytes::from_static(b"\n")])).collect();
     try_join_all(puts).await?;
-    let mut passed = list_marks(blobs, marks).await?;
-    passed.retain(|(shard, end)| ends.get(shard).is_some_and(|new| end < new));
-    let passed: Vec<_> = passed.into_iter().map(|(shard, end)| marks.name(shard, end)).collect();
+    delete_passed_marks(blobs, marks).await
+}
+
+pub(super) async fn delete_passed_marks(blobs: &dyn Blobs, marks: &Marks) -> Result<(), BlobError> {
+    let passed = marks.passed(blobs.list(&marks.folder).await?.into_iter().map(|blob| blob.name).collect());
     if passed.is_empty() { Ok(()) } else { blobs.delete(&passed).await }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! *meta* holds the cluster's topics and the consumer groups. *log* holds records: there is one store for each storage class, or several
 //! directories, and topics that do not choose a class use the first one. *index* holds snapshots and the indexes of segments.
+//! *journal* holds the newest entries of the shards in object stores.
 
 use std::{
     collections::BTreeSet,
@@ -32,6 +33,8 @@ pub(crate) struct StorePlan {
     /// The stores for records. There is at least one, and only directories may share a storage class.
     pub(crate) logs: Vec<StoreLocation>,
     pub(crate) index: StoreLocation,
+    /// The database in which the journals of object stores continue.
+    pub(crate) journal: Option<StoreLocation>,
     /// The Raft cluster, if any data is stored on the brokers' own disks.
     pub(crate) cluster: Option<RaftClusterConfig>,
 }
@@ -139,6 +142,14 @@ impl StoreLocation {
         matches!(self, Self::Remote(_, url) if !url.starts_with("slatedb+file:"))
     }
 
+    /// Returns the URL if this is an object store.
+    pub(super) fn bucket_url(&self) -> Option<&String> {
+        match self {
+            Self::Remote(StorageClass::Object, url) => Some(url),
+            Self::Remote(..) | Self::Folder(_) | Self::Memory => None,
+        }
+    }
+
     /// Returns the storage class of topics in this store.
     pub(crate) fn class(&self) -> StorageClass {
         match self {
@@ -217,6 +228,7 @@ impl StorePlan {
             meta: meta.unwrap_or_else(|| all[0].clone()),
             index: index.unwrap_or_else(|| all[0].clone()),
             logs: if logs.is_empty() { all } else { logs },
+            journal: one("store.journal", &config.store_journal)?,
             cluster,
         };
         for location in [&mut plan.meta, &mut plan.index] {
@@ -258,12 +270,18 @@ impl StorePlan {
             }
             _ => {}
         }
+        plan.check_journal(config)?;
         plan.check().map(|()| plan)
     }
 
     /// Rejects a plan that a release with this format level could not open.
     pub(super) fn check_format_level(&self, level: FormatLevel) -> Result<(), PlanError> {
         self.check_replica_directories(level)?;
+        if self.journal.is_some() {
+            level
+                .require(FormatLevel::JOURNAL_STORE, "store.journal")
+                .map_err(|error| PlanError(error.to_string()))?;
+        }
         if self.log_folders().len() < 2 {
             return Ok(());
         }
@@ -279,6 +297,38 @@ impl StorePlan {
         level
             .require(FormatLevel::REPLICA_DIRECTORIES, "cluster.data.dirs")
             .map_err(|error| PlanError(error.to_string()))
+    }
+
+    fn check_journal(&self, config: &Config) -> Result<(), PlanError> {
+        let Some(journal) = &self.journal else { return Ok(()) };
+        let backlog_min = 2 * config.klamm_journal_file_bytes;
+        let reason = if !matches!(journal.class(), StorageClass::Postgres | StorageClass::Redis) {
+            format!("store.journal is {journal}; expected postgres://USER@HOST/DATABASE or redis://HOST:PORT")
+        } else if self.journal_buckets().is_empty() {
+            format!(
+                "store.journal needs an object store behind it, and the stores are {self}; add --store s3://BUCKET/PREFIX"
+            )
+        } else if config.klamm_journal_backlog_bytes.is_some_and(|bytes| bytes.unsigned_abs() < backlog_min) {
+            format!(
+                "klamm.journal.backlog.bytes must be at least twice klamm.journal.file.bytes, which is {backlog_min}"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(PlanError(reason))
+    }
+
+    /// Returns the URLs of the object stores that hold journals.
+    pub(super) fn journal_buckets(&self) -> BTreeSet<&String> {
+        self.logs.iter().chain([&self.meta]).filter_map(StoreLocation::bucket_url).collect()
+    }
+
+    /// Returns the URL of `store.journal`.
+    pub(super) fn journal_url(&self) -> Option<&String> {
+        match self.journal.as_ref()? {
+            StoreLocation::Remote(_, url) => Some(url),
+            StoreLocation::Folder(_) | StoreLocation::Memory => None,
+        }
     }
 
     fn check(&self) -> Result<(), PlanError> {
@@ -341,7 +391,7 @@ impl StorePlan {
 
     /// Returns the URLs of the stores that are not on the brokers' own disks or in memory.
     pub(crate) fn remote_urls(&self) -> BTreeSet<String> {
-        let locations = self.logs.iter().chain([&self.meta, &self.index]);
+        let locations = self.logs.iter().chain([&self.meta, &self.index]).chain(&self.journal);
         let url = |location: &StoreLocation| match location {
             StoreLocation::Remote(StorageClass::Replicated, _)
             | StoreLocation::Folder(_)
@@ -387,10 +437,12 @@ impl fmt::Display for StorePlan {
     /// Formats a short description of the stores, for the line that announces that the broker is ready.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.logs == [self.meta.clone()] && self.index == self.meta {
-            return write!(f, "{}", self.meta);
+            write!(f, "{}", self.meta)?;
+        } else {
+            let logs: Vec<_> = self.logs.iter().map(ToString::to_string).collect();
+            write!(f, "meta {}, log {}, index {}", self.meta, logs.join(" and "), self.index)?;
         }
-        let logs: Vec<_> = self.logs.iter().map(ToString::to_string).collect();
-        write!(f, "meta {}, log {}, index {}", self.meta, logs.join(" and "), self.index)
+        self.journal.iter().try_for_each(|journal| write!(f, ", journal {journal}"))
     }
 }
 
@@ -458,6 +510,24 @@ mod tests {
         ] {
             let (store, meta, log, index) = given;
             assert_eq!(plan(store, meta, log, index), expected, "{given:?}");
+        }
+    }
+
+    #[test]
+    fn a_journal_store_is_a_database_in_front_of_an_object_store() {
+        for (store, journal, backlog, expected) in [
+            ("s3://b", "postgres://u:secret@a,b/d", None, "s3://b, journal postgres://u@a,b/d"),
+            ("gs://b", "redis://r", Some(128 << 20), "gs://b, journal redis://r"),
+            ("s3://b", "redis://r", Some(100 << 20), "klamm.journal.backlog.bytes must be at least"),
+            ("s3://b", "s3://c", None, "store.journal is s3://c; expected"),
+            ("s3://b", "redis://r,redis://s", None, "store.journal takes one store"),
+            ("file:d", "redis://r", None, "store.journal needs an object store"),
+        ] {
+            let (store, store_journal) = (store.into(), journal.into());
+            let config =
+                Config { store, store_journal, klamm_journal_backlog_bytes: backlog, ..Config::default() };
+            let text = StorePlan::of(&config).map_or_else(|error| error.0, |plan| plan.to_string());
+            assert!(text.starts_with(expected), "{text}");
         }
     }
 

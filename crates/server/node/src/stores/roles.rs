@@ -24,6 +24,7 @@ pub(super) enum Role {
     Meta,
     Log(StorageClass),
     Index,
+    Journal,
 }
 
 impl Role {
@@ -33,6 +34,7 @@ impl Role {
             Self::Meta => "meta".to_owned(),
             Self::Log(class) => format!("log-{}", class.name()),
             Self::Index => "index".to_owned(),
+            Self::Journal => "journal".to_owned(),
         }
     }
 
@@ -41,6 +43,7 @@ impl Role {
             Self::Meta => "store.meta",
             Self::Log(_) => "store.log",
             Self::Index => "store.index",
+            Self::Journal => "store.journal",
         }
     }
 }
@@ -136,6 +139,13 @@ pub(super) enum Mismatch {
         "{partitions} partitions are kept in storage class {class}, and the configuration names no such store; add it to store.log"
     )]
     Omitted { class: &'static str, partitions: u32 },
+    #[error("the cluster's newest writes are in {0}; name that database with --journal")]
+    JournalOmitted(String),
+    #[error(
+        "{setting} does not have the cluster's newest writes, which went to {location}; correct the setting, or restore the database. If \
+         those writes are lost, run `klamm storage salvage -c store.replace={name}`, and start once with that key too"
+    )]
+    JournalDiffers { setting: String, location: String, name: String },
 }
 
 /// The acceptable differences between a broker's stores and the metadata.
@@ -175,6 +185,11 @@ pub(super) fn compare(
     replaced: &[String],
 ) -> Result<Differences, Mismatch> {
     let (bindings, mut differences) = (cluster.store_bindings(), Differences::default());
+    if let Some(journal) = bindings.get(&Role::Journal.name())
+        && stores.iter().all(|store| store.role != Role::Journal)
+    {
+        return Err(Mismatch::JournalOmitted(journal.location.clone()));
+    }
     for store in stores {
         if let Some(label) = store.url.as_ref().and_then(|url| labels.get(url)) {
             check_cluster(store.setting(), label, cluster.id())?;
@@ -190,6 +205,10 @@ pub(super) fn compare(
         if let Some(recorded) = recorded {
             let is_same = labelled == Some(&recorded.name);
             if !is_same && !replaced.contains(&recorded.name) {
+                if store.role == Role::Journal {
+                    let StoreBinding { name, location } = recorded.clone();
+                    return Err(Mismatch::JournalDiffers { setting: store.setting(), location, name });
+                }
                 return Err(Mismatch::Differs {
                     setting: store.setting(),
                     recorded: recorded.clone(),
@@ -214,13 +233,23 @@ fn successor_name(role: &str, replaced: &str) -> String {
     format!("{role}-{}", number.unwrap_or(1) + 1)
 }
 
-/// Compares the stores with `reference`, the first of their labels, because the metadata can't be read.
+/// Compares the stores with `reference`, the first of their labels, because the metadata can't be read. `journal` is the journal store that
+/// the metadata's bucket names.
 pub(super) fn compare_with_label(
     stores: &[ConfiguredStore],
     labels: &Labels,
     reference: &Label,
+    journal: Option<StoreBinding>,
     replaced: &[String],
 ) -> Result<(), Mismatch> {
+    if let Some(StoreBinding { name, location }) = journal {
+        let Some(store) = stores.iter().find(|store| store.role == Role::Journal) else {
+            return Err(Mismatch::JournalOmitted(location));
+        };
+        if store.name(labels).is_none() && !replaced.contains(&name) {
+            return Err(Mismatch::JournalDiffers { setting: store.setting(), location, name });
+        }
+    }
     for store in stores {
         if let Some(label) = store.url.as_ref().and_then(|url| labels.get(url)) {
             check_cluster(store.setting(), label, Some(reference.cluster))?;
@@ -230,6 +259,7 @@ pub(super) fn compare_with_label(
             Role::Meta => (labelled.is_some_and(|name| name == DIRECTORY || name.starts_with(&role)), role),
             Role::Log(_) => (labelled.is_some(), role),
             Role::Index => (labelled == Some(&reference.index), reference.index.clone()),
+            Role::Journal => continue,
         };
         // A store that has another role can't take the place of the lost metadata: --meta was left out.
         let is_replaced = replaced.contains(&name) && (store.role != Role::Meta || labelled.is_none());

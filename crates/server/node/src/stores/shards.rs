@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures_util::future::join_all;
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::Env;
-use klamm_member::{Disks, JournalEnds, MarkScope, StoreComparison, VerifyError};
+use klamm_member::{Disks, JournalEnds, JournalPolicy, MarkScope, Marks, StoreComparison, VerifyError};
 use klamm_model::{BrokerId, ShardId, Slot, StorageClass};
 use klamm_recovery::{OpenedShard, RecoveryError, RemoteStores};
 use klamm_store::{Backend, Blobs, ShardStore, internal::Adapter};
@@ -81,6 +81,19 @@ impl klamm_member::Stores for Stores {
         scope: MarkScope,
     ) -> Result<(), VerifyError> {
         self.write_marks(cluster, ends, scope).await.map_err(unavailable)
+    }
+
+    fn journal_policy(&self, cluster: &Cluster, role: ShardRole) -> Option<JournalPolicy> {
+        self.policy_of(cluster, role)
+    }
+
+    async fn announce(&self, cluster: &Cluster, incarnation: [u8; 16]) -> Result<(), VerifyError> {
+        self.announce_broker(cluster, incarnation).await.map_err(unavailable)
+    }
+
+    async fn mark_progress(&self, cluster: &Cluster, ends: &JournalEnds) -> Result<(), VerifyError> {
+        let (Some(journal), Some(marks)) = (&self.journal, Marks::of(cluster)) else { return Ok(()) };
+        journal.mark(&marks, ends).await.map_err(unavailable)
     }
 
     async fn find_unmarked_store(
