@@ -1,5 +1,6 @@
 //! A broker on an object store restarts during an accident: the store lies, a prefix is lost, or its flags are wrong. The broker may
-//! refuse, wait or serve. Once the accident is undone, it must have every acknowledged record and committed offset.
+//! refuse, wait or serve. With a journal store, that database is emptied, restored to an earlier time, mistyped or left out.
+//! Once the accident is undone, it must have every acknowledged record and committed offset.
 
 use std::{
     cell::{Cell, RefCell},
@@ -21,7 +22,7 @@ use crate::{
     objects::Lie,
     outcome::watched,
     run::network,
-    stores::RemoteStore,
+    stores::{JOURNAL, RemoteStore},
 };
 
 const BROKER: &str = "broker0";
@@ -32,6 +33,8 @@ const LOG: &str = "s3://sim/klamm";
 const EMPTY: &str = "s3://sim/typo";
 const ROUNDS: usize = 4;
 const ACCIDENT_DURATION: Duration = Duration::from_secs(8);
+/// A broker marks the progress of its journals within this time.
+const MARK_DELAY_MAX: Duration = Duration::from_secs(22);
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Debug, Clone, Copy)]
@@ -40,6 +43,11 @@ enum Accident {
     LostPrefix(&'static str),
     /// The stores for metadata, records and indexes.
     Stray([&'static str; 3]),
+    /// The value of `store.journal`.
+    StrayJournal(&'static str),
+    EmptiedJournal,
+    /// The journal store loses the writes since the last accident.
+    RestoredJournal,
 }
 
 impl Accident {
@@ -49,6 +57,13 @@ impl Accident {
         Self::Lie(Lie::ShortListing("/bundles/", 0)),
         Self::LostPrefix("klamm/shard/"),
         Self::Stray([LOG, LOG, LOG]),
+    ];
+
+    const OF_JOURNAL: [Self; 4] = [
+        Self::RestoredJournal,
+        Self::EmptiedJournal,
+        Self::StrayJournal(""),
+        Self::StrayJournal("postgres://sim/typo"),
     ];
 
     fn choose(seed: u64, rng: &mut Rng) -> Self {
@@ -146,12 +161,15 @@ struct World<'a> {
     host: Rc<RefCell<Host>>,
     /// The error with which the broker's current run has ended.
     refusal: Rc<RefCell<Option<String>>>,
+    /// The contents of the journal store after the last accident.
+    journal_backup: BTreeMap<String, Bytes>,
 }
 
 impl World<'_> {
-    fn new(seed: u64, time: &Time, log: &Log) -> Self {
+    fn new(seed: u64, has_journal: bool, time: &Time, log: &Log) -> Self {
         let mut sim = network(seed, &mut Rng::new(seed, "network"), Duration::from_secs(3600));
         let store = RemoteStore::shared(seed, log.clone());
+        let store = if has_journal { store.with_database(seed, log.clone()) } else { store };
         store.heal();
         let disk = SimDisk::new(BROKER, Rng::new(seed, BROKER), log.clone()).of(BROKER);
         let mut host = Host::new(seed, 0, time.clone(), log.clone(), disk, Control::default())
@@ -161,6 +179,7 @@ impl World<'_> {
         (config.peer_listen, config.peer_host) = ("0.0.0.0:9093".to_owned(), BROKER.to_owned());
         (config.klamm_shards_min, config.klamm_put_interval_ms, config.klamm_sweep_grace_ms) =
             (Some(1), Some(20), 0);
+        config.store_journal = if has_journal { JOURNAL.to_owned() } else { String::new() };
         config.klamm_sweep_max_percent = klamm_node::Config::default().klamm_sweep_max_percent;
         let (host, refusal) = (Rc::new(RefCell::new(host)), Rc::<RefCell<_>>::default());
         let (machine, ended) = (Rc::clone(&host), Rc::clone(&refusal));
@@ -172,7 +191,16 @@ impl World<'_> {
                 Ok(())
             }
         });
-        Self { sim, seed, time: time.clone(), log: log.clone(), store, host, refusal }
+        Self {
+            sim,
+            seed,
+            time: time.clone(),
+            log: log.clone(),
+            store,
+            host,
+            refusal,
+            journal_backup: BTreeMap::new(),
+        }
     }
 
     /// Runs a client until it is done, `limit` has passed, or the broker ends with an error.
@@ -223,6 +251,49 @@ impl World<'_> {
         self.sim.bounce(BROKER);
     }
 
+    /// A broker must refuse to serve without the journal store's writes, and delete nothing.
+    fn suffer_journal_accident(
+        &mut self,
+        accident: Accident,
+        acknowledged: &Shared,
+        is_graceful: bool,
+    ) -> turmoil::Result {
+        if !is_graceful {
+            self.drive(STEP_TIMEOUT, async |_| {
+                sleep(MARK_DELAY_MAX).await;
+                Ok(())
+            })?;
+        }
+        self.stop(is_graceful)?;
+        self.log.note("accident", format_args!("{accident:?}"));
+        let (objects, database) =
+            (self.store.objects.clone(), self.store.database.clone().ok_or("no database")?);
+        let (bucket_before, database_before) =
+            (objects.edit(|all| all.clone()), database.edit(|all| all.clone()));
+        match accident {
+            Accident::StrayJournal(url) => url.clone_into(&mut self.host.borrow_mut().config.store_journal),
+            Accident::RestoredJournal => database.edit(|all| all.clone_from(&self.journal_backup)),
+            _ => database.edit(BTreeMap::clear),
+        }
+        self.start([META, LOG, LOG]);
+        let outcome = self.drive(ACCIDENT_DURATION, |client| {
+            when_up(client.clone(), write(client, Rc::clone(acknowledged), 2))
+        });
+        self.log.note("accident", format_args!("{outcome:?}"));
+        self.stop(false)?;
+        if outcome.is_ok() {
+            return Err("the broker has served".into());
+        }
+        let is_kept = |name: &&String| name.contains("/ends/") || objects.edit(|all| all.contains_key(*name));
+        if let Some(deleted) = bucket_before.keys().find(|name| !is_kept(name)) {
+            return Err(format!("the broker has deleted {deleted}").into());
+        }
+        database.edit(|all| *all = database_before);
+        JOURNAL.clone_into(&mut self.host.borrow_mut().config.store_journal);
+        self.start([META, LOG, LOG]);
+        self.drive(STEP_TIMEOUT, |client| when_up(client.clone(), verify(client, Rc::clone(acknowledged))))
+    }
+
     fn suffer(&mut self, accident: Accident, acknowledged: &Shared, is_graceful: bool) -> turmoil::Result {
         self.stop(is_graceful)?;
         self.log.note("accident", format_args!("{accident:?}"));
@@ -233,6 +304,9 @@ impl World<'_> {
                 lost = objects.edit(|all| all.extract_if(.., |name, _| name.starts_with(prefix)).collect())
             }
             Accident::Stray(wrong) => stores = wrong,
+            Accident::StrayJournal(_) | Accident::EmptiedJournal | Accident::RestoredJournal => {
+                return Err("the accident needs a journal store".into());
+            }
         }
         self.log.count("lost objects", lost.len() as u64);
         let before = objects.edit(|all| all.clone());
@@ -266,14 +340,26 @@ async fn when_up(client: Client, work: impl Future<Output = turmoil::Result>) ->
     Box::pin(work).await
 }
 
-fn simulate(seed: u64, time: &Time, log: &Log, acknowledged: &Shared) -> turmoil::Result {
-    let (mut world, mut rng) = (World::new(seed, time, log), Rng::new(seed, "accidents"));
+fn simulate(seed: u64, has_journal: bool, time: &Time, log: &Log, acknowledged: &Shared) -> turmoil::Result {
+    let (mut world, mut rng) = (World::new(seed, has_journal, time, log), Rng::new(seed, "accidents"));
     let topic = NewTopic { name: TOPIC.into(), partitions: Some(2), replicas: None, configs: Vec::new() };
     world.drive(STEP_TIMEOUT, |client| {
         when_up(client.clone(), async move { Ok(client.create_topic(&topic).await.map(drop)?) })
     })?;
     for round in 0..ROUNDS {
+        world.journal_backup = world
+            .store
+            .database
+            .as_ref()
+            .map(|database| database.edit(|all| all.clone()))
+            .unwrap_or_default();
         world.drive(STEP_TIMEOUT, |client| write(client, Rc::clone(acknowledged), rng.within(4..60)))?;
+        if has_journal {
+            let accident = Accident::OF_JOURNAL[(seed as usize + round) % ROUNDS];
+            let suffered = world.suffer_journal_accident(accident, acknowledged, rng.one_in(2));
+            suffered.map_err(|error| format!("after {accident:?}: {error}"))?;
+            continue;
+        }
         let accident =
             if round == 0 { Accident::WORST[seed as usize % 4] } else { Accident::choose(seed, &mut rng) };
         // After a crash, nothing records how many bundles there were.
@@ -287,13 +373,14 @@ fn simulate(seed: u64, time: &Time, log: &Log, acknowledged: &Shared) -> turmoil
 }
 
 /// Runs a seed.
-pub fn run(seed: u64) -> Outcome {
+pub fn run(seed: u64, has_journal: bool) -> Outcome {
     let time = Time::default();
     let log = Log::new(time.clone());
     log.tolerate_all();
     watched(log.clone(), || {
         let acknowledged = Shared::default();
-        let problem = simulate(seed, &time, &log, &acknowledged).err().map(|error| error.to_string());
+        let problem =
+            simulate(seed, has_journal, &time, &log, &acknowledged).err().map(|error| error.to_string());
         let records = acknowledged.borrow().records.len() as u64;
         let read = if problem.is_none() { records } else { 0 };
         (

@@ -1,5 +1,5 @@
 //! `sim objects`, `sim cluster`, `sim disks`, `sim factors`, `sim machines`, `sim upgrades`, `sim consumer-groups`, `sim share-groups`,
-//! `sim streams-groups`, `sim registry`, `sim rollbacks`, `sim directories` and `sim zones`: seeds of several brokers.
+//! `sim streams-groups`, `sim registry`, `sim rollbacks`, `sim directories`, `sim journal` and `sim zones`: seeds of several brokers.
 
 use std::ops::Range;
 
@@ -41,6 +41,8 @@ pub(crate) enum World {
     Zones,
     /// A broker whose store lies or loses objects, and stray brokers.
     Accidents,
+    /// Whole brokers with a journal store in front of their object store.
+    Journal,
     /// Whole brokers during one lasting fault.
     Partial,
 }
@@ -63,6 +65,7 @@ impl World {
             Self::Registry => "registry",
             Self::Zones => "zones",
             Self::Accidents => "accidents",
+            Self::Journal => "journal",
             Self::Partial => "partial",
         }
     }
@@ -70,7 +73,11 @@ impl World {
     fn run(self, seed: u64) -> Outcome {
         match self {
             Self::Objects => objects::run(seed),
-            Self::Accidents => klamm_sim::accidents::run(seed),
+            Self::Accidents => klamm_sim::accidents::run(seed, false),
+            Self::Journal => match seed % 3 {
+                2 => klamm_sim::accidents::run(seed, true),
+                turn => cluster::run_journal(seed, turn == 1),
+            },
             Self::Partial => cluster::partial::run(seed),
             Self::Cluster => cluster::run(seed, Kept::InOneStore),
             Self::Disks => cluster::run(seed, Kept::OnTheirDisks),

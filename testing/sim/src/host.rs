@@ -13,7 +13,7 @@ use crate::{
     disk::SimDisk,
     env::{SimClock, SimEntropy, SimNet},
     releases::Releases,
-    stores::RemoteStore,
+    stores::{JOURNAL, RemoteStore},
 };
 
 /// Signals the running broker to shut down gracefully.
@@ -47,6 +47,8 @@ pub(crate) struct Host {
     pub(crate) resets: Arc<AtomicBool>,
     /// Chooses the release of each start, where brokers have mixed format levels.
     pub(crate) releases: Option<Releases>,
+    /// The time from which the broker starts with `store.journal`.
+    pub(crate) journal_from_ms: Option<u64>,
 }
 
 impl Host {
@@ -87,7 +89,20 @@ impl Host {
         let net = SimNet::new(Rng::new(seed, &format!("broker's net {number}")), log.clone());
         let net = net.resetting(Arc::clone(&resets));
         let name = format!("broker{number}");
-        Self { name, config, time, log, disk, control, remote: None, entropy, net, resets, releases: None }
+        Self {
+            name,
+            config,
+            time,
+            log,
+            disk,
+            control,
+            remote: None,
+            entropy,
+            net,
+            resets,
+            releases: None,
+            journal_from_ms: None,
+        }
     }
 
     /// With a remote store beside the disk.
@@ -115,6 +130,11 @@ impl Host {
         if old_release.is_some() {
             config.klamm_format_level_max = Some(FormatLevel::FIRST.0.into());
         }
+        if self.journal_from_ms.is_some_and(|from| log.millis() >= from) {
+            JOURNAL.clone_into(&mut config.store_journal);
+        }
+        // A broker that was cut off while the cluster adopted the journal store ends, and starts again with the setting.
+        let lacks_journal = self.journal_from_ms.is_some() && config.store_journal.is_empty();
         async move {
             let clock = Arc::clone(&env.clock);
             let connect = move |url: &str| match &remote {
@@ -122,7 +142,12 @@ impl Host {
                 None => Err(ConnectError::Refused(format!("nobody is at {url}"))),
             };
             // A broker that is taken out of its cluster ends, and does not start again with the disk that it had.
-            let is_excused = |why: &str| disk.excuses(why) || why.contains("was removed from its cluster");
+            let is_excused = |why: &str| {
+                let needs_journal = why.contains("--journal") || why.contains(NEWER_RELEASE_PHRASE);
+                disk.excuses(why)
+                    || why.contains("was removed from its cluster")
+                    || lacks_journal && needs_journal
+            };
             let klamm = match Klamm::start_on_stores(config, env, &connect).await {
                 Ok(klamm) => klamm,
                 Err(error) if is_excused(&error.to_string()) => {

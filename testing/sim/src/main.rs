@@ -112,6 +112,8 @@ enum Command {
     Zones(compete::Seeds),
     /// Restarts a broker during accidents. Seeds take turns: false 404s, short listings, lost prefixes, stray brokers.
     Accidents(compete::Seeds),
+    /// Runs brokers with a journal store. Seeds take turns: `cluster`, `cluster` with the store's adoption, and accidents of the store.
+    Journal(compete::Seeds),
     /// Checks liveness during a lasting fault. Seeds 0..128 are the 64 patterns of links between three brokers, on a store and on disks.
     Partial(compete::Seeds),
     /// Runs a seed twice, in two processes, and compares the logs: they must be equal.
@@ -169,6 +171,7 @@ fn main() -> ExitCode {
         (Some(Command::Registry(seeds)), _) => seeds.run(World::Registry),
         (Some(Command::Zones(seeds)), _) => seeds.run(World::Zones),
         (Some(Command::Accidents(seeds)), _) => seeds.run(World::Accidents),
+        (Some(Command::Journal(seeds)), _) => seeds.run(World::Journal),
         (Some(Command::Partial(seeds)), _) => seeds.run(World::Partial),
         (Some(Command::Days { seed, hours }), _) => {
             days(seed, hours).map(|text| println!("{text}\ntest result: ok. 1 passed; 0 failed"))

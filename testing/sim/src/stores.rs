@@ -25,6 +25,8 @@ use crate::{
 
 const DISK: &str = "file:/data";
 const REMOTE: &str = "s3://sim/klamm";
+/// The value of `store.journal`. Another simulated store with faults of its own stands in for the database.
+pub(crate) const JOURNAL: &str = "postgres://sim/journal";
 /// All that a run writes: which blocks leave the cache first is no part of a seed.
 const CACHE_BYTES: u64 = 1 << 30;
 
@@ -37,6 +39,8 @@ pub(crate) fn class_of(log_dir: &str) -> &'static str {
 #[derive(Clone)]
 pub(crate) struct RemoteStore {
     pub(crate) objects: Objects,
+    /// The store behind `postgres://` URLs.
+    pub(crate) database: Option<Objects>,
     pace: Pace,
     deadline: Duration,
     /// Whether calls that take long are sent a second time.
@@ -57,6 +61,7 @@ impl RemoteStore {
         let index = *rng.pick(&[DISK, REMOTE]);
         Self {
             objects: Objects::mild(seed, number, log),
+            database: None,
             pace: pace(&mut rng),
             deadline: Duration::from_millis(*rng.pick(&[500, 1000])),
             sends_again: rng.one_in(2),
@@ -69,6 +74,22 @@ impl RemoteStore {
     /// A store for everything of several brokers.
     pub(crate) fn shared(seed: u64, log: Log) -> Self {
         Self { places: [(); 3].map(|()| REMOTE.to_owned()), ..Self::new(seed, 0, log) }
+    }
+
+    /// Adds a database for `store.journal`.
+    pub(crate) fn with_database(self, seed: u64, log: Log) -> Self {
+        Self { database: Some(Objects::mild(seed, 1, log)), ..self }
+    }
+
+    /// Makes every call take this long, and shards write without lingering.
+    #[cfg(test)]
+    pub(crate) fn with_fixed_latency(self, millis: u64) -> Self {
+        self.objects.fix_latency(millis);
+        Self { pace: Pace::DATABASE, deadline: Duration::from_secs(10), sends_again: false, ..self }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Objects> {
+        [&self.objects].into_iter().chain(&self.database)
     }
 
     /// The same store, as another machine sees it.
@@ -86,19 +107,21 @@ impl RemoteStore {
     /// Returns the backend at `url` for one run of the broker's process.
     pub(crate) fn connect(&self, url: &str, clock: &Arc<dyn Clock>) -> Arc<dyn Backend> {
         let life = self.lives.fetch_add(1, Ordering::Relaxed);
-        let (store, clock) = (self.objects.client(life, self.way.clone()), Arc::clone(clock));
+        let objects =
+            self.database.as_ref().filter(|_| url.starts_with("postgres://")).unwrap_or(&self.objects);
+        let (store, clock) = (objects.client(life, self.way.clone()), Arc::clone(clock));
         let prefix = url.rsplit('/').next().unwrap_or_default().to_owned();
         Arc::new(Connected { store, prefix, clock, remote: self.clone() })
     }
 
     /// After each step of the simulation.
     pub(crate) fn step(&self, now: u64) {
-        self.objects.step(now);
+        self.all().for_each(|objects| objects.step(now));
     }
 
     /// Whether it sends few or no responses now.
     pub(crate) fn is_out(&self) -> bool {
-        self.objects.is_out()
+        self.all().any(Objects::is_out)
     }
 
     /// The names of all objects below `bundles/`, except seals.
@@ -108,7 +131,7 @@ impl RemoteStore {
 
     /// No more faults.
     pub(crate) fn heal(&self) {
-        self.objects.heal();
+        self.all().for_each(Objects::heal);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Three brokers over one store, or on their own disks. One of them is killed, paused, stopped in good order, or cut off from the
 //! others or from the store, and comes back. Or all but one end, and four begin. On their own disks, all are killed at once, one
-//! loses its disk, or a disk is full.
+//! loses its disk, or a disk is full. With a journal store, either that or the object store is killed.
 
 use std::{cell::Cell, collections::BTreeMap, fs, mem::swap, path::Path, thread, time::Duration};
 
@@ -41,11 +41,21 @@ enum Fault {
     KillAll,
     LoseDisk,
     FullDisk,
+    KillStore,
 }
 
 /// The faults for brokers that share a store, and for those that have only each other. The last ones need a network.
 const WITH_STORE: [Fault; 6] =
     [Fault::Kill, Fault::Pause, Fault::Stop, Fault::Scale, Fault::CutOff, Fault::LoseStore];
+const WITH_JOURNAL: [Fault; 7] = [
+    Fault::Kill,
+    Fault::Pause,
+    Fault::Stop,
+    Fault::KillStore,
+    Fault::KillStore,
+    Fault::CutOff,
+    Fault::LoseStore,
+];
 const WITH_DISKS: [Fault; 7] =
     [Fault::Kill, Fault::Pause, Fault::Stop, Fault::KillAll, Fault::CutOff, Fault::LoseDisk, Fault::FullDisk];
 
@@ -57,12 +67,12 @@ struct Stores {
     faults: &'static [Fault],
     /// A small disk, which one broker has.
     small: Option<Mount>,
-    _servers: Vec<Server>,
+    servers: Vec<Server>,
 }
 
 /// A round for each kind of store, one after the other; the seed says which is the first. With zones, all rounds use S3.
 pub(super) fn run(bench: &mut Bench, count: u32, counts: &mut Counts) -> Result<(), Stop> {
-    let round = Cell::new(bench.within(0..4) as usize);
+    let round = Cell::new(bench.within(0..6) as usize);
     rounds(bench, count, AT_ONCE, counts, |bench, now, folder, counts| {
         let network = match Network::new(BROKERS + 1) {
             Ok(network) => Some(network),
@@ -94,7 +104,8 @@ pub(super) fn run(bench: &mut Bench, count: u32, counts: &mut Counts) -> Result<
         let first = others.pop().expect("there are some");
         let mut trial = Trial::under_load(bench, folder, first, &addresses, counts)?;
         let small = stores.small.as_ref().map(Mount::path);
-        let mut cluster = Cluster { others, spare, network, faults: stores.faults, small };
+        let mut cluster =
+            Cluster { others, spare, network, faults: stores.faults, small, servers: stores.servers };
         let mut companions = Companions::start(bench, folder, &addresses)?;
         let mut silences = BTreeMap::<Fault, Duration>::new();
         for _ in 0..now {
@@ -123,6 +134,7 @@ struct Cluster<'a> {
     network: Option<Network>,
     faults: &'static [Fault],
     small: Option<&'a Path>,
+    servers: Vec<Server>,
 }
 
 impl Cluster<'_> {
@@ -167,6 +179,12 @@ impl Cluster<'_> {
                 trial.kill()?;
                 trial.live(away / 4)?;
                 Broker::start_all(self.others.iter_mut().chain([&mut trial.broker]))?;
+            }
+            Fault::KillStore => {
+                let which = bench.within(0..self.servers.len() as u64) as usize;
+                self.servers[which].kill();
+                trial.live(away)?;
+                self.servers[which].start_again().map_err(Stop::Missing)?;
             }
             Fault::FullDisk => {
                 let small = self.small.expect("one has a small disk");
@@ -250,11 +268,11 @@ fn stores(round: usize, network: Option<&Network>, folder: &Folder) -> Result<St
     let arguments = |pairs: &[(&str, &Server)]| {
         pairs.iter().flat_map(|(name, server)| [(*name).to_owned(), url(server)]).collect()
     };
-    let shared = |what, arguments: Vec<String>, _servers| {
+    let shared = |what, arguments: Vec<String>, servers| {
         let arguments = vec![arguments; BROKERS as usize + 1];
-        Ok(Stores { what, arguments, faults: &WITH_STORE, small: None, _servers })
+        Ok(Stores { what, arguments, faults: &WITH_STORE, small: None, servers })
     };
-    match round % 4 {
+    match round % 6 {
         0 => {
             let s3 = start(Server::s3())?;
             shared("S3", arguments(&[("--store", &s3)]), vec![s3])
@@ -268,11 +286,21 @@ fn stores(round: usize, network: Option<&Network>, folder: &Folder) -> Result<St
             let pairs = [("--meta", &redis), ("--log", &s3), ("--index", &s3)];
             shared("Redis and S3", arguments(&pairs), vec![redis, s3])
         }
+        turn @ (4 | 5) => {
+            let (what, journal) = match turn {
+                4 => ("S3 with a journal in PostgreSQL", Server::postgres(&[])),
+                _ => ("S3 with a journal in Redis", Server::redis(&[])),
+            };
+            let (journal, s3) = (start(journal)?, start(Server::s3())?);
+            let stores =
+                shared(what, arguments(&[("--store", &s3), ("--journal", &journal)]), vec![journal, s3])?;
+            Ok(Stores { faults: &WITH_JOURNAL, ..stores })
+        }
         _ => {
             let small = Mount::tmpfs(folder, SMALL_BYTES)?;
             let arguments = disks(network, folder.path(), small.path());
             let (what, small) = ("their own disks", Some(small));
-            Ok(Stores { what, arguments, faults: &WITH_DISKS, small, _servers: Vec::new() })
+            Ok(Stores { what, arguments, faults: &WITH_DISKS, small, servers: Vec::new() })
         }
     }
 }

@@ -33,6 +33,8 @@ mod pipeliner;
 mod reader;
 mod reassigner;
 mod rollbacks;
+#[cfg(test)]
+mod round_trips;
 mod single;
 #[cfg(test)]
 mod store_loss;
@@ -44,6 +46,6 @@ mod writer;
 mod zones;
 
 pub use world::{
-    Kept, run, run_directories, run_factors, run_group, run_machines, run_registry, run_rollbacks,
-    run_share_groups, run_upgrades, run_zones,
+    Kept, run, run_directories, run_factors, run_group, run_journal, run_machines, run_registry,
+    run_rollbacks, run_share_groups, run_upgrades, run_zones,
 };

@@ -34,6 +34,8 @@ const DIRECTORIES: [&str; 3] = ["/data", "/second", "/third"];
 const DURATION_MAX: Duration = Duration::from_secs(600);
 /// After the faults are over, all must be acknowledged and read within this time.
 const CONVERGES_MS: u64 = 60_000;
+/// The time between the restarts with which brokers adopt a journal store.
+const RESTART_GAP_MS: u64 = 700;
 
 /// Where the brokers of a cluster keep everything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +66,10 @@ enum Scenario {
     Zones,
     Rollbacks,
     Directories,
+    /// Brokers are restarted with `store.journal` from this time on.
+    Journal {
+        from_ms: u64,
+    },
 }
 
 /// Runs a seed.
@@ -128,6 +134,12 @@ pub fn run_directories(seed: u64) -> Outcome {
     run_with(seed, Kept::OnTheirDisks, Scenario::Directories)
 }
 
+/// Runs a seed over an object store and a journal store, which fail independently. With `adopts`, the cluster starts without the latter.
+pub fn run_journal(seed: u64, adopts: bool) -> Outcome {
+    let from_ms = if adopts { Rng::new(seed, "adoption").within(2000..9000) } else { 0 };
+    run_with(seed, Kept::InOneStore, Scenario::Journal { from_ms })
+}
+
 fn run_with(seed: u64, kept: Kept, scenario: Scenario) -> Outcome {
     let time = Time::default();
     let log = Log::new(time.clone());
@@ -153,7 +165,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         Scenario::Rollbacks | Scenario::Directories => brokers.max(3),
         Scenario::Zones => *rng.pick(&[3, 4, 4, 5]),
         Scenario::OneFullDisk | Scenario::FullDisks | Scenario::Damage { .. } | Scenario::WrongClock => 3,
-        Scenario::Usual | Scenario::Group(_) | Scenario::ShareGroups => brokers,
+        Scenario::Usual | Scenario::Group(_) | Scenario::ShareGroups | Scenario::Journal { .. } => brokers,
     };
     let calm_at = rng.within(10_000..40_000);
     log.note("world", format_args!("{brokers} brokers, calm at {calm_at}"));
@@ -164,6 +176,11 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
     }
     crate::objects::combine_in_some_runs(seed, log);
     let remote = (kept == Kept::InOneStore).then(|| RemoteStore::shared(seed, log.clone()));
+    let journal_from_ms = if let Scenario::Journal { from_ms } = scenario { Some(from_ms) } else { None };
+    let remote =
+        remote.map(
+            |remote| if journal_from_ms.is_some() { remote.with_database(seed, log.clone()) } else { remote },
+        );
     let releases = is_upgrading.then(|| Releases::new(Rng::new(seed, "releases"), log.clone(), calm_at));
     let (mut hosts, mut controls) = (Vec::new(), Vec::new());
     for number in 0..brokers {
@@ -188,6 +205,12 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
             Scenario::Group(protocol) => protocol.configure(&mut host.config),
             Scenario::ShareGroups => share_group::configure(&mut host.config),
             Scenario::Zones => zones::configure(&mut host.config, seed, number),
+            Scenario::Journal { from_ms } => {
+                host.journal_from_ms = Some(from_ms);
+                host.config.klamm_put_interval_ms = Some([20, 0][number % 2]);
+                host.config.klamm_journal_backlog_bytes =
+                    Some(2 * host.config.klamm_journal_file_bytes.max(64 << 10).cast_signed());
+            }
         }
         controls.push((name.clone(), host.control.clone()));
         sim.host(name.as_str(), move || host.live());
@@ -202,6 +225,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         | Scenario::Upgrades
         | Scenario::Rollbacks
         | Scenario::Directories
+        | Scenario::Journal { .. }
         | Scenario::FullDisks
         | Scenario::OneFullDisk
         | Scenario::Damage { .. }
@@ -240,7 +264,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         });
     } else if let Some(releases) = releases.clone() {
         let guide = clients.guide("upgrader".to_owned());
-        let upgrader = Upgrader { guide, releases, hosts: controls, until_ms: calm_at };
+        let upgrader = Upgrader { guide, releases, hosts: controls.clone(), until_ms: calm_at };
         sim.client("upgrader", async move {
             upgrader.run().await;
             Ok(())
@@ -302,6 +326,11 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         }
         remote.iter().for_each(|remote| remote.step(now));
         rollbacks.iter_mut().for_each(|rollbacks| rollbacks.step(&mut sim, now));
+        for (turn, (_, control)) in (0..).zip(&controls) {
+            if journal_from_ms.is_some_and(|from_ms| from_ms > 0 && now == from_ms + turn * RESTART_GAP_MS) {
+                control.stop();
+            }
+        }
         if now == calm_at {
             log.note("world", format_args!("no more faults"));
             remote.iter().for_each(RemoteStore::heal);
@@ -331,6 +360,11 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
     let is_whole = problems.is_empty() && !is_wrong(&model) && !has_lost_last_copy();
     if let Some(remote) = remote.as_ref().filter(|_| has_zones && is_whole) {
         problems.extend(zones::check_end(seed, &mut sim, &mut faults, remote, time, log).err());
+    }
+    if let Some(database) = remote.as_ref().and_then(|remote| remote.database.as_ref()).filter(|_| is_whole)
+        && !database.edit(|all| all.keys().any(|name| name.contains("/entry/")))
+    {
+        problems.push("no journal has moved to the journal store".to_owned());
     }
     log.note("world", format_args!("ends with {} events", model.borrow().checker.events()));
     judge(&model, is_whole, &mut problems);

@@ -40,6 +40,8 @@ pub(super) struct FaultProfile {
     /// How long the store is out.
     outage_ms: Range<u64>,
     calm: bool,
+    /// If set, each direction takes exactly this long.
+    pub(super) fixed_way_ms: Option<u64>,
 }
 
 /// Longer than any deadline.
@@ -61,7 +63,17 @@ impl FaultProfile {
     fn new(rng: Rng, log: Log, way_ms_max: u64, trouble_one_in: u64, outage_ms: Range<u64>) -> Self {
         log.note("weather", format_args!("up to {way_ms_max} ms a way, trouble in one of {trouble_one_in}"));
         let (throttled_until, out_until, calm) = (0, 0, false);
-        Self { rng, log, way_ms_max, trouble_one_in, throttled_until, out_until, outage_ms, calm }
+        Self {
+            rng,
+            log,
+            way_ms_max,
+            trouble_one_in,
+            throttled_until,
+            out_until,
+            outage_ms,
+            calm,
+            fixed_way_ms: None,
+        }
     }
 
     /// Whether the store sends few or no responses now.
@@ -92,7 +104,7 @@ impl FaultProfile {
     }
 
     fn way(&mut self) -> u64 {
-        1 + self.rng.within(0..self.way_ms_max)
+        self.fixed_way_ms.unwrap_or_else(|| 1 + self.rng.within(0..self.way_ms_max))
     }
 
     /// The fate of a call that arrives now. `what`: put, get, list or delete.

@@ -209,6 +209,13 @@ impl Objects {
         self.0.lock().fault_profile.clear();
     }
 
+    /// Makes every call succeed after exactly this time.
+    #[cfg(test)]
+    pub(crate) fn fix_latency(&self, millis: u64) {
+        self.heal();
+        self.0.lock().fault_profile.fixed_way_ms = Some(millis / 2);
+    }
+
     /// All that is due until now happens.
     pub(crate) fn step(&self, now: u64) {
         let state = &mut *self.0.lock();
