@@ -51,6 +51,10 @@ final class CostLoad {
                 pending++;
                 new Thread(() -> produce(Double.parseDouble(words[1]), Integer.parseInt(words[2]), Integer.parseInt(words[3]))).start();
             }
+            case "transact" -> {
+                pending++;
+                new Thread(() -> transact(Integer.parseInt(words[1]), Integer.parseInt(words[2]))).start();
+            }
             case "consume" -> {
                 long[] totals = new long[3];
                 consumers.add(totals);
@@ -83,6 +87,29 @@ final class CostLoad {
                 producer.send(new ProducerRecord<>(topic, value), (metadata, error) -> acknowledge(sentNs, crc, error));
             }
             producer.flush();
+        }
+        synchronized (this) {
+            pending--;
+        }
+    }
+
+    private void transact(int partitions, int recordBytes) {
+        var config = new HashMap<>(common);
+        config.put("transactional.id", "bench");
+        byte[] value = Arrays.copyOf(pool, recordBytes);
+        try (var producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer())) {
+            producer.initTransactions();
+            while (!stopped) {
+                long startedNs = System.nanoTime();
+                producer.beginTransaction();
+                for (int partition = 0; partition < partitions; partition++) {
+                    producer.send(new ProducerRecord<>(topic, partition, null, value));
+                }
+                producer.commitTransaction();
+                for (int partition = 0; partition < partitions; partition++) {
+                    acknowledge(startedNs, crc32(value), null);
+                }
+            }
         }
         synchronized (this) {
             pending--;

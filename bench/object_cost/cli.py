@@ -3,6 +3,7 @@
   bench/run object-cost budget --binary target/release/klamm --set klamm.put.interval.ms=500 --owners 1
   bench/run object-cost zones --binary target/release/klamm --clients franz-go
   bench/run object-cost bulk --binary target/release/klamm
+  bench/run object-cost transactions --binary target/release/klamm --journal postgres://postgres@127.0.0.1/postgres
 
 bench/README.md has the method. The exit status is 1 if a run failed, and 2 if none could start."""
 
@@ -31,13 +32,16 @@ class Scenario:
     run: Callable[[Cluster, Command, str], Figures]
     about: str
     variants: list[str]
-    defaults: dict[str, float]
+    defaults: dict[str, float | str]
 
 
 SCENARIOS = {
     "budget": Scenario(scenarios.budget, "a light load with committing groups", ["default"], {"rate": 0.1, "producers": 5, "seconds": 30}),
     "zones": Scenario(scenarios.zones, "a network namespace for each zone; needs root", ["direct", "zoned"], {"rate": 10, "warm_up": 10}),
     "bulk": Scenario(scenarios.bulk, "unthrottled producers", ["default", "1MB"], {"rate": 0, "warm_up": 6, "record_bytes": 1000}),
+    "transactions": Scenario(
+        scenarios.transactions, "one transaction after another", ["default"], {"rate": 0, "partitions": 1, "clients": "java,librdkafka"}
+    ),
 }
 
 
@@ -62,7 +66,9 @@ def parse() -> argparse.Namespace:
         add("--owners", type=count, default=len(ZONES), metavar="N", help="the leaders to wait for: 1 if the shards are consolidated")
         add("--producers", type=count, default=3, metavar="N", help="producers in all")
         add("--record-bytes", type=count, default=500, metavar="N", help="the size of a value")
-        if name != "bulk":
+        if name != "zones":
+            add("--journal", metavar="URL", help="a running PostgreSQL or Redis for store.journal; each run leaves a schema or a prefix there")
+        if name in ("budget", "zones"):
             add("--rate", type=positive, metavar="MB/S", help="the rate of all producers together")
             add("--idle", type=positive, metavar="S", help="close the clients afterwards, and count requests for this long")
         if name == "budget":
@@ -73,11 +79,13 @@ def parse() -> argparse.Namespace:
         add("--store-gigabytes", type=positive, default=6, metavar="N", help="the store's capacity, in memory")
         add("--timeout", type=positive, default=60, metavar="S", help="the limit of each wait for brokers or clients")
         add("--logs", type=Path, metavar="DIR", help="keep the logs of brokers and clients")
-        command.set_defaults(**scenario.defaults)
+        command.set_defaults(journal=None, **scenario.defaults)
     options = parser.parse_args()
     for chosen, known in ((options.clients, loads.CLIENTS), (options.variants, SCENARIOS[options.scenario].variants)):
         if unknown := set(chosen) - set(known):
             parser.error(f"{min(unknown)!r} is not one of {', '.join(known)}")
+    if options.scenario == "transactions" and "franz-go" in options.clients:
+        parser.error("the load by franz-go has no transactions")
     if options.scenario == "zones" and options.partitions < len(ZONES):
         parser.error(f"--partitions must be at least {len(ZONES)}, so that each consumer has one")
     return options

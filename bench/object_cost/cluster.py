@@ -70,9 +70,16 @@ class Cluster:
         self.addresses: dict[Zone, str] = {}
         self.loads: list[Load] = []
 
+    def journal_settings(self) -> list[str]:
+        if not (url := self.options.journal):
+            return []
+        option = "schema" if url.startswith("postgres") else "prefix"
+        return [f"store.journal={url}{'&' if '?' in url else '?'}{option}=cost_{time.time_ns()}"]
+
     def start(self) -> None:
+        common = ["group.initial.rebalance.delay.ms=0", *self.journal_settings(), *self.options.set]
         for number, zone in enumerate(self.zones, 1):
-            settings = [f"node.id={number}", f"broker.rack={zone.name}", "group.initial.rebalance.delay.ms=0", *self.options.set]
+            settings = [f"node.id={number}", f"broker.rack={zone.name}", *common]
             words = ["serve", "--listen", f"{zone.host}:0", "--insecure", "--http", "", "--data", str(self.folder / zone.name)]
             words += ["--store", f"s3://{BUCKET}/cluster?endpoint={self.store.endpoint}", *(f"--set={each}" for each in settings)]
             environment = s3_environment(self.store.endpoint) | {"AWS_ACCESS_KEY_ID": zone.name}

@@ -56,6 +56,21 @@ class Load:
         with self.lock:
             self.pending -= 1
 
+    def transact(self, partitions: int, record_bytes: int) -> None:
+        producer, value = Producer(self.config | {"transactional.id": "bench"}), POOL[:record_bytes]
+        producer.init_transactions()
+        while not self.stopped:
+            started_at = time.monotonic()
+            producer.begin_transaction()
+            for partition in range(partitions):
+                producer.produce(self.topic, value, partition=partition)
+            producer.commit_transaction()
+            with self.lock:
+                self.latencies_ms[round((time.monotonic() - started_at) * 1000)] += partitions
+                self.checksum += partitions * zlib.crc32(value)
+        with self.lock:
+            self.pending -= 1
+
     def consume(self, group: str, totals: list[int]) -> None:
         def assign(_consumer: object, partitions: list[object]) -> None:
             totals[2] = len(partitions)
@@ -78,6 +93,9 @@ class Load:
                     case ["produce", rate, record_bytes, batch_bytes]:
                         self.pending += 1
                         threading.Thread(target=self.produce, args=(float(rate), int(record_bytes), int(batch_bytes))).start()
+                    case ["transact", partitions, record_bytes]:
+                        self.pending += 1
+                        threading.Thread(target=self.transact, args=(int(partitions), int(record_bytes))).start()
                     case ["consume", group]:
                         self.consumers.append([0, 0, 0])
                         threading.Thread(target=self.consume, args=(group, self.consumers[-1])).start()

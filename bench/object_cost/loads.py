@@ -3,6 +3,7 @@
 The arguments are BOOTSTRAP CLIENT_ID TOPIC. Each line of standard input is a command, and gets a `Status` as one line of JSON:
 
   produce RECORDS_PER_S RECORD_BYTES BATCH_BYTES   adds a producer; a rate of 0 is unthrottled, and a batch size of 0 is the default
+  transact PARTITIONS RECORD_BYTES                 adds a producer whose transactions have one record for each partition
   consume GROUP                                    adds a consumer
   stop                                             stops sending
   status                                           changes nothing

@@ -125,3 +125,19 @@ def bulk(cluster: Cluster, program: Command, variant: str) -> Figures:
         "read back, MB/s": 1000 * gigabytes / read.seconds,
         "read back, gets/GB": read.total("gets") / gigabytes,
     }
+
+
+def transactions(cluster: Cluster, program: Command, _variant: str) -> Figures:
+    """A record's latency is that of its transaction, which has one record for each partition."""
+    load, options = cluster.add_load(program, cluster.zones[0]), cluster.options
+    load.call("transact", options.partitions, options.record_bytes)
+    cluster.sleep(options.warm_up)
+    window, figures = measure(cluster)
+    count = window.latencies_ms.total() / options.partitions
+    load.call("stop")
+    load.call("consume", "group")
+    return figures | {
+        "transactions/s": count / window.seconds,
+        "puts for each transaction": window.total("puts") / count,
+        "verified records": cluster.verify(),
+    }
