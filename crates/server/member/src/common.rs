@@ -65,6 +65,8 @@ pub(crate) struct MemberContext {
     /// The start of the first read of the metadata that has not succeeded.
     pub(crate) reads_metadata_since: Mutex<Option<Duration>>,
     pub(crate) heartbeats: Mutex<HeartbeatState>,
+    /// True while the bucket behind a journal store does not take this broker's marks. No commit waits for it, so nothing else shows that.
+    pub(crate) is_bucket_suspect: AtomicBool,
 }
 
 impl MemberContext {

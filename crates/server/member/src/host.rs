@@ -81,6 +81,8 @@ struct State {
     backoff_until: BTreeMap<ShardId, Duration>,
     /// The number of consecutive halts of each shard.
     halts: BTreeMap<ShardId, u32>,
+    /// The shards whose end marks could not be read, each with the time of its first attempt.
+    without_marks: BTreeMap<ShardId, Duration>,
     /// While this is true, no shard is started.
     is_closed: bool,
 }
@@ -246,18 +248,19 @@ impl ShardHost {
         state.halts.retain(|id, _| assigned.contains_key(id));
         self.prepared.lock().retain(|_, (since, _)| now < *since + PREPARED_STORE_TTL);
         let mut status = HostStatus::default();
+        state.without_marks.retain(|id, _| assigned.contains_key(id) && !state.running.contains_key(id));
         let mut starting = assigned;
         starting.retain(|id, _| !state.running.contains_key(id) && !state.backoff_until.contains_key(id));
         let mut marks = self.journal_ends();
         if starting.values().any(|shard| policy(shard).is_some())
             && !self.add_stored_marks(image, &mut marks).await
         {
-            let waiting = starting.extract_if(.., |_, shard| policy(shard).is_some());
-            state
-                .backoff_until
-                .extend(waiting.map(|(id, _)| (id, self.env.clock.monotonic() + MARKS_TIMEOUT)));
-            status.loading += 1;
+            for (id, _) in starting.extract_if(.., |_, shard| policy(shard).is_some()) {
+                state.backoff_until.insert(id, self.env.clock.monotonic() + MARKS_TIMEOUT);
+                state.without_marks.entry(id).or_insert(now);
+            }
         }
+        status.loading += state.without_marks.len();
         for (id, shard) in starting {
             match self.open(id, shard, image, with_mark(journal_evidence(image, id), &marks, id)).await {
                 Ok(handle) => {
@@ -309,6 +312,7 @@ impl ShardHost {
         }
         let loading = state.running.iter().filter(|(_, running)| running.state() == ShardState::Loading);
         let retrying = loading.filter_map(|(id, running)| Some((*id, Some(running.waits_since()?))));
+        let retrying = retrying.chain(state.without_marks.iter().map(|(id, since)| (*id, Some(*since))));
         let failed = status.failed.iter().map(|(id, _)| id).chain(state.halts.keys());
         *self.failures.lock() = failed.map(|id| (*id, None)).chain(retrying).collect();
         status

@@ -1,12 +1,12 @@
 //! A member's duties in a cluster with a journal store (`docs/adr/0095`).
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::Backoff;
 use klamm_model::Epoch;
 use klamm_shard::Shard;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::{JournalEnds, Marks, Stores, common::MemberContext, storage::metadata_end};
 
@@ -14,6 +14,8 @@ use crate::{JournalEnds, Marks, Stores, common::MemberContext, storage::metadata
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
 /// How soon it marks a journal that it has stopped serving, for the next owner.
 const STOPPED_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A mark that takes longer makes the broker check its stores.
+const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a checkpoint of the metadata. It grows while changes keep coming, because each checkpoint costs about ten requests.
 const CHECKPOINT_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(500), Duration::from_secs(60));
 /// The time without a change after which that pause is short again.
@@ -40,7 +42,7 @@ async fn checkpoint_metadata_changes(common: &MemberContext) {
         else {
             drop(current);
             // A broker can become the controller after the last change.
-            let _ = tokio::time::timeout(QUIET_TIME, changes.changed()).await;
+            let _ = timeout(QUIET_TIME, changes.changed()).await;
             continue;
         };
         streak = if clock.monotonic() > idle_since + QUIET_TIME { 1 } else { streak.saturating_add(1) };
@@ -64,7 +66,13 @@ async fn mark_progress(common: &MemberContext) {
         }
         let mut ends = stopped.clone();
         Marks::raise(&mut ends, common.host.serving_ends().await);
-        if ends == marked || common.stores.mark_progress(&image.load(), &ends).await.is_ok() {
+        let is_marked = ends == marked
+            || matches!(
+                timeout(MARK_TIMEOUT, common.stores.mark_progress(&image.load(), &ends)).await,
+                Ok(Ok(()))
+            );
+        common.is_bucket_suspect.store(!is_marked, Ordering::Relaxed);
+        if is_marked {
             (marked, marked_stopped, due) = (ends, stopped, clock.monotonic() + PROGRESS_INTERVAL);
         }
     }

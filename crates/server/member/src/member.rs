@@ -254,6 +254,7 @@ impl Member {
             succeed: Notify::new(),
             idle_heartbeat: Notify::new(),
             has_left: AtomicBool::new(false),
+            is_bucket_suspect: AtomicBool::new(false),
             confirmed_at: Mutex::new(env.clock.monotonic()),
             crashes: klamm_env::watch::Sender::new(Crashes::default()),
         };

@@ -204,7 +204,7 @@ impl Monitor<'_> {
             is_outdated: standing.is_outdated(&running, now),
         });
         self.update_links(&image, &standing, now);
-        standing.wants_store_check(now)
+        standing.wants_store_check(now) || common.is_bucket_suspect.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     /// Chooses the peers to probe. A fenced broker is one only while it reports, because its address may have been reused.

@@ -9,7 +9,8 @@ use klamm_env::Clock;
 use klamm_model::ShardId;
 use klamm_store::{
     Backend, BlobError, Blobs, ConnectError, Driver, DriverError, Pace, StagedLocation, Staging,
-    StagingWriter, Usage, internal::Adapter,
+    StagingWriter, Usage,
+    internal::{Adapter, HeldCounts},
 };
 use parking_lot::Mutex;
 use tokio::{sync::watch, task::JoinSet};
@@ -53,7 +54,7 @@ impl BundlingBackend {
         &self,
         writer: WriterId,
         log_lifetime_max: Duration,
-        held_clients: klamm_env::watch::Receiver<usize>,
+        held_clients: klamm_env::watch::Receiver<HeldCounts>,
     ) {
         let (shared, mut state) = (&self.shared, self.shared.state.lock());
         if state.is_started {

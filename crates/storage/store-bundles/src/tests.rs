@@ -64,7 +64,7 @@ impl Store {
     fn broker(self: &Arc<Self>, id: u128) -> BundlingBackend {
         let broker = BundlingBackend::wrap(&(Arc::clone(self) as _), Arc::clone(self) as _).unwrap();
         broker.set_intervals(PutIntervals { usual: INTERVAL, shortest: INTERVAL });
-        broker.start(WriterId(id), LOG_LIFETIME, klamm_env::watch::channel(0).1);
+        broker.start(WriterId(id), LOG_LIFETIME, klamm_env::watch::channel(Default::default()).1);
         broker
     }
 

@@ -5,7 +5,10 @@
 use std::{mem, sync::Arc, time::Duration};
 
 use klamm_env::{Backoff, LogLimit, watch};
-use klamm_store::{LARGE_PUT_BYTES, PutError, Staged, StagedLocation, Usage, Value, flatten, value_bytes};
+use klamm_store::{
+    LARGE_PUT_BYTES, PutError, Staged, StagedLocation, Usage, Value, flatten, internal::HeldCounts,
+    value_bytes,
+};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -16,8 +19,9 @@ use crate::{
 
 /// How long a bundle waits for a gate that has not used its grant.
 const GRANT_TIMEOUT: Duration = Duration::from_millis(50);
-/// The pause between a bundle and one for a client that is held back. The clients of the first send their next requests meanwhile.
-const GATHER_TIME: Duration = Duration::from_millis(3);
+/// How long a bundle for clients that are held back waits for the next requests of those that the last one has released. Otherwise a
+/// client's window would split into two groups that take turns.
+const GATHER_TIME_MAX: Duration = Duration::from_millis(15);
 /// The time for a bundle's put with its retries, plus a second for each MiB. After it, the items are put on their own.
 const PUT_TIMEOUT: Duration = Duration::from_secs(10);
 const PUT_TRIES_MAX: u32 = 8;
@@ -34,9 +38,9 @@ pub(crate) struct BundleWriter {
     /// The small bundles so far, which the budget counts if the store has no counters.
     small_bundles: u64,
     budget: PutBudget,
-    held_clients: watch::Receiver<usize>,
-    /// The time at which the last bundle was stored.
-    last_stored: Duration,
+    held_clients: watch::Receiver<HeldCounts>,
+    /// The time at which the last bundle was stored and the counts then, if it was for a client that was held back.
+    last_yielded: Option<(Duration, HeldCounts)>,
     /// The time since which the budget has been delaying a client that it holds back.
     limited_since: Option<Duration>,
     log_lifetime_max: Duration,
@@ -47,7 +51,7 @@ impl BundleWriter {
     pub(crate) fn new(
         shared: Arc<Shared>,
         log_lifetime_max: Duration,
-        held_clients: watch::Receiver<usize>,
+        held_clients: watch::Receiver<HeldCounts>,
     ) -> Self {
         let usage = shared.backend.usage();
         let requests = usage.as_ref().map_or(0, |usage| usage.small_writes());
@@ -58,7 +62,7 @@ impl BundleWriter {
             small_bundles: 0,
             budget,
             held_clients,
-            last_stored: Duration::ZERO,
+            last_yielded: None,
             limited_since: None,
             log_lifetime_max,
             log_limit: LogLimit::once_per_minute(),
@@ -92,10 +96,11 @@ impl BundleWriter {
         }
         let (usual, shortest) = update_budget(&mut self.budget, &mut state, now, requests);
         let mut delay = state.alignment.delay(now).filter(|_| self.budget.can_borrow()).unwrap_or(usual);
-        let (is_awaited, is_held) =
-            (state.has_gate_in(Phase::Waiting), *self.held_clients.borrow_and_see() > 0);
+        let held = *self.held_clients.borrow_and_see();
+        let (is_awaited, is_held) = (state.has_gate_in(Phase::Waiting), held.is_any_held());
         if is_held {
-            delay = delay.min(shortest.max((self.last_stored + GATHER_TIME).saturating_sub(now)));
+            let gathering = self.gather_time(now, held);
+            delay = delay.min(shortest).max(gathering);
         }
         let delay = if state.pending_bytes() >= LARGE_PUT_BYTES { Duration::ZERO } else { delay };
         let limited_since = (is_awaited && is_held && !delay.min(shortest).is_zero()).then_some(now);
@@ -103,6 +108,17 @@ impl BundleWriter {
             state.limited_time += now.saturating_sub(since);
         }
         close_in.into_iter().chain(is_awaited.then_some(delay)).min()
+    }
+
+    /// Returns how long to wait for the clients that the last bundle has released.
+    fn gather_time(&self, now: Duration, held: HeldCounts) -> Duration {
+        let Some((stored_at, before)) = self.last_yielded else { return Duration::ZERO };
+        let (released, returned) = (held.ended - before.ended, held.started - before.started);
+        if released > 0 && returned >= released {
+            Duration::ZERO
+        } else {
+            (stored_at + GATHER_TIME_MAX).saturating_sub(now)
+        }
     }
 
     fn small_writes(&self) -> u64 {
@@ -119,7 +135,7 @@ impl BundleWriter {
     }
 
     async fn write_bundle(&mut self) {
-        let (now, is_held) = (self.shared.clock.monotonic(), *self.held_clients.borrow() > 0);
+        let (now, is_held) = (self.shared.clock.monotonic(), self.held_clients.borrow().is_any_held());
         let mut items = self.collect_items().await;
         let (name, pin) = {
             let mut state = self.shared.state.lock();
@@ -158,6 +174,7 @@ impl BundleWriter {
             return;
         }
         self.on_bundle_stored(now);
+        self.last_yielded = is_held.then(|| (self.shared.clock.monotonic(), *self.held_clients.borrow()));
         for item in items {
             let range = position..position + value_bytes(&item.value) as u64;
             position = range.end;
@@ -170,7 +187,6 @@ impl BundleWriter {
     fn on_bundle_stored(&mut self, started: Duration) {
         let (now, requests, mut state) =
             (self.shared.clock.monotonic(), self.small_writes(), self.shared.state.lock());
-        self.last_stored = now;
         state.alignment.on_bundle_stored(now.saturating_sub(started));
         update_budget(&mut self.budget, &mut state, now, requests);
     }

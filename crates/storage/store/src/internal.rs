@@ -23,3 +23,16 @@ pub use segments::{
 };
 
 pub use crate::driver::{entry_range, small};
+
+/// The totals of a broker's requests that hold their clients back (`docs/adr/0096`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct HeldCounts {
+    pub started: u64,
+    pub ended: u64,
+}
+
+impl HeldCounts {
+    pub fn is_any_held(self) -> bool {
+        self.started > self.ended
+    }
+}

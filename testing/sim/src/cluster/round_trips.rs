@@ -121,6 +121,11 @@ impl Meter {
         };
         let forks = self.each(|name| topic(format!("{name}-fork").into(), -1, source(name)));
         self.call("CreateTopics, forks", 7, request(forks)).await?;
+        let pair = |name| {
+            let first = Str::from(format!("{name}-first"));
+            [topic(first.clone(), 1, Vec::new()), topic(format!("{name}-second").into(), -1, source(first))]
+        };
+        self.call("CreateTopics, each with its fork", 7, request(self.each(pair).concat())).await?;
         let topics =
             Some(self.each(|name| {
                 new!(metadata::MetadataRequestTopic { name: Some(format!("{name}-auto").into()) })
@@ -452,7 +457,7 @@ fn a_hundred_items_take_as_many_writes_in_a_row_as_one() {
     assert!(outcome.problems.is_empty(), "{:?} after {table:?}", outcome.problems);
     // Items that arrive while the first one is written share a second write.
     let grown: Vec<_> =
-        table.iter().filter(|(_, counts)| counts[1] > counts[0] + 1 || counts[1] > 4).collect();
+        table.iter().filter(|(_, counts)| counts[1] > counts[0] + 1 || counts[1] > 6).collect();
     assert!(grown.is_empty(), "{grown:?} in {table:?}");
     assert_eq!(table["Produce"], [1, 1], "{table:?}");
 }

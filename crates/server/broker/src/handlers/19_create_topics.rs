@@ -1,6 +1,8 @@
 //! CreateTopics v2-7. Configurations are validated and stored. A manual assignment chooses the leaders (`cluster/assignments.rs`), except
 //! for a fork. v5: the response has the number of replicas that Metadata lists, which may differ from the requested replication factor.
 
+use std::collections::BTreeMap;
+
 use klamm_cluster::{
     NewTopic,
     topic_config::{Configs, EXPORT_OWNER, REPLICATION_FACTOR},
@@ -36,47 +38,70 @@ pub(crate) async fn handle<'a>(
     request: CreateTopicsRequest<'a>,
 ) -> Result<CreateTopicsResponse<'a>, NoResponse> {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| topic.name.to_string()));
-    let (mut results, mut tables) = (Concurrent::new(), RequestedTables::default());
-    let (timeout_ms, validate_only) = (request.timeout_ms, request.validate_only);
-    for topic in request.topics {
-        let occurrence = occurrences.next(&*topic.name);
-        if matches!(occurrence, Occurrence::Duplicate) {
-            continue;
-        }
-        if depends_on_earlier(incoming, &topic, &mut tables) {
-            results.wait_for_earlier().await;
-        }
-        let result = async move {
-            match occurrence {
-                Occurrence::First | Occurrence::Duplicate => error_result(topic, errors::duplicate_topic()),
-                Occurrence::Only if timeout_ms < 0 => CreatableTopicResult {
-                    error_message: None,
-                    ..error_result(topic, (errors::TIMEOUT_ALREADY_EXPIRED, String::new()))
-                },
-                Occurrence::Only => match create(incoming, &topic, validate_only).await {
-                    Ok(new) => success_result(incoming, topic, &new),
-                    Err(error) => error_result(topic, error),
-                },
+    let (mut rounds, mut by_round) = (Rounds::default(), Vec::<Vec<_>>::new());
+    for (position, topic) in request.topics.into_iter().enumerate() {
+        let refusal = match occurrences.next(&*topic.name) {
+            Occurrence::Duplicate => continue,
+            Occurrence::First => Some(errors::duplicate_topic()),
+            Occurrence::Only => {
+                (request.timeout_ms < 0).then(|| (errors::TIMEOUT_ALREADY_EXPIRED, String::new()))
             }
         };
-        results.add(Box::pin(result)).await;
+        let round = rounds.assign(incoming, &topic);
+        by_round.resize_with(by_round.len().max(round + 1), Vec::new);
+        by_round[round].push((position, topic, refusal));
     }
-    Ok(CreateTopicsResponse { topics: results.finish().await, ..Default::default() })
+    let (mut results, validate_only) = (Concurrent::new(), request.validate_only);
+    for round in by_round {
+        results.wait_for_earlier().await;
+        for (position, topic, refusal) in round {
+            let result = async move {
+                let created = match refusal {
+                    Some(refusal) => Err(refusal),
+                    None => create(incoming, &topic, validate_only).await,
+                };
+                match created {
+                    Ok(new) => (position, success_result(incoming, topic, &new)),
+                    Err(error) => (position, error_result(topic, error)),
+                }
+            };
+            results.add(Box::pin(result)).await;
+        }
+    }
+    let mut results = results.finish().await;
+    results.sort_unstable_by_key(|(position, _)| *position);
+    Ok(CreateTopicsResponse {
+        topics: results.into_iter().map(|(_, result)| result).collect(),
+        ..Default::default()
+    })
 }
 
-/// Whether an earlier topic of the request may be the source of this fork, or take its table name.
-fn depends_on_earlier(
-    incoming: &Routed<'_, AdminService>,
-    topic: &CreatableTopic<'_>,
-    tables: &mut RequestedTables,
-) -> bool {
-    let set = topic
-        .configs
-        .iter()
-        .filter_map(|config| Some((config.name.to_string(), config.value.as_deref()?.to_owned())));
-    let (configs, metadata): (Configs, _) = (set.collect(), &incoming.service.metadata);
-    tables.may_conflict(metadata, &topic.name, &configs)
-        || Fork::source_name(&configs).is_some_and(|source| metadata.topic(source, Uuid::ZERO).is_err())
+/// Divides a request's topics into rounds. A topic comes after an earlier one that is its source, or has its name or its table's.
+#[derive(Default)]
+struct Rounds {
+    /// The last round of each name. Names that differ only in dots and underscores collide, and count as one.
+    by_name: BTreeMap<String, usize>,
+    tables: RequestedTables,
+    last: usize,
+}
+
+impl Rounds {
+    fn assign(&mut self, incoming: &Routed<'_, AdminService>, topic: &CreatableTopic<'_>) -> usize {
+        let set = topic
+            .configs
+            .iter()
+            .filter_map(|config| Some((config.name.to_string(), config.value.as_deref()?.to_owned())));
+        let (configs, key) = (set.collect::<Configs>(), |name: &str| name.replace('.', "_"));
+        let names = [Some(&*topic.name), Fork::source_name(&configs)].into_iter().flatten();
+        let mut earlier = names.filter_map(|name| self.by_name.get(&key(name)).copied()).max();
+        if self.tables.may_conflict(&incoming.service.metadata, &topic.name, &configs) {
+            earlier = Some(self.last);
+        }
+        let round = earlier.map_or(0, |round| round + 1);
+        self.by_name.insert(key(&topic.name), round);
+        self.last = self.last.max(round);
+        round
+    }
 }
 
 async fn create(
@@ -212,7 +237,7 @@ fn error_result<'a>(
     CreatableTopicResult {
         name: topic.name,
         error_code,
-        error_message: Some(message.into()),
+        error_message: Some(message).filter(|message| !message.is_empty()).map(Into::into),
         num_partitions: -1,
         replication_factor: -1,
         ..Default::default()

@@ -111,7 +111,7 @@ impl MonitoringService {
         {
             window.next_limited_log = now + LIMITED_LOG_INTERVAL;
             tracing::warn!(
-                client = ?self.local_shards.held_clients().last_name(),
+                client = self.local_shards.held_clients().most_held(),
                 puts_per_second_max = puts_per_second(store.shortest_put_interval),
                 "the put budget limits a client; {}",
                 BrokerUsage::PUT_LIMIT_REMEDY
@@ -154,7 +154,7 @@ impl MonitoringService {
             put_interval_ms: store.map_or(0, |store| store.put_interval.as_millis() as u64),
             prices: self.prices(),
             limited_share: limited_ms / 1000.0,
-            held_client: self.local_shards.held_clients().last_name(),
+            held_client: self.local_shards.held_clients().most_held(),
             puts_per_second_max: store.map_or(0.0, |store| puts_per_second(store.shortest_put_interval)),
             is_restricted: !self.may_describe_every(principal, from, ResourceType::Topic),
             needs_upgrade: image.format_level() < FormatLevel::BUNDLES,

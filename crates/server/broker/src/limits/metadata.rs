@@ -79,7 +79,7 @@ impl LimitService {
     /// Admits a new topic. One whose name is taken passes, so that the client learns that it exists.
     pub(crate) fn admit_topic(&self, new: &NewTopic) -> Result<Option<TopicClaim>, LimitError> {
         let image = self.local_shards.image.load();
-        if image.topic_named(new.name.as_str()).is_some() {
+        if image.check_name(&new.name).is_err() {
             return Ok(None);
         }
         let teams = self.local_shards.ledger().capped_teams(&image);

@@ -114,7 +114,7 @@ pub struct BrokerUsage {
     /// The share of the window in which the put budget delayed a client that it held back.
     #[prost(double, tag = "16")]
     pub limited_share: f64,
-    /// The client id, transactional id or share group of the latest client that was held back.
+    /// The client id, transactional id or share group that was held back most often lately.
     #[prost(string, tag = "17")]
     pub held_client: String,
     /// The budget's ceiling, in puts a second. Zero if the budget is off.
