@@ -6,7 +6,7 @@ use klamm_env::{Space, process};
 use klamm_store::{Request, Usage};
 use prometheus_client::{encoding::DescriptorEncoder, metrics::MetricType};
 
-use crate::metric_families::{counters, gauges, one, saturating_i64};
+use crate::metric_families::{counters, float_gauges, gauges, one, saturating_i64};
 
 /// A source of metrics about the stores, the disk and the memory that the broker uses.
 pub trait HostMetrics: Send + Sync {
@@ -23,6 +23,10 @@ pub trait HostMetrics: Send + Sync {
     /// Returns the number of data directories that had failed when the broker started, and that it does without.
     fn offline_directories(&self) -> usize {
         0
+    }
+    /// Returns the largest backlog of a shard in `store.journal`, as a share of its bound. None without that store.
+    fn journal_backlog_ratio(&self) -> Option<f64> {
+        None
     }
 }
 
@@ -45,6 +49,10 @@ pub(crate) fn encode(host: &dyn HostMetrics, out: &mut DescriptorEncoder<'_>) ->
     let reads = [("hit", hits), ("miss", misses)].into_iter();
     let reads = reads.map(|(result, count)| ([("result", result.to_owned())], count));
     counters(out, "klamm_cache_reads", "Block cache hits and misses for remote stores", reads)?;
+    if let Some(ratio) = host.journal_backlog_ratio() {
+        let help = "The largest backlog of a shard in store.journal, as a share of its bound";
+        float_gauges(out, "klamm_journal_backlog_ratio", help, one(ratio))?;
+    }
     if let Some(space) = host.space() {
         gauges(
             out,

@@ -14,8 +14,8 @@ use klamm_store::ShardStore;
 use tokio::{sync::Mutex, time::timeout};
 
 use crate::{
-    JournalEnds, JournalPolicy, Marks, OpenError, Settings, Stores, calls::ServedShard, journal_evidence,
-    with_mark,
+    JournalEnds, JournalPolicy, MarkScope, Marks, OpenError, Settings, Stores, calls::ServedShard,
+    journal_evidence, with_mark,
 };
 
 /// The delay before this broker tries to restart a shard that it released or that another broker took over. The metadata with the new owner
@@ -25,7 +25,7 @@ const RESTART_DELAY_AFTER_RELEASE: Duration = Duration::from_secs(5);
 /// The delay before a shard that halted is started again.
 const HALT_BACKOFF: Backoff = Backoff::linear(Duration::from_secs(5), Duration::from_secs(60));
 
-/// How long a takeover waits for the end marks, and how long it then waits before the next attempt.
+/// How long a handover waits to write or read the end marks, and how long a takeover then waits before the next attempt.
 const MARKS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A prepared store is dropped if its shard is not assigned to this broker within this time.
@@ -320,10 +320,20 @@ impl ShardHost {
 
     /// Stops serving these shards so that another broker can take them over. Requests in progress are completed first.
     pub(crate) async fn release(&self, shards: &[ShardId]) {
-        let state = &mut *self.state.lock().await;
+        let mut state = self.state.lock().await;
         let until = self.env.clock.monotonic() + RESTART_DELAY_AFTER_RELEASE;
         state.backoff_until.extend(shards.iter().map(|id| (*id, until)));
-        self.stop(state, shards.iter().copied()).await;
+        let in_journal_store = |id: &&ShardId| state.running.get(id).is_some_and(|shard| shard.has_policy);
+        let to_mark: Vec<_> = shards.iter().filter(in_journal_store).copied().collect();
+        self.stop(&mut state, shards.iter().copied()).await;
+        drop(state);
+        // The next owner reads these marks, and so notices if the journal store has lost this owner's last entries.
+        let mut ends = self.journal_ends();
+        ends.retain(|id, _| to_mark.contains(id));
+        if !ends.is_empty() {
+            let image = self.local_shards.image.load();
+            let _ = timeout(MARKS_TIMEOUT, self.stores.mark_ends(&image, &ends, MarkScope::AllStores)).await;
+        }
     }
 
     /// Stops all shards gracefully, and starts none until [`Self::reopen`] is called.

@@ -417,10 +417,11 @@ impl Member {
             self.state.common.broker.controller.stop_controller_tasks();
             self.state.stop_metadata(&controller.cluster).await;
         }
+        // Other brokers take the shards over as soon as the server refuses their connections.
+        mark_ends(&self.state.common, &self.state.common.host.journal_ends(), MarkScope::AllStores).await;
         if let Some(server) = self.server.take() {
             server.stop().await;
         }
-        mark_ends(&self.state.common, &self.state.common.host.journal_ends(), MarkScope::AllStores).await;
     }
 }
 

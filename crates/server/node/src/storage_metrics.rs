@@ -45,6 +45,10 @@ impl HostMetrics for StorageMetrics {
         self.stores.failed_replica_folders()
     }
 
+    fn journal_backlog_ratio(&self) -> Option<f64> {
+        self.stores.journal_backlog_ratio()
+    }
+
     fn space(&self) -> Option<Space> {
         *self.disk_space.lock()
     }

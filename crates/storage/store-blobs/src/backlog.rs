@@ -5,8 +5,12 @@ use std::collections::BTreeMap;
 use klamm_model::{ShardId, Slot};
 use parking_lot::Mutex;
 
-/// The sizes of a journal's entries from its head on, as far as this process has written or read them.
-pub(crate) struct Backlog {
+/// A full database makes each journal with at least this backlog move it to the object store.
+const EARLY_SEAL_BYTES: u64 = 256 << 10;
+
+/// The sizes of a journal's entries from its head on, as far as this process has written or read them. It is not a stable interface.
+#[doc(hidden)]
+pub struct Backlog {
     shard: ShardId,
     bytes_max: u64,
     state: Mutex<BacklogState>,
@@ -19,12 +23,16 @@ struct BacklogState {
 }
 
 impl Backlog {
-    pub(crate) fn new(shard: ShardId, bytes_max: u64) -> Self {
+    pub fn new(shard: ShardId, bytes_max: u64) -> Self {
         Self { shard, bytes_max, state: Mutex::default() }
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.state.lock().bytes >= self.bytes_max
+    pub fn bytes(&self) -> u64 {
+        self.state.lock().bytes
+    }
+
+    pub(crate) fn is_full(&self, is_database_full: bool) -> bool {
+        self.bytes() >= if is_database_full { EARLY_SEAL_BYTES } else { self.bytes_max }
     }
 
     pub(crate) fn on_entry(&self, slot: Slot, bytes: u64) {
@@ -54,10 +62,10 @@ impl Backlog {
 fn counts_each_entry_once_until_the_head_passes_it() {
     let backlog = Backlog::new(ShardId(1), 30);
     [0, 1, 1].into_iter().for_each(|slot| backlog.on_entry(Slot(slot), 10));
-    assert!(!backlog.is_full());
+    assert!(!backlog.is_full(false));
     backlog.on_entry(Slot(2), 10);
     backlog.on_head(Slot(0));
-    assert!(backlog.is_full());
+    assert!(backlog.is_full(false));
     backlog.on_head(Slot(1));
-    assert!(!backlog.is_full());
+    assert!(!backlog.is_full(false));
 }

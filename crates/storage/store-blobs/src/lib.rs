@@ -48,6 +48,8 @@ use std::sync::Arc;
 use klamm_model::ShardId;
 use klamm_store::{Blobs, Carrier, Driver, Pace, ShardStore, internal::Adapter};
 
+#[doc(hidden)]
+pub use backlog::Backlog;
 pub use blocks::BlockCache;
 pub use label::Label;
 pub use salvage::{BatchParser, SegmentScan, is_manifest_pair};

@@ -563,7 +563,12 @@ impl SegmentSpace for RemoteShard {
     }
 
     fn room(&self) -> u64 {
-        if self.backlog.as_ref().is_some_and(|backlog| backlog.is_full()) { 0 } else { u64::MAX }
+        let is_database_full = || self.driver.pressure().is_some_and(|pressure| pressure.is_full);
+        if self.backlog.as_ref().is_some_and(|backlog| backlog.is_full(is_database_full())) {
+            0
+        } else {
+            u64::MAX
+        }
     }
 
     fn room_owed(&self) -> u64 {

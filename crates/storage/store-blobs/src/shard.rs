@@ -37,7 +37,7 @@ pub struct RemoteShard {
     pub(crate) folder: String,
     pub(crate) entries: EntryCache,
     /// None unless the journal's store can work while that of the segments is down.
-    pub(crate) backlog: Option<Backlog>,
+    pub(crate) backlog: Option<Arc<Backlog>>,
     pub(crate) table: Mutex<SegmentTable>,
     /// Bytes appended since the last roll.
     pub(crate) active_bytes: AtomicU64,
@@ -111,10 +111,10 @@ impl RemoteShard {
         Self { lifetimes, ..self }
     }
 
-    /// Refuses records while the journal holds this many bytes. It is not a stable interface.
+    /// Refuses records while this backlog is full. It is not a stable interface.
     #[doc(hidden)]
-    pub fn with_backlog_max(self, bytes_max: Option<u64>) -> Self {
-        Self { backlog: bytes_max.map(|bytes| Backlog::new(self.shard, bytes)), ..self }
+    pub fn with_backlog(self, backlog: Arc<Backlog>) -> Self {
+        Self { backlog: Some(backlog), ..self }
     }
 
     /// Caches an entry that was read.

@@ -112,6 +112,7 @@ fn writes_continue_without_the_bucket_up_to_the_bound() {
     stores.s3.kill();
     broker.run(&format!("seq -f %01000g 2 {RECORDS} | klamm produce numbers -q"));
     assert!(!broker.succeeds("seq -f %01000g 1 12000 | timeout 6 klamm produce filler -q"));
+    assert!(broker.get("/metrics").contains("klamm_journal_backlog_ratio{} 1."));
     stores.s3.start_again().unwrap();
     broker.run("seq -f %01000g 1 12000 | klamm produce filler -q");
     drop(broker);
@@ -163,4 +164,29 @@ fn a_restored_database_is_refused_until_a_salvage() {
         stores.run("storage salvage --yes").unwrap();
         check_all_records(&stores.start(&[]));
     }
+}
+
+#[test]
+#[ignore = "needs storage servers: ./test main"]
+fn a_full_database_is_emptied_into_the_bucket() {
+    let Some(stores) = Stores::new(Server::redis(&["--maxmemory=12mb"])) else { return };
+    let broker = stores.start(&["--set", "klamm.journal.file.bytes=64MiB"]);
+    broker.run("seq -f %01000g 1 30000 | klamm produce numbers -q");
+    assert!(consume_numbers_from(&broker, "numbers").into_iter().eq(1..=30000));
+}
+
+#[test]
+#[ignore = "needs storage servers: ./test main"]
+fn the_next_owner_notices_lost_writes() {
+    let Some(stores) = Stores::new(Server::postgres(&[])) else { return };
+    let (first, second) = (stores.start(&[]), stores.start(&[]));
+    let produce_to_all = "for p in 0 1 2 3; do echo lost | klamm produce both -p $p -q; done";
+    first.run("klamm topic create both --partitions 4");
+    first.run(produce_to_all);
+    stores.database.sql("DELETE FROM klamm.journal WHERE position('lost' IN value) > 0").unwrap();
+    second.stop();
+    let is_accepted =
+        |partition| first.succeeds(&format!("echo 1 | timeout 3 klamm produce both -p {partition} -q"));
+    assert!(!(0..4).any(is_accepted), "an offset is used twice");
+    assert!(first.get("/readyz").contains("is not served"));
 }

@@ -217,10 +217,9 @@ impl MonitoringService {
         }
         let (image, groups) = (self.local_shards.image.load(), self.local_shards.groups());
         let is_served = |shard| {
-            let serves_groups = groups
-                .get(&shard)
-                .is_some_and(|group_shard| matches!(group_shard.shard.state(), ShardState::Serving(_)));
-            self.local_shards.serves(shard) || serves_groups
+            let of_partitions = self.local_shards.shard(shard).map(|local| local.shard.state());
+            let state = of_partitions.or_else(|| groups.get(&shard).map(|local| local.shard.state()));
+            matches!(state, Some(ShardState::Serving(_)))
         };
         let owned = image.shards().filter(|(_, shard)| shard.owner == Some(self.config.id));
         reasons.extend(

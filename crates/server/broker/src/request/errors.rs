@@ -101,7 +101,7 @@ pub(crate) fn produce_error(error: ProduceError) -> (ErrorCode, String) {
         }
         ProduceError::Full => (
             ErrorCode::KAFKA_STORAGE_ERROR,
-            "the disk is full, or the journal waits for its object store".to_owned(),
+            "the disk or database is full, or the journal waits for its object store".to_owned(),
         ),
     }
 }

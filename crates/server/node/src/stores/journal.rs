@@ -1,6 +1,9 @@
 //! The database of `store.journal`, and the steps by which a cluster starts to use it (`docs/adr/0095`).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
 
 use bytes::Bytes;
 use klamm_cluster::{Cluster, ShardRole, StoreBinding};
@@ -8,7 +11,7 @@ use klamm_env::LogLimit;
 use klamm_member::{JournalEnds, JournalPolicy, Marks, VerifyError};
 use klamm_model::{Epoch, ShardId};
 use klamm_store::{Backend, BlobError, Blobs, Pace, ShardStore, internal::Adapter};
-use klamm_store_blobs::{RemoteShard, shard_store};
+use klamm_store_blobs::{Backlog, RemoteShard, shard_store};
 use klamm_store_bundles::{FIRST_DATABASE_EPOCH, JOURNAL_STORE_PACE, JournalBackend};
 use parking_lot::Mutex;
 
@@ -29,6 +32,7 @@ pub(super) struct JournalStore {
     /// The bucket that gets the periodic marks.
     bucket: Arc<dyn Blobs>,
     backlog_bytes_max: u64,
+    backlogs: Mutex<BTreeMap<ShardId, Weak<Backlog>>>,
     /// This broker's last periodic marks, and the shards in them.
     marked: Mutex<(Vec<String>, Vec<ShardId>)>,
     waiting_log_limit: LogLimit,
@@ -55,6 +59,7 @@ impl JournalStore {
             database: database.blobs(),
             bucket: backends[*buckets.first()?].blobs(),
             backlog_bytes_max: configured.unwrap_or(BACKLOG_FILES * config.klamm_journal_file_bytes),
+            backlogs: Mutex::default(),
             marked: Mutex::default(),
             waiting_log_limit: LogLimit::once_per_minute(),
         })
@@ -62,12 +67,12 @@ impl JournalStore {
 
     /// Shard 0 has no bound, so that the cluster keeps its controller, and the database's pace, because it loads before any metadata.
     pub(super) fn shard_store(&self, shard: ShardId, remote: RemoteShard, bucket_pace: Pace) -> ShardStore {
-        match shard {
-            ShardId::CLUSTER => shard_store(Adapter::wrap(remote), JOURNAL_STORE_PACE),
-            _ => {
-                shard_store(Adapter::wrap(remote.with_backlog_max(Some(self.backlog_bytes_max))), bucket_pace)
-            }
+        if shard == ShardId::CLUSTER {
+            return shard_store(Adapter::wrap(remote), JOURNAL_STORE_PACE);
         }
+        let backlog = Arc::new(Backlog::new(shard, self.backlog_bytes_max));
+        self.backlogs.lock().insert(shard, Arc::downgrade(&backlog));
+        shard_store(Adapter::wrap(remote.with_backlog(backlog)), bucket_pace)
     }
 
     /// Marks journals in the bucket. A listing costs as much as a put, so there is one only if the shards have changed.
@@ -90,6 +95,14 @@ impl JournalStore {
 }
 
 impl Stores {
+    /// See [`klamm_http::HostMetrics::journal_backlog_ratio`].
+    pub(crate) fn journal_backlog_ratio(&self) -> Option<f64> {
+        let journal = self.journal.as_ref()?;
+        let bytes =
+            journal.backlogs.lock().values().filter_map(Weak::upgrade).map(|backlog| backlog.bytes()).max();
+        Some(bytes.unwrap_or(0) as f64 / journal.backlog_bytes_max as f64)
+    }
+
     /// See [`klamm_member::Stores::journal_policy`].
     pub(super) fn policy_of(&self, cluster: &Cluster, role: ShardRole) -> Option<JournalPolicy> {
         let location = match role {

@@ -142,10 +142,10 @@ pub(super) enum Mismatch {
     #[error("the cluster's newest writes are in {0}; name that database with --journal")]
     JournalOmitted(String),
     #[error(
-        "{setting} does not have the cluster's newest writes, which went to {location}; correct the setting, or restore the database. If \
+        "store.journal ({configured}) does not have the cluster's newest writes, which went to {location}; correct the setting, or restore the database. If \
          those writes are lost, run `klamm storage salvage -c store.replace={name}`, and start once with that key too"
     )]
-    JournalDiffers { setting: String, location: String, name: String },
+    JournalDiffers { configured: String, location: String, name: String },
 }
 
 /// The acceptable differences between a broker's stores and the metadata.
@@ -207,7 +207,7 @@ pub(super) fn compare(
             if !is_same && !replaced.contains(&recorded.name) {
                 if store.role == Role::Journal {
                     let StoreBinding { name, location } = recorded.clone();
-                    return Err(Mismatch::JournalDiffers { setting: store.setting(), location, name });
+                    return Err(Mismatch::JournalDiffers { configured: store.location(), location, name });
                 }
                 return Err(Mismatch::Differs {
                     setting: store.setting(),
@@ -247,7 +247,7 @@ pub(super) fn compare_with_label(
             return Err(Mismatch::JournalOmitted(location));
         };
         if store.name(labels).is_none() && !replaced.contains(&name) {
-            return Err(Mismatch::JournalDiffers { setting: store.setting(), location, name });
+            return Err(Mismatch::JournalDiffers { configured: store.location(), location, name });
         }
     }
     for store in stores {
