@@ -15,7 +15,7 @@ use tokio::{sync::Mutex, time::timeout};
 
 use crate::{
     JournalEnds, JournalPolicy, MarkScope, Marks, OpenError, Settings, Stores, calls::ServedShard,
-    journal_evidence, with_mark,
+    journal_evidence, journal_store::warn_of_unmarked_ends, with_mark,
 };
 
 /// The delay before this broker tries to restart a shard that it released or that another broker took over. The metadata with the new owner
@@ -332,7 +332,10 @@ impl ShardHost {
         ends.retain(|id, _| to_mark.contains(id));
         if !ends.is_empty() {
             let image = self.local_shards.image.load();
-            let _ = timeout(MARKS_TIMEOUT, self.stores.mark_ends(&image, &ends, MarkScope::AllStores)).await;
+            let marked = timeout(MARKS_TIMEOUT, self.stores.mark_ends(&image, &ends, MarkScope::AllStores));
+            if !matches!(marked.await, Ok(Ok(()))) {
+                warn_of_unmarked_ends();
+            }
         }
     }
 

@@ -71,11 +71,21 @@ async fn mark_progress(common: &MemberContext) {
                 timeout(MARK_TIMEOUT, common.stores.mark_progress(&image.load(), &ends)).await,
                 Ok(Ok(()))
             );
-        common.is_bucket_suspect.store(!is_marked, Ordering::Relaxed);
+        match (common.is_bucket_suspect.swap(!is_marked, Ordering::Relaxed), is_marked) {
+            (false, false) => warn_of_unmarked_ends(),
+            (true, true) => tracing::info!("the object store takes the journals' end marks again"),
+            _ => {}
+        }
         if is_marked {
             (marked, marked_stopped, due) = (ends, stopped, clock.monotonic() + PROGRESS_INTERVAL);
         }
     }
+}
+
+pub(crate) fn warn_of_unmarked_ends() {
+    tracing::warn!(
+        "the journals' ends can't be marked in the stores; if store.journal loses its newest writes now, that is not noticed"
+    );
 }
 
 /// Returns the epoch above which shard 0 has to be taken over again, so that its journal continues in the journal store.

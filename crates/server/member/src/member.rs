@@ -418,7 +418,12 @@ impl Member {
             self.state.stop_metadata(&controller.cluster).await;
         }
         // Other brokers take the shards over as soon as the server refuses their connections.
-        mark_ends(&self.state.common, &self.state.common.host.journal_ends(), MarkScope::AllStores).await;
+        let common = &self.state.common;
+        if !mark_ends(common, &common.host.journal_ends(), MarkScope::AllStores).await
+            && common.local_shards.image.load().has_journal_store()
+        {
+            crate::journal_store::warn_of_unmarked_ends();
+        }
         if let Some(server) = self.server.take() {
             server.stop().await;
         }

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use klamm_testing::{Broker, eventually, not_run, servers::Server};
+use klamm_testing::{Broker, eventually, not_run, servers::Server, wait_until};
 
 use super::accidents::{RECORDS, check_all_records, entries, fill, prefix, run, start_s3};
 use crate::common::stores::{consume_numbers_from, start_over, start_over_with};
@@ -26,6 +26,16 @@ impl Stores {
 
     fn start(&self, more: &[&str]) -> Broker {
         start_over_with(&self.bucket, &[&["--journal", &self.database.url()], more].concat()).unwrap()
+    }
+
+    /// Starts two brokers, each of which leads two partitions of the topic `both`.
+    fn start_two(&self) -> (Broker, Broker) {
+        let (first, second) = (self.start(&[]), self.start(&[]));
+        first.run("klamm topic create both --partitions 4");
+        wait_until("the leaders are balanced", || {
+            first.run("klamm topic describe both -o json | grep -cE '\"leader\": ?1,' || true") == "2\n"
+        });
+        (first, second)
     }
 
     fn run(&self, line: &str) -> Result<String, String> {
@@ -114,6 +124,11 @@ fn writes_continue_without_the_bucket_up_to_the_bound() {
     assert!(!broker.succeeds("seq -f %01000g 1 12000 | timeout 6 klamm produce filler -q"));
     assert!(broker.get("/metrics").contains("klamm_journal_backlog_ratio{} 1."));
     stores.s3.start_again().unwrap();
+    eventually(|| {
+        let ratio =
+            broker.run("curl -s --noproxy '*' $HTTP/metrics | sed -n 's/^klamm_journal_backlog_ratio{} //p'");
+        if ratio.trim().parse::<f64>().unwrap() < 0.5 { Ok(()) } else { Err(ratio) }
+    });
     broker.run("seq -f %01000g 1 12000 | klamm produce filler -q");
     drop(broker);
     check_all_records(&stores.start(&[]));
@@ -179,14 +194,25 @@ fn a_full_database_is_emptied_into_the_bucket() {
 #[ignore = "needs storage servers: ./test main"]
 fn the_next_owner_notices_lost_writes() {
     let Some(stores) = Stores::new(Server::postgres(&[])) else { return };
-    let (first, second) = (stores.start(&[]), stores.start(&[]));
-    let produce_to_all = "for p in 0 1 2 3; do echo lost | klamm produce both -p $p -q; done";
-    first.run("klamm topic create both --partitions 4");
-    first.run(produce_to_all);
+    let (first, second) = stores.start_two();
+    first.run("for p in 0 1 2 3; do echo lost | klamm produce both -p $p -q; done");
     stores.database.sql("DELETE FROM klamm.journal WHERE position('lost' IN value) > 0").unwrap();
     second.stop();
     let is_accepted =
         |partition| first.succeeds(&format!("echo 1 | timeout 3 klamm produce both -p {partition} -q"));
     assert!(!(0..4).any(is_accepted), "an offset is used twice");
     assert!(first.get("/readyz").contains("is not served"));
+}
+
+#[test]
+#[ignore = "needs storage servers: ./test main"]
+fn no_broker_may_stop_without_the_bucket() {
+    let Some(mut stores) = Stores::new(Server::redis(&[])) else { return };
+    let (first, second) = stores.start_two();
+    stores.s3.kill();
+    eventually(|| {
+        first.succeeds("for p in 0 1 2 3; do echo 1 | timeout 2 klamm produce both -p $p -q; done");
+        let verdict = second.get("/stopz");
+        if verdict.contains("while a store is unavailable") { Ok(()) } else { Err(verdict) }
+    });
 }

@@ -104,7 +104,12 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
 
     /// The time until the active file is rolled because of its age. None if it has no age limit or can't be rolled now.
     pub(super) fn time_until_file_age_max(&self, now: Duration) -> Option<Duration> {
+        let ShardStore { is_shared, segments, .. } = &self.context.store;
+        // An outage of the object store leaves such a file, and there may be no further write.
+        let is_backlog = *is_shared
+            && (segments.room() == 0 || segments.active_bytes() / 2 >= self.context.config.file_bytes);
         let age_max = match self.active_file_bundled() {
+            Bundled::No if is_backlog && self.context.store.pace.file_age_max.is_some() => Duration::ZERO,
             Bundled::No => self.context.store.pace.file_age_max?,
             Bundled::InOpenLog => return None,
             Bundled::InClosedLog => Duration::ZERO,

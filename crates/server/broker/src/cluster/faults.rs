@@ -65,3 +65,9 @@ pub struct ClusterCondition {
     /// Whether other brokers may serve, while this one can't learn which of them lead.
     pub is_outdated: bool,
 }
+
+impl ClusterCondition {
+    pub(crate) fn has_fault(&self, broker: BrokerId, kind: FaultKind) -> bool {
+        self.faults.iter().any(|fault| (fault.broker, fault.kind) == (broker, kind))
+    }
+}

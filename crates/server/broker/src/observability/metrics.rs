@@ -222,11 +222,13 @@ impl MonitoringService {
             matches!(state, Some(ShardState::Serving(_)))
         };
         let owned = image.shards().filter(|(_, shard)| shard.owner == Some(self.config.id));
-        reasons.extend(
-            owned
-                .filter(|(id, _)| !is_served(*id))
-                .map(|(id, _)| format!("shard {} is not served yet", id.0)),
-        );
+        let (served, unserved): (Vec<_>, Vec<_>) = owned.map(|(id, _)| id).partition(|id| is_served(*id));
+        // While the bucket behind a journal store is down, no broker can take a shard over. Clients still need those that are served.
+        let waits_for_store = image.has_journal_store()
+            && self.local_shards.condition().has_fault(self.config.id, crate::FaultKind::StoreUnavailable);
+        if served.is_empty() || !waits_for_store {
+            reasons.extend(unserved.iter().map(|id| format!("shard {} is not served yet", id.0)));
+        }
         reasons.extend(crate::request::restoring::unfinished_restore_message(&self.requests));
         let behind = self.local_shards.catching_up_shards().into_iter();
         reasons.extend(behind.map(|id| format!("the replica of shard {} has not caught up yet", id.0)));

@@ -33,12 +33,7 @@ impl MonitoringService {
             self.configs.tunables().log.with(&topic.configs).replicas_min
         });
         // However stale the metadata is, no shard depends on a disk that completes no write.
-        let is_stalled = self
-            .local_shards
-            .condition()
-            .faults
-            .iter()
-            .any(|fault| (fault.broker, fault.kind) == (id, FaultKind::DiskStalled));
+        let is_stalled = self.local_shards.condition().has_fault(id, FaultKind::DiskStalled);
         if self.local_shards.is_cut_off()
             && !is_stalled
             && image.broker(id).is_some_and(|broker| broker.is_live())
@@ -76,6 +71,14 @@ fn judge(
             "no other broker can take its shards; if the others are gone for good, unregister them"
                 .to_owned(),
         );
+    } else if image.has_journal_store()
+        && image
+            .live_brokers_from(0)
+            .filter(remains)
+            .all(|other| condition.has_fault(other, FaultKind::StoreUnavailable))
+    {
+        // An owner can still write without the bucket, but a takeover needs it.
+        verdict.blockers.push("no other broker can take its shards while a store is unavailable".to_owned());
     }
     // The number of partitions in each shard, by the replicas that their writes need.
     let mut needs = BTreeMap::<ShardId, BTreeMap<usize, usize>>::new();
