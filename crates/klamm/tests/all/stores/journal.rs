@@ -212,7 +212,7 @@ fn no_broker_may_stop_without_the_bucket() {
     stores.s3.kill();
     eventually(|| {
         first.succeeds("for p in 0 1 2 3; do echo 1 | timeout 2 klamm produce both -p $p -q; done");
-        let verdict = second.get("/stopz");
+        let verdict = second.run("klamm cluster may-stop 2 2>&1 || true");
         if verdict.contains("while a store is unavailable") { Ok(()) } else { Err(verdict) }
     });
 }
