@@ -67,7 +67,7 @@ def parse() -> argparse.Namespace:
         add("--producers", type=count, default=3, metavar="N", help="producers in all")
         add("--record-bytes", type=count, default=500, metavar="N", help="the size of a value")
         if name != "zones":
-            add("--journal", metavar="URL", help="a running PostgreSQL or Redis for store.journal; each run leaves a schema or a prefix there")
+            add("--journal", metavar="URL", help="a PostgreSQL or Redis for store.journal; each run leaves a schema or a prefix there")
         if name in ("budget", "zones"):
             add("--rate", type=positive, metavar="MB/S", help="the rate of all producers together")
             add("--idle", type=positive, metavar="S", help="close the clients afterwards, and count requests for this long")

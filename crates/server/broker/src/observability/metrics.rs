@@ -212,9 +212,6 @@ impl MonitoringService {
     /// Returns the reasons why this broker is not ready. The list is empty if it is ready.
     pub fn unready_reasons(&self) -> Vec<String> {
         let mut reasons = Vec::new();
-        if self.local_shards.is_cut_off() {
-            reasons.push("the controller gets no heartbeats from this broker".to_owned());
-        }
         let (image, groups) = (self.local_shards.image.load(), self.local_shards.groups());
         let is_served = |shard| {
             let of_partitions = self.local_shards.shard(shard).map(|local| local.shard.state());
@@ -223,10 +220,17 @@ impl MonitoringService {
         };
         let owned = image.shards().filter(|(_, shard)| shard.owner == Some(self.config.id));
         let (served, unserved): (Vec<_>, Vec<_>) = owned.map(|(id, _)| id).partition(|id| is_served(*id));
-        // While the bucket behind a journal store is down, no broker can take a shard over. Clients still need those that are served.
-        let waits_for_store = image.has_journal_store()
-            && self.local_shards.condition().has_fault(self.config.id, crate::FaultKind::StoreUnavailable);
-        if served.is_empty() || !waits_for_store {
+        // While the bucket behind a journal store is down, no broker can take over a shard or the controller's role. Clients still need
+        // the shards that are served.
+        let condition = self.local_shards.condition();
+        let lacks_store = |broker| condition.has_fault(broker, crate::FaultKind::StoreUnavailable);
+        let waits_for_store = image.has_journal_store() && !served.is_empty() && lacks_store(self.config.id);
+        // Another broker's report shows that this one is not isolated.
+        let is_shared = image.live_brokers_from(0).any(|other| other != self.config.id && lacks_store(other));
+        if self.local_shards.is_cut_off() && !(waits_for_store && is_shared) {
+            reasons.push("the controller gets no heartbeats from this broker".to_owned());
+        }
+        if !waits_for_store {
             reasons.extend(unserved.iter().map(|id| format!("shard {} is not served yet", id.0)));
         }
         reasons.extend(crate::request::restoring::unfinished_restore_message(&self.requests));
