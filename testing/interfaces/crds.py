@@ -1,12 +1,15 @@
 """The operator's CustomResourceDefinitions: `spec` is an input, and `status` an output. Pure."""
 
 import math
+import re
 
 import yaml
 from openapi import Json, Walk
 from snapshot import Snapshot
 
 LENGTHS = {"string": ("minLength", "maxLength"), "array": ("minItems", "maxItems")}
+# A rule with this guard holds for each object that lacks the field, so it is new only to users of that field.
+FIELD_GUARD = re.compile(r"^!has\(self\.(\w+)\) \|\| [^?]*$|^[^?]* \|\| !has\(oldSelf\.(\w+)\)$")
 
 
 def definitions(manifests: str) -> Snapshot:
@@ -41,7 +44,9 @@ class KubernetesWalk(Walk):
             for low, high in (LENGTHS[each] for each in types if each in LENGTHS):
                 self.snapshot.ranges[f"{path} length"] = (schema.pop(low, 0), schema.pop(high, math.inf))
             for validation in schema.get("x-kubernetes-validations", []):
-                self.snapshot.requirements[f"{path} has the rule {' '.join(validation['rule'].split())}"] = path
+                rule = " ".join(validation["rule"].split())
+                guard = FIELD_GUARD.search(rule)
+                self.snapshot.requirements[f"{path} has the rule {rule}"] = f"{path}.{guard[1] or guard[2]}" if guard else path
             if isinstance(default := schema.get("default"), str | int | float):
                 self.snapshot.provides(f"{path} default", repr(default))
         super().add(path, schema, within)

@@ -345,6 +345,8 @@ SAMPLES: dict[Callable[[str], Snapshot], tuple[str, list[Edit]]] = {
         ("default: Keep", "default: Delete", f"{SPEC}.deletion default: was 'Keep', now 'Delete'"),
         ("[cluster]", "[cluster, partitions]", f"{SPEC}.partitions: newly required"),
         ("fixed}", "fixed}, {rule: has(self.config)}", f"{SPEC} has the rule has(self.config): newly required"),
+        ("fixed}", "fixed}, {rule: '!has(self.config) || false'}", f"{SPEC} has the rule !has(self.config) || false: newly required"),
+        ("fixed}", "fixed}, {rule: '!has(self.tier) || false'}", None),
         ("type: boolean", "type: string", "klamm.io/v1 Topic $.status.ready: was boolean, now string"),
         ("maxLength: 40", "maxLength: 63", None),
         ("[Keep, Delete]", "[Keep, Delete, Orphan]", None),

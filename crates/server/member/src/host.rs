@@ -15,7 +15,7 @@ use tokio::{sync::Mutex, time::timeout};
 
 use crate::{
     JournalEnds, JournalPolicy, MarkScope, Marks, OpenError, Settings, Stores, calls::ServedShard,
-    journal_evidence, journal_store::warn_of_unmarked_ends, with_mark,
+    journal_evidence, with_mark,
 };
 
 /// The delay before this broker tries to restart a shard that it released or that another broker took over. The metadata with the new owner
@@ -464,4 +464,10 @@ impl ShardHost {
         let config = self.settings.groups.clone();
         ShardHandle::Groups(GroupShard::start(self.env.clone(), shard, image, config, &self.local_shards))
     }
+}
+
+pub(crate) fn warn_of_unmarked_ends() {
+    tracing::warn!(
+        "the journals' ends can't be marked in the stores; if store.journal loses its newest writes now, that is not noticed"
+    );
 }

@@ -8,7 +8,9 @@ use klamm_model::Epoch;
 use klamm_shard::Shard;
 use tokio::time::{sleep, timeout};
 
-use crate::{JournalEnds, Marks, Stores, common::MemberContext, storage::metadata_end};
+use crate::{
+    JournalEnds, Marks, Stores, common::MemberContext, host::warn_of_unmarked_ends, storage::metadata_end,
+};
 
 /// How often a broker that writes to a journal store marks its progress. Each mark is a put, so this costs $0.65 a month on S3.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
@@ -80,12 +82,6 @@ async fn mark_progress(common: &MemberContext) {
             (marked, marked_stopped, due) = (ends, stopped, clock.monotonic() + PROGRESS_INTERVAL);
         }
     }
-}
-
-pub(crate) fn warn_of_unmarked_ends() {
-    tracing::warn!(
-        "the journals' ends can't be marked in the stores; if store.journal loses its newest writes now, that is not noticed"
-    );
 }
 
 /// Returns the epoch above which shard 0 has to be taken over again, so that its journal continues in the journal store.

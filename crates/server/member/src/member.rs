@@ -422,7 +422,7 @@ impl Member {
         if !mark_ends(common, &common.host.journal_ends(), MarkScope::AllStores).await
             && common.local_shards.image.load().has_journal_store()
         {
-            crate::journal_store::warn_of_unmarked_ends();
+            crate::host::warn_of_unmarked_ends();
         }
         if let Some(server) = self.server.take() {
             server.stop().await;
