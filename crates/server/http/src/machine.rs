@@ -49,10 +49,9 @@ pub(crate) fn encode(host: &dyn HostMetrics, out: &mut DescriptorEncoder<'_>) ->
     let reads = [("hit", hits), ("miss", misses)].into_iter();
     let reads = reads.map(|(result, count)| ([("result", result.to_owned())], count));
     counters(out, "klamm_cache_reads", "Block cache hits and misses for remote stores", reads)?;
-    if let Some(ratio) = host.journal_backlog_ratio() {
-        let help = "The largest backlog of a shard in store.journal, as a share of its bound";
-        float_gauges(out, "klamm_journal_backlog_ratio", help, one(ratio))?;
-    }
+    let help = "The largest backlog of a shard in store.journal, as a share of its bound";
+    let ratio = host.journal_backlog_ratio().into_iter().flat_map(one);
+    float_gauges(out, "klamm_journal_backlog_ratio", help, ratio)?;
     if let Some(space) = host.space() {
         gauges(
             out,
