@@ -306,7 +306,7 @@ keys! {
     klamm_zone_subnets: String, "klamm.zone.subnets" = "", Kind::Text;
     /// The mean time between a broker's small puts to an object store; 0: no limit. Empty: 250 in new clusters.
     klamm_put_interval_ms: Option<i64>, "klamm.put.interval.ms" = "", Kind::Optional(&Kind::Millis { min: 0, max: 1500 });
-    /// The most small puts a second that a broker makes for waiting clients. Empty: 20 in new clusters without an interval.
+    /// A broker's most small puts a second for waiting clients. Empty: 20 in new clusters without an interval.
     klamm_put_max_per_second: Option<i64>, "klamm.put.max.per.second" = "", Kind::Optional(&Kind::Int { min: 1, max: 1000 });
     /// The same ceiling in dollars a month, for all brokers together. If both are set, the lower one counts.
     klamm_put_max_dollars: Option<i64>, "klamm.put.max.dollars" = "", Kind::Optional(&Kind::Int { min: 1, max: 1_000_000 });
