@@ -101,8 +101,8 @@ impl RequestContext<'_> {
         Err(Code::Denied.with("a schema's references, at any depth, need the right to read their subjects"))
     }
 
-    /// Parses a stored schema for a compatibility check. The caller must be allowed to read the schema's references, because the reasons
-    /// for an incompatibility quote them.
+    /// Parses a stored schema for a response that may quote its references, such as the reasons for an incompatibility. The caller must be
+    /// allowed to read them.
     pub(crate) fn parse_authorized(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>> {
         self.require_readable_references(registry, &content.references)?;
         self.parse_without_authorization(registry, content)

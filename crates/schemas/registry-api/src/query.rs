@@ -13,7 +13,7 @@ pub(crate) enum OutputFormat {
     #[default]
     Text,
     Serialized,
-    /// The schema with its references inlined. An Avro schema that has references is rejected; any other schema is returned unchanged.
+    /// An Avro schema with its referenced types written out. A schema of another format is returned unchanged.
     Resolved,
 }
 

@@ -57,15 +57,17 @@ pub(crate) async fn register(call: &RequestContext<'_>, subject: &str) -> Result
         let (registry, context) = (call.host.registry(), names::split(&subject).0);
         // Clients cache a returned schema text under the id, and the Python client then expects a Protobuf schema to be the descriptor that
         // it sent. So the response includes the text only if the client needs it to see metadata and rules, and it then echoes the
-        // submitted text.
-        if content.metadata.is_none() && content.rule_set.is_none() || !call.may_read(&subject) {
+        // submitted text. A request with `format` gets the text in that format.
+        let has_format = call.query.form != OutputFormat::Text;
+        if content.metadata.is_none() && content.rule_set.is_none() && !has_format || !call.may_read(&subject)
+        {
             let guid = registry.imported_guid(context, id).unwrap_or_else(|| content.guid());
             let guid = klamm_schema::Guid(guid).to_string();
             return Ok(Response::json(&json!({"id": id, "version": version, "guid": guid})));
         }
         let mut view = SchemaResponse::from_content(call, &registry, context, id, &content)?;
         (view.id, view.version) = (Some(id), Some(version));
-        if call.query.form != OutputFormat::Serialized {
+        if !has_format {
             view.schema = submitted.text().into();
         }
         return Ok(view.respond(false));

@@ -30,16 +30,27 @@ pub(crate) async fn list(call: &RequestContext<'_>) -> Result {
             listed().filter(move |version| version.number >= first).map(move |version| (subject, version))
         });
         let page = call.query.page(versions);
-        if page.iter().map(|(_, version)| version.content.bytes() as u64).sum::<u64>() > LISTING_BYTES_MAX {
-            return Err(Code::BadRequest.with(format!(
-                "the listed schemas have more than {LISTING_BYTES_MAX} bytes; read them in pages, with 'offset' and 'limit'"
-            )));
+        let mut bytes = page.iter().map(|(_, version)| version.content.bytes() as u64).sum::<u64>();
+        check_listing_size(bytes)?;
+        let mut views = Vec::new();
+        for (subject, version) in page {
+            let view = SchemaResponse::from_version(call, &registry, subject, version)?;
+            // A resolved schema can be far larger than the stored one.
+            bytes += view.schema.len().saturating_sub(version.content.text.len()) as u64;
+            check_listing_size(bytes)?;
+            views.push(view);
         }
-        let views = page
-            .into_iter()
-            .map(|(subject, version)| SchemaResponse::from_version(call, &registry, subject, version));
-        Ok(Response::json(&views.collect::<Result<Vec<_>>>()?))
+        Ok(Response::json(&views))
     })
+}
+
+fn check_listing_size(bytes: u64) -> Result<()> {
+    if bytes > LISTING_BYTES_MAX {
+        return Err(Code::BadRequest.with(format!(
+            "the listed schemas have more than {LISTING_BYTES_MAX} bytes; read them in pages, with 'offset' and 'limit'"
+        )));
+    }
+    Ok(())
 }
 
 /// Handles `GET /schemas/ids/{id}`, or `GET /schemas/ids/{id}/schema` if `only_text` is true.

@@ -63,9 +63,9 @@ impl<'a> SchemaResponse<'a> {
                 parsed.serialized().map_or(Cow::Borrowed(&*content.text), Cow::Owned)
             }
             OutputFormat::Resolved if content.format == Format::Avro && !content.references.is_empty() => {
-                return Err(
-                    Code::BadRequest.with("format=resolved is not supported for a schema with references")
-                );
+                let parsed = call.parse_authorized(registry, content)?;
+                let resolved = klamm_env::busy(|| parsed.resolved());
+                Cow::Owned(resolved.map_err(|error| Code::SchemaTooLarge.with(error.0))?.to_owned())
             }
             _ => Cow::Borrowed(&*content.text),
         };

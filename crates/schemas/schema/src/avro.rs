@@ -11,6 +11,7 @@ mod decode;
 mod defaults;
 mod encode;
 mod flatten;
+mod inline;
 mod logical;
 mod names;
 mod print;
@@ -22,20 +23,31 @@ mod tree;
 mod types;
 mod wire;
 
-use self::{print::Style, tidy::SchemaTidier, types::TypeTable};
+use std::{collections::HashSet, sync::OnceLock};
+
+use self::{print::Style, tidy::SchemaTidier, tree::Json, types::TypeTable};
 use crate::{Datum, FieldIdentity, InvalidSchema, Mismatch, Shape, Template, template::Attempt};
 
 pub(crate) struct AvroSchema {
     text: Box<str>,
     normalized: Box<str>,
+    /// The text with the imported types written out. Few callers need it, so it is computed on demand.
+    resolved: OnceLock<Result<Box<str>, InvalidSchema>>,
     table: TypeTable,
     /// The total size of the schema's text and the texts of its imports.
     closure_bytes: usize,
 }
 
-impl AvroSchema {
-    /// Parses a schema. `imports` holds the name and text of each schema that it refers to, directly or indirectly, in dependency order.
-    pub(crate) fn new(text: &str, imports: &[(&str, &str)]) -> Result<Self, InvalidSchema> {
+/// A schema and its imports in the tidied form.
+struct TidiedClosure {
+    imported: Vec<Json>,
+    /// The names of the types that the imports define.
+    imported_names: HashSet<String>,
+    schema: Json,
+}
+
+impl TidiedClosure {
+    fn new(text: &str, imports: &[(&str, &str)]) -> Result<Self, InvalidSchema> {
         let mut tidier = SchemaTidier::default();
         let mut imported = Vec::new();
         for (name, text) in imports {
@@ -44,10 +56,24 @@ impl AvroSchema {
         }
         let imported_names = tidier.defined().clone();
         let schema = tidier.tidy(text).map_err(|error| InvalidSchema(error.to_string()))?;
+        Ok(Self { imported, imported_names, schema })
+    }
+}
+
+impl AvroSchema {
+    /// Parses a schema. `imports` holds the name and text of each schema that it refers to, directly or indirectly, in dependency order.
+    pub(crate) fn new(text: &str, imports: &[(&str, &str)]) -> Result<Self, InvalidSchema> {
+        let TidiedClosure { imported, imported_names, schema } = TidiedClosure::new(text, imports)?;
         let table = compile::compile(&imported, &schema)?;
         let closure_bytes = text.len() + imports.iter().map(|(_, text)| text.len()).sum::<usize>();
         let print = |style| print::print(&schema, &imported_names, style).into();
-        Ok(Self { text: print(Style::Java), normalized: print(Style::Normalized), table, closure_bytes })
+        Ok(Self {
+            text: print(Style::Java),
+            normalized: print(Style::Normalized),
+            resolved: OnceLock::new(),
+            table,
+            closure_bytes,
+        })
     }
 
     pub(crate) fn check_defaults(&self) -> Result<(), InvalidSchema> {
@@ -66,6 +92,17 @@ impl AvroSchema {
 
     pub(crate) fn normalized(&self) -> String {
         self.normalized.to_string()
+    }
+
+    /// Returns the text with the imported types written out. `imports` are those that the schema was parsed with.
+    pub(crate) fn resolved(&self, imports: &[(&str, &str)]) -> Result<&str, InvalidSchema> {
+        let print = || self.print_inlined(imports, Style::Java).map(Box::from);
+        self.resolved.get_or_init(print).as_deref().map_err(Clone::clone)
+    }
+
+    fn print_inlined(&self, imports: &[(&str, &str)], style: Style) -> Result<String, InvalidSchema> {
+        let TidiedClosure { imported, schema, .. } = TidiedClosure::new(&self.text, imports)?;
+        Ok(print::print(&inline::inline(&imported, &schema)?, &HashSet::new(), style))
     }
 
     pub(crate) fn incompatibilities(&self, writer: &Self) -> Vec<String> {

@@ -10,6 +10,8 @@ pub const IMPORTS_MAX: usize = 1000;
 pub const IMPORT_DEPTH_MAX: usize = 64;
 /// The maximum nesting depth of brackets in a schema's text, and of values in a record.
 pub const DEPTH_MAX: usize = 100;
+/// The maximum nesting depth of an Avro schema's types when its references are written out. It fits the longest chain of references.
+pub(crate) const RESOLVED_DEPTH_MAX: usize = 4 * IMPORT_DEPTH_MAX;
 /// The maximum number of incompatibilities that a compatibility check reports.
 pub const INCOMPATIBILITIES_MAX: usize = 100;
 /// The maximum size of one record as JSON, in bytes.

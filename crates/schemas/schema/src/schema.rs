@@ -194,6 +194,23 @@ impl Schema {
         by_format!(self, parsed => parsed.normalized())
     }
 
+    /// Returns the text of an Avro schema with each referenced type written out at its first use, as Java prints it. For other formats,
+    /// returns [`Self::text`].
+    ///
+    /// # Errors
+    /// If the result would nest too deeply.
+    pub fn resolved(&self) -> Result<&str, InvalidSchema> {
+        match &self.parsed {
+            ParsedSchema::Avro(parsed) => parsed.resolved(&self.closure()?.imports),
+            _ => Ok(self.text()),
+        }
+    }
+
+    fn closure(&self) -> Result<ReferenceClosure<'_>, InvalidSchema> {
+        // The references were within their limits at parsing, and the stored text can be longer than the parsed one.
+        ReferenceClosure::of("", &self.imports)
+    }
+
     /// Returns the file descriptor of a Protobuf schema in Base64, and `None` for other formats.
     pub fn serialized(&self) -> Option<String> {
         match &self.parsed {
@@ -308,9 +325,7 @@ impl Schema {
                 template::most_detailed(now_ms, &mut |attempt| parsed.template(attempt))
             }
             (ParsedSchema::Json(parsed), None) => {
-                // The references were within their limits at parsing, and the stored text can be longer than the parsed one.
-                let closure =
-                    ReferenceClosure::of("", &self.imports).map_err(|error| Mismatch::new(error.0))?;
+                let closure = self.closure().map_err(|error| Mismatch::new(error.0))?;
                 let root = Source { name: "", text: self.text(), imports: &closure.direct };
                 parsed.template(&root, &json_sources(&closure), now_ms)
             }

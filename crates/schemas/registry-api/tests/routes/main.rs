@@ -10,5 +10,6 @@ mod persistence;
 mod races;
 mod references;
 mod requests;
+mod resolved;
 mod rights;
 mod subjects;

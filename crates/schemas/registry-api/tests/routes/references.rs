@@ -20,7 +20,6 @@ fn references_are_returned_and_listed() {
         assert_eq!(b.ok("POST /subjects/a", &b.get("/schemas/ids/2"))["references"], references);
         assert_eq!(b.get("/subjects/row/versions/latest/referencedby"), json!([2]));
         assert_eq!(b.get("/subjects/a/versions/1/referencedby"), json!([]));
-        b.fails(400, "GET /schemas/ids/2?format=resolved", NONE);
     });
 }
 
