@@ -1,5 +1,5 @@
-//! A cache of parsed schemas. The key is the schema's fingerprint, which also covers all of its references, so an entry cannot become
-//! stale.
+//! A cache of parsed schemas, and of the hashes that lookups compare. The key is the schema's fingerprint, which also covers all of its
+//! references, so an entry cannot become stale.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,6 +13,8 @@ use klamm_schema::{
 };
 use quick_cache::{OptionsBuilder, Weighter, sync::Cache};
 
+use crate::identity::{Contract, Identity, SchemaHash};
+
 /// The limit on the estimated memory of all cache entries.
 const CAPACITY_BYTES: u64 = 128 << 20;
 /// The estimated memory of a parsed schema for each byte of its text and of its references' texts. The total estimate adds
@@ -20,6 +22,8 @@ const CAPACITY_BYTES: u64 = 128 << 20;
 const MEMORY_BYTES_PER_TEXT_BYTE: u64 = 10;
 const ENTRY_OVERHEAD_BYTES: u64 = 4096;
 const _: () = assert!(CLOSURE_BYTES_MAX as u64 * MEMORY_BYTES_PER_TEXT_BYTE < CAPACITY_BYTES * 3 / 4);
+/// The number of cached identities. Each takes about 150 bytes.
+const IDENTITIES_MAX: usize = 50_000;
 
 /// A parsed schema, and the total size in bytes of its text and its references' texts.
 type CacheEntry = (Arc<Schema>, usize);
@@ -61,7 +65,11 @@ pub enum LoadError {
 }
 
 /// A memory-bounded cache of parsed schemas.
-pub struct SchemaCache(Cache<[u8; 32], CacheEntry, TextSizeWeighter>);
+pub struct SchemaCache {
+    parsed: Cache<[u8; 32], CacheEntry, TextSizeWeighter>,
+    /// The second part of the key is true for lookups that normalize. These entries outlast the far larger parsed schemas.
+    identities: Cache<([u8; 32], bool), Identity>,
+}
 
 impl Default for SchemaCache {
     fn default() -> Self {
@@ -72,7 +80,10 @@ impl Default for SchemaCache {
             .weight_capacity(CAPACITY_BYTES)
             .build();
         let options = options.expect("both capacities are set");
-        Self(Cache::with_options(options, TextSizeWeighter, Default::default(), Default::default()))
+        Self {
+            parsed: Cache::with_options(options, TextSizeWeighter, Default::default(), Default::default()),
+            identities: Cache::new(IDENTITIES_MAX),
+        }
     }
 }
 
@@ -100,13 +111,31 @@ impl SchemaCache {
         registry: &Registry,
         content: &Content,
     ) -> Result<Arc<Schema>, LoadError> {
-        if let Some((schema, _)) = self.0.get(&content.fingerprint) {
+        if let Some((schema, _)) = self.parsed.get(&content.fingerprint) {
             return Ok(schema);
         }
         klamm_env::busy(|| {
             let imports = self.imports(registry, &content.references)?;
             self.parse(registry, content, imports)
         })
+    }
+
+    pub(crate) fn cached_identity(&self, content: &Content, normalize: bool) -> Option<Identity> {
+        self.identities.get(&(content.fingerprint, normalize))
+    }
+
+    /// Computes and caches the identity of a stored schema. One that does not parse is equivalent to no other.
+    pub(crate) fn compute_identity(
+        &self,
+        registry: &Registry,
+        content: &Content,
+        normalize: bool,
+    ) -> Identity {
+        let schema =
+            self.get_or_parse(registry, content).ok().and_then(|schema| SchemaHash::of(&schema, normalize));
+        let identity = Identity { schema, contract: Contract::of(content) };
+        self.identities.insert((content.fingerprint, normalize), identity);
+        identity
     }
 
     /// Returns the parsed schemas that `references` point to. The limits on their number and size are checked before any of them is parsed.
@@ -123,7 +152,7 @@ impl SchemaCache {
             references.iter().map(import).collect::<Option<Vec<_>>>().ok_or(LoadError::ReferenceCycle)
         };
         for content in transitive_references(registry, references)? {
-            let schema = match self.0.get(&content.fingerprint) {
+            let schema = match self.parsed.get(&content.fingerprint) {
                 Some((schema, _)) => schema,
                 None => self.parse(registry, content, imports_of(&content.references, &parsed)?)?,
             };
@@ -143,7 +172,7 @@ impl SchemaCache {
             .map(|it| it.text.len())
             .sum::<usize>();
         let schema = Arc::new(Schema::parse(schema_type(content.format), &content.text, imports)?);
-        self.0.insert(content.fingerprint, (schema.clone(), content.text.len() + imported_bytes));
+        self.parsed.insert(content.fingerprint, (schema.clone(), content.text.len() + imported_bytes));
         Ok(schema)
     }
 }

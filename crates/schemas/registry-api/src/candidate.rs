@@ -28,8 +28,8 @@ use crate::{
 const REFERENCE_NAME_BYTES_MAX: usize = 1024;
 /// The size limit in bytes of each of the fields `metadata` and `ruleSet`.
 const METADATA_OR_RULE_SET_BYTES_MAX: usize = 128 << 10;
-/// The maximum number of a subject's newest versions that are compared by their stored text when no fingerprint matches.
-const TEXT_COMPARED_VERSIONS_MAX: usize = 1000;
+/// The maximum number of a subject's newest versions that are compared in other ways when no fingerprint matches.
+pub(crate) const COMPARED_VERSIONS_MAX: usize = 1000;
 
 #[derive(Deserialize)]
 struct SubmittedReference {
@@ -54,12 +54,21 @@ pub(crate) struct SubmittedSchema {
 
 /// A submitted schema after it was parsed and its references were resolved against an image.
 pub(crate) struct CandidateSchema {
-    pub(crate) schema: Schema,
+    pub(crate) schema: Arc<Schema>,
     /// The content that would be stored if the schema became a new version.
     pub(crate) content: Arc<Content>,
-    /// The GUIDs under which a subject may already have this schema, closest match first. They cover the schema with and without inherited
-    /// metadata and rules, and in normalized and original form.
+    /// The forms in which a subject may already have this schema, closest match first: normalized and original, each without and with
+    /// inherited metadata and rules.
+    pub(crate) forms: Vec<SchemaForm>,
+    /// The GUID of each form in the subject.
     pub(crate) matches: Vec<Guid>,
+    pub(crate) is_normalized: bool,
+}
+
+#[derive(Clone)]
+pub(crate) struct SchemaForm {
+    pub(crate) schema: Arc<Schema>,
+    pub(crate) content: Arc<Content>,
 }
 
 impl CandidateSchema {
@@ -133,6 +142,10 @@ impl SubmittedSchema {
         &self.text
     }
 
+    pub(crate) fn has_references(&self) -> bool {
+        !self.references.is_empty()
+    }
+
     /// Returns whether the metadata and the rule set, respectively, are inherited from the latest version.
     pub(crate) fn inherits_metadata_and_rule_set(&self) -> (bool, bool) {
         (self.metadata.is_none(), self.rule_set.is_none())
@@ -184,32 +197,31 @@ impl SubmittedSchema {
             self.metadata.clone().unwrap_or_else(|| latest?.content.metadata.clone()),
             self.rule_set.clone().unwrap_or_else(|| latest?.content.rule_set.clone()),
         ];
-        let contents = |schema: &Schema, references: &[Reference]| {
-            let canonical = schema.canonical();
-            [&inherited, &own].map(|opaque| self.content(schema, &canonical, references, opaque))
+        let forms_of = |schema: Schema, references: &[Reference]| {
+            let (canonical, schema) = (schema.canonical(), Arc::new(schema));
+            [&own, &inherited].map(|opaque| SchemaForm {
+                content: Arc::new(self.content(&schema, &canonical, references, opaque)),
+                schema: schema.clone(),
+            })
         };
-        let mut schema = parse(&self.text, imports.clone())?;
-        let [mut content, without_inherited] = contents(&schema, &references);
-        let mut matches =
-            [&without_inherited, &content].map(|variant| stored_guid(registry, subject, variant)).to_vec();
-        if call.query.normalize || registry.normalize(subject) == Some(true) {
-            schema = parse(&schema.normalized(), imports)?;
+        let mut forms = Vec::from(forms_of(parse(&self.text, imports.clone())?, &references));
+        let is_normalized = call.query.normalize || registry.normalize(subject) == Some(true);
+        if is_normalized {
             references.sort_by(|a, b| a.name.cmp(&b.name));
             references.dedup();
-            let [normalized, without_inherited] = contents(&schema, &references);
-            matches.splice(
-                ..0,
-                [&without_inherited, &normalized].map(|variant| stored_guid(registry, subject, variant)),
-            );
-            content = normalized;
+            let normalized = parse(&forms[0].schema.normalized(), imports)?;
+            forms.splice(..0, forms_of(normalized, &references));
         }
+        // A new version gets the second form, which has the inherited metadata and rules.
+        let SchemaForm { schema, content } = forms[1].clone();
+        let matches = forms.iter().map(|form| stored_guid(registry, subject, &form.content)).collect();
         check_size("the schema as it is stored", content.text.len(), SCHEMA_BYTES_MAX)?;
         check_size(
             "the schema with its references' names, metadata and rules",
             content.bytes(),
             CONTENT_BYTES_MAX,
         )?;
-        Ok(CandidateSchema { schema, content: Arc::new(content), matches })
+        Ok(CandidateSchema { schema, content, matches, forms, is_normalized })
     }
 
     fn resolve_references(
@@ -295,7 +307,7 @@ fn stored_guid(registry: &Registry, subject: &str, content: &Content) -> Guid {
         return content.guid();
     }
     let mut stored =
-        registry.versions(subject).rev().take(TEXT_COMPARED_VERSIONS_MAX).map(|version| &*version.content);
+        registry.versions(subject).rev().take(COMPARED_VERSIONS_MAX).map(|version| &*version.content);
     stored.find(|stored| equal_except_fingerprint(stored, content)).unwrap_or(content).guid()
 }
 

@@ -2,13 +2,17 @@
 
 use std::sync::Arc;
 
-use klamm_registry::{Command, Content, Mode, Outcome, Preconditions, Registration, Registry, names};
+use klamm_registry::{
+    Command, Content, Format, Mode, Outcome, Preconditions, Registration, Registry, RequestedVersion,
+    SchemaUse, Version, names,
+};
 use serde_json::json;
 
 use crate::{
     call::{RequestContext, outcome_error},
-    candidate::{SubmittedSchema, equal_except_fingerprint},
+    candidate::{CandidateSchema, SubmittedSchema, equal_except_fingerprint},
     compatibility,
+    equivalents::{Equivalent, find_equivalent},
     error::{Code, Error, Result},
     host::{Action, offload},
     message::Response,
@@ -67,13 +71,49 @@ pub(crate) async fn register(call: &RequestContext<'_>, subject: &str) -> Result
         }
         let mut view = SchemaResponse::from_content(call, &registry, context, id, &content)?;
         (view.id, view.version) = (Some(id), Some(version));
-        if !has_format {
+        // An Avro text with its types written out would define them a second time beside the stored references.
+        let is_inlined =
+            content.format == Format::Avro && !content.references.is_empty() && !submitted.has_references();
+        if !has_format && !is_inlined {
             view.schema = submitted.text().into();
         }
         return Ok(view.respond(false));
     }
     Err(Code::Timeout
         .with(format!("subject '{subject}' changed during each of {ATTEMPTS_MAX} attempts; try again")))
+}
+
+/// Returns the live version that already satisfies a registration, and its content.
+async fn find_registered<'a>(
+    call: &RequestContext<'_>,
+    registry: &'a Registry,
+    subject: &'a str,
+    candidate: &CandidateSchema,
+    id: Option<i32>,
+    requested: RequestedVersion,
+) -> Result<Option<(SchemaUse<'a>, &'a Arc<Content>)>> {
+    let find =
+        |guid| registry.find_registered_version(subject, guid, id, requested).zip(registry.content(&guid));
+    if let Some(found) = candidate.matches.iter().copied().find_map(find) {
+        return Ok(Some(found));
+    }
+    let number = match requested {
+        RequestedVersion::Any => None,
+        RequestedVersion::Latest => registry.latest(subject).map(|latest| latest.number),
+        RequestedVersion::Number(number) => Some(number),
+    };
+    let is_eligible = |version: &&Version| {
+        !version.deleted
+            && id.is_none_or(|id| id == version.id)
+            && number.is_none_or(|number| number == version.number)
+    };
+    let versions = registry.versions(subject).rev().filter(is_eligible);
+    Ok(match find_equivalent(call, registry, candidate, versions).await? {
+        Equivalent::Found(&Version { number, id, ref content, .. }) => {
+            Some((SchemaUse { subject, version: number, id, deleted: false }, content))
+        }
+        Equivalent::Missing | Equivalent::Unreadable(_) => None,
+    })
 }
 
 async fn plan_registration(
@@ -89,9 +129,7 @@ async fn plan_registration(
     let candidate =
         offload(call.host, || submitted.to_candidate(call, registry, subject, latest, is_importing)).await?;
     let (context, guid) = (names::split(subject).0, submitted.guid.filter(|_| is_importing && id.is_some()));
-    let found = candidate.matches.iter().find_map(|own| {
-        registry.find_registered_version(subject, *own, id, submitted.version).zip(registry.content(own))
-    });
+    let found = find_registered(call, registry, subject, &candidate, id, submitted.version).await?;
     if let Some((found, content)) = found
         && guid.is_none_or(|guid| {
             registry.needs_imported_guid(context, found.id, content.guid(), guid) == Ok(false)

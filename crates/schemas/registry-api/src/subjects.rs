@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::{
     call::{RequestContext, find_version, parse_version_number},
     candidate::SubmittedSchema,
+    equivalents::{Equivalent, find_equivalent},
     error::{Code, Error, Result},
     host::{Action, offload},
     message::Response,
@@ -71,13 +72,26 @@ pub(crate) async fn look_up_schema(call: &RequestContext<'_>, subject: &str) -> 
         submitted.to_candidate(call, &registry, &subject, registry.latest(&subject), true)
     })
     .await?;
-    let find = |deleted: bool| {
+    let mut unreadable = None;
+    for is_deleted in [false, true].into_iter().filter(|is_deleted| deleted || !is_deleted) {
         let newest = |guid: &_| {
-            registry.uses_in_subject(*guid, &subject).filter(|found| found.deleted == deleted).last()
+            registry.uses_in_subject(*guid, &subject).filter(|found| found.deleted == is_deleted).last()
         };
-        registry.version(&subject, candidate.matches.iter().find_map(newest)?.version)
-    };
-    respond(call, &registry, &subject, find(false).or_else(|| find(true).filter(|_| deleted)))
+        if let Some(found) = candidate.matches.iter().find_map(newest) {
+            return respond(call, &registry, &subject, registry.version(&subject, found.version));
+        }
+        let versions = registry.versions(&subject).rev().filter(|version| version.deleted == is_deleted);
+        match find_equivalent(call, &registry, &candidate, versions).await? {
+            Equivalent::Found(version) => return respond(call, &registry, &subject, Some(version)),
+            Equivalent::Unreadable(version) => unreadable = Some(version),
+            Equivalent::Missing => {}
+        }
+    }
+    // The schema may be a version that the caller may not compare it with, so "not found" would mislead.
+    if let Some(version) = unreadable {
+        call.require_readable_references(&registry, &version.content.references)?;
+    }
+    respond(call, &registry, &subject, None)
 }
 
 /// Handles `GET /subjects/{subject}/metadata`, which returns the newest version whose metadata has all the given properties.

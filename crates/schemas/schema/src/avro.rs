@@ -100,6 +100,14 @@ impl AvroSchema {
         self.resolved.get_or_init(print).as_deref().map_err(Clone::clone)
     }
 
+    pub(crate) fn lookup_key(&self, imports: &[(&str, &str)]) -> Result<String, InvalidSchema> {
+        if imports.is_empty() {
+            Ok(self.normalized())
+        } else {
+            self.print_inlined(imports, Style::Normalized)
+        }
+    }
+
     fn print_inlined(&self, imports: &[(&str, &str)], style: Style) -> Result<String, InvalidSchema> {
         let TidiedClosure { imported, schema, .. } = TidiedClosure::new(&self.text, imports)?;
         Ok(print::print(&inline::inline(&imported, &schema)?, &HashSet::new(), style))

@@ -90,6 +90,12 @@ impl JsonSchema {
         tree.to_string()
     }
 
+    pub(crate) fn lookup_key(&self) -> String {
+        let mut tree = VerbatimJson::from_checked_text(&self.text);
+        tree.respell_numbers();
+        tree.to_string()
+    }
+
     pub(crate) fn incompatibilities(&self, writer: &Self, policy: Policy) -> Vec<String> {
         compatibility::reasons(&self.model, &writer.model, policy)
     }

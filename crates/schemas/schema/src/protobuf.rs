@@ -63,8 +63,7 @@ impl ProtobufSchema {
     /// Parses a schema. `imports` holds the name and text of each schema that it refers to, directly or indirectly. If two have the same
     /// name, the later one wins.
     pub(crate) fn new(text: &str, imports: &[(&str, &str)], origin: Origin) -> Result<Self, InvalidSchema> {
-        Self::parse(text, imports, origin)
-            .map_err(|error| InvalidSchema(error.to_string().chars().take(ERROR_MESSAGE_CHARS_MAX).collect()))
+        Self::parse(text, imports, origin).map_err(invalid_schema)
     }
 
     fn parse(text: &str, imports: &[(&str, &str)], origin: Origin) -> Result<Self, CompileError> {
@@ -110,6 +109,18 @@ impl ProtobufSchema {
 
     pub(crate) fn normalized(&self) -> String {
         self.normalized.clone()
+    }
+
+    /// Compiles the text again, with the `imports` that it was parsed with, and prints it for a lookup.
+    pub(crate) fn lookup_key(
+        &self,
+        imports: &[(&str, &str)],
+        normalize: bool,
+    ) -> Result<String, InvalidSchema> {
+        let style = Style::Lookup { keeps_entry_positions: !normalize };
+        compile::from_text(&self.text, imports, Origin::Registered)
+            .and_then(|compiled| print::file(&compiled, style))
+            .map_err(invalid_schema)
     }
 
     pub(crate) fn serialized(&self) -> String {
@@ -181,6 +192,10 @@ impl ProtobufSchema {
     pub(crate) fn record_name(&self, body: &[u8]) -> Option<String> {
         self.model.read_message_indexes(body).ok().map(|(message, _)| message.name.clone())
     }
+}
+
+fn invalid_schema(error: CompileError) -> InvalidSchema {
+    InvalidSchema(error.to_string().chars().take(ERROR_MESSAGE_CHARS_MAX).collect())
 }
 
 /// Decodes `text` if it is Base64. A .proto declaration is never valid Base64, because it contains a `;` or a `{`.

@@ -124,9 +124,7 @@ impl Schema {
         let parsed = match kind {
             SchemaType::Avro => ParsedSchema::Avro(avro::AvroSchema::new(text, &closure.imports)?),
             SchemaType::Protobuf => {
-                // If the closure has two versions of a file, the directly referenced one wins, so it is listed last.
-                let mut files = closure.imports.clone();
-                files.extend(imports.iter().map(|import| (import.name.as_str(), import.schema.text())));
+                let files = protobuf_files(&closure, &imports);
                 ParsedSchema::Protobuf(Box::new(protobuf::ProtobufSchema::new(text, &files, origin)?))
             }
             SchemaType::Json => {
@@ -203,6 +201,24 @@ impl Schema {
         match &self.parsed {
             ParsedSchema::Avro(parsed) => parsed.resolved(&self.closure()?.imports),
             _ => Ok(self.text()),
+        }
+    }
+
+    /// Returns a text that is equal for a schema and for the text that Confluent's Java serializers send for it. Unlike
+    /// [`Self::canonical`], it may change between releases, and it costs about as much as parsing.
+    ///
+    /// Avro's referenced types are written out. Protobuf's declarations are reordered only where records are not affected; with
+    /// `normalize`, the positions of map entries are ignored too. JSON Schema's numbers have one spelling for each value and precision.
+    ///
+    /// # Errors
+    /// If the text would exceed a limit.
+    pub fn lookup_key(&self, normalize: bool) -> Result<String, InvalidSchema> {
+        match &self.parsed {
+            ParsedSchema::Avro(parsed) => parsed.lookup_key(&self.closure()?.imports),
+            ParsedSchema::Protobuf(parsed) => {
+                parsed.lookup_key(&protobuf_files(&self.closure()?, &self.imports), normalize)
+            }
+            ParsedSchema::Json(parsed) => Ok(parsed.lookup_key()),
         }
     }
 
@@ -403,6 +419,12 @@ impl Schema {
             ParsedSchema::Json(parsed) => parsed.record_name(),
         }
     }
+}
+
+/// Lists the files that a schema may import. If the closure has two versions of a file, the directly referenced one wins, so it is last.
+fn protobuf_files<'a>(closure: &ReferenceClosure<'a>, direct: &'a [Import]) -> Vec<(&'a str, &'a str)> {
+    let direct = direct.iter().map(|import| (import.name.as_str(), import.schema.text()));
+    closure.imports.iter().copied().chain(direct).collect()
 }
 
 fn json_sources<'a>(closure: &'a ReferenceClosure) -> Vec<Source<'a>> {

@@ -5,6 +5,7 @@ mod contexts;
 mod deletion;
 mod host;
 mod identity;
+mod lookups;
 mod modes;
 mod persistence;
 mod races;

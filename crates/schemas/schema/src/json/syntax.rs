@@ -172,6 +172,35 @@ impl VerbatimJson {
             }
         }
     }
+
+    /// Gives numbers one spelling if Java reads them as equal decimals, which have the same digits and the same scale.
+    pub(super) fn respell_numbers(&mut self) {
+        match self {
+            Self::Literal(text) => {
+                if let Some(spelling) = decimal_spelling(text) {
+                    *text = spelling;
+                }
+            }
+            Self::String(_) => {}
+            Self::Array(items) => items.iter_mut().for_each(Self::respell_numbers),
+            Self::Object(members) => members.iter_mut().for_each(|(_, value)| value.respell_numbers()),
+        }
+    }
+}
+
+/// Spells a number as an integer with an exponent: `1.50` is `150e-2`. Returns `None` for other literals, and for a huge exponent.
+fn decimal_spelling(literal: &str) -> Option<String> {
+    let (sign, unsigned) = literal.strip_prefix('-').map_or(("", literal), |unsigned| ("-", unsigned));
+    if !unsigned.starts_with(|first: char| first.is_ascii_digit()) {
+        return None;
+    }
+    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let exponent = exponent.parse::<i64>().ok()?.checked_sub(fraction.len().try_into().ok()?)?;
+    Some(match [whole, fraction].concat().trim_start_matches('0') {
+        "" => format!("0e{exponent}"),
+        digits => format!("{sign}{digits}e{exponent}"),
+    })
 }
 
 impl fmt::Display for VerbatimJson {

@@ -26,6 +26,10 @@ pub(super) enum Style {
     Canonical,
     /// Imports, fields, enums, enum values, extensions and reservations are sorted.
     Normalized,
+    /// Like `Canonical`, but without the orders that Confluent's Java client changes: oneofs follow the other fields, imports are grouped
+    /// by kind, and enums and extensions are sorted. This text is only compared, so it may drop the positions of map entries, which that
+    /// client does not count when it normalizes.
+    Lookup { keeps_entry_positions: bool },
 }
 
 pub(super) fn file(compiled: &CompiledFile, style: Style) -> Result<String> {
@@ -44,6 +48,9 @@ pub(super) fn file(compiled: &CompiledFile, style: Style) -> Result<String> {
     let mut imports: Vec<_> = file.imports.iter().collect();
     printer.sort_if_normalized(&mut imports, |(_, name)| name.clone());
     imports.sort_by_key(|(kind, _)| *kind == ImportKind::Option);
+    if matches!(style, Style::Lookup { .. }) {
+        imports.sort_by_key(|(kind, _)| *kind as u8);
+    }
     printer.blank_line();
     for (kind, name) in imports {
         let modifier = match kind {
@@ -122,11 +129,24 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Sorts fields for the normalized form. Groups declare messages, so their order must stay.
-    fn sort_fields(&self, fields: &mut [&Field]) {
-        if !fields.iter().any(|field| field.is_group) {
-            self.sort_if_normalized(fields, |field| field.number);
+    /// Sorts enums or extensions, whose order affects no record.
+    fn sort_declarations<T, K: Ord>(&self, items: &mut [T], key: impl FnMut(&T) -> K) {
+        if matches!(self.style, Style::Normalized | Style::Lookup { .. }) {
+            items.sort_by_cached_key(key);
         }
+    }
+
+    /// Sorts fields as the style requires. Groups declare messages, so their order must stay.
+    fn sort_fields(&self, fields: &mut [&Field]) {
+        match self.style {
+            _ if fields.iter().any(|field| field.is_group) => {}
+            Style::Lookup { .. } => fields.sort_by_key(|field| field.oneof.is_some()),
+            _ => self.sort_if_normalized(fields, |field| field.number),
+        }
+    }
+
+    fn keeps_entry_positions(&self) -> bool {
+        self.style != Style::Lookup { keeps_entry_positions: false }
     }
 
     /// Formats the options of a declaration. Every declaration passes through here, so this also enforces the limit on the output's size.
@@ -165,9 +185,11 @@ impl<'a> Printer<'a> {
                 .remove(id)
                 .map_or(MessageDeclaration::Message(&pool.messages[*id]), MessageDeclaration::Extension),
         });
-        let slots = slots.collect();
+        let slots = slots
+            .filter(|slot| self.keeps_entry_positions() || !matches!(slot, MessageDeclaration::Map))
+            .collect();
         extensions.extend(extending.into_values());
-        self.sort_if_normalized(&mut extensions, |field| {
+        self.sort_declarations(&mut extensions, |field| {
             (&pool.messages[field.container].full_name, field.number)
         });
         PendingDeclarations { slots, maps, extensions }
@@ -209,7 +231,7 @@ impl<'a> Printer<'a> {
     fn print_remaining(&mut self, scope: &mut PendingDeclarations<'a>, members: &Members) -> Result {
         self.print_messages(scope)?;
         let mut enums: Vec<_> = members.enums.iter().map(|id| &self.pool.enums[*id]).collect();
-        self.sort_if_normalized(&mut enums, |declared| declared.name.clone());
+        self.sort_declarations(&mut enums, |declared| declared.name.clone());
         enums.iter().try_for_each(|declared| self.print_enum(declared))?;
         scope
             .extensions
@@ -264,7 +286,8 @@ impl<'a> Printer<'a> {
 
     /// If `field` implicitly declares a message, prints the messages that precede that one and consumes its slot.
     fn consume_implicit_message(&mut self, scope: &mut PendingDeclarations<'a>, field: &Field) -> Result {
-        if !field.is_group && !scope.maps.contains(&field.number) {
+        let has_slot = field.is_group || self.keeps_entry_positions() && scope.maps.contains(&field.number);
+        if !has_slot {
             return Ok(());
         }
         self.print_messages(scope)?;
