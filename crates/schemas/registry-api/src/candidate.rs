@@ -21,7 +21,7 @@ use crate::{
     body::JsonBody,
     cache::schema_type,
     call::{RequestContext, find_version},
-    error::{Code, Result},
+    error::{Code, Error, Result},
     host::Action,
 };
 
@@ -41,6 +41,7 @@ struct SubmittedReference {
 /// The body of a request that registers a schema, looks it up, or tests its compatibility.
 pub(crate) struct SubmittedSchema {
     format: Format,
+    /// Empty if the request has no schema.
     text: String,
     references: Vec<SubmittedReference>,
     /// `None` inherits the metadata of the subject's latest version. `Some(None)` stands for an empty object, which does not inherit.
@@ -92,6 +93,11 @@ impl CandidateSchema {
 
 impl SubmittedSchema {
     pub(crate) fn parse(body: &[u8]) -> Result<Self> {
+        Some(Self::parse_registration(body)?).filter(Self::has_schema).ok_or_else(missing_schema)
+    }
+
+    /// Like `parse`, but metadata or rules may come without a schema. [`Self::with_schema_of`] then completes them.
+    pub(crate) fn parse_registration(body: &[u8]) -> Result<Self> {
         let invalid = Code::InvalidSchema;
         let mut body = JsonBody::parse(body)?;
         let kind = body.take::<String>("schemaType", invalid)?.filter(|name| !name.is_empty());
@@ -104,7 +110,7 @@ impl SubmittedSchema {
         let text = body.take::<String>("schema", invalid)?.filter(|text| !text.trim().is_empty());
         let submitted = Self {
             format,
-            text: text.ok_or_else(|| invalid.with("the field 'schema' is missing or empty"))?,
+            text: text.unwrap_or_default(),
             references: body.take("references", invalid)?.unwrap_or_default(),
             metadata: take_json_object(&mut body, "metadata")?,
             rule_set: take_json_object(&mut body, "ruleSet")?,
@@ -130,12 +136,37 @@ impl SubmittedSchema {
                 }
             },
         };
+        if !submitted.has_schema() && submitted.inherits_metadata_and_rule_set() == (true, true) {
+            return Err(missing_schema());
+        }
         body.finish(&["subject", "ts", "deleted", "maxId"])?;
         check_size("the schema", submitted.text.len(), SCHEMA_BYTES_MAX)?;
         if submitted.references.len() > IMPORTS_MAX {
             return Err(invalid.with(format!("the schema refers to more than {IMPORTS_MAX} others")));
         }
         Ok(submitted)
+    }
+
+    pub(crate) fn has_schema(&self) -> bool {
+        !self.text.is_empty()
+    }
+
+    /// Returns this request with the schema, type and references of `latest`, and with its metadata or rules if the request lacks them.
+    pub(crate) fn with_schema_of(&self, latest: Option<&Version>) -> Result<Self> {
+        let content = &latest.ok_or_else(missing_schema)?.content;
+        let reference = |stored: &Reference| SubmittedReference {
+            name: stored.name.clone(),
+            subject: stored.subject.clone(),
+            version: stored.version,
+        };
+        Ok(Self {
+            format: content.format,
+            text: content.text.clone(),
+            references: content.references.iter().map(reference).collect(),
+            metadata: self.metadata.clone().or_else(|| Some(content.metadata.clone())),
+            rule_set: self.rule_set.clone().or_else(|| Some(content.rule_set.clone())),
+            ..*self
+        })
     }
 
     pub(crate) fn text(&self) -> &str {
@@ -334,6 +365,10 @@ fn canonical_json(json: &str) -> String {
     let Ok(mut value) = serde_json::from_str::<Value>(json) else { return json.to_owned() };
     value.sort_all_objects();
     value.to_string()
+}
+
+fn missing_schema() -> Error {
+    Code::InvalidSchema.with("the field 'schema' is missing or empty")
 }
 
 fn check_size(description: &str, bytes: usize, bytes_max: usize) -> Result<()> {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use klamm_registry::{
-    Command, Content, Format, Mode, Outcome, Preconditions, Registration, Registry, RequestedVersion,
-    SchemaUse, Version, names,
+    Command, Content, Format, Mode, Outcome, Preconditions, Refusal, Registration, Registry,
+    RequestedVersion, SchemaUse, Version, names,
 };
 use serde_json::json;
 
@@ -39,7 +39,7 @@ pub(crate) async fn register(call: &RequestContext<'_>, subject: &str) -> Result
     if call.query.force {
         return Err(Code::BadRequest.with("the parameter 'force' is not supported here; set the level NONE"));
     }
-    let submitted = SubmittedSchema::parse(call.body)?;
+    let submitted = SubmittedSchema::parse_registration(call.body)?;
     call.host.catch_up().await?;
     for _ in 0..ATTEMPTS_MAX {
         let registry = call.host.registry();
@@ -54,6 +54,7 @@ pub(crate) async fn register(call: &RequestContext<'_>, subject: &str) -> Result
                             (id, version, content)
                         }
                         Outcome::Stale => continue,
+                        Outcome::Refused(Refusal::NotNext(_)) if !submitted.has_schema() => continue,
                         other => return Err(outcome_error(other, &subject)),
                     }
                 }
@@ -74,7 +75,7 @@ pub(crate) async fn register(call: &RequestContext<'_>, subject: &str) -> Result
         // An Avro text with its types written out would define them a second time beside the stored references.
         let is_inlined =
             content.format == Format::Avro && !content.references.is_empty() && !submitted.has_references();
-        if !has_format && !is_inlined {
+        if submitted.has_schema() && !has_format && !is_inlined {
             view.schema = submitted.text().into();
         }
         return Ok(view.respond(false));
@@ -116,6 +117,23 @@ async fn find_registered<'a>(
     })
 }
 
+/// Requests exactly the subject's next number, so that a copy of the latest schema can't follow a newer schema. The preconditions don't
+/// prevent that at the level NONE, where they list no version.
+fn pin_next_version(
+    registry: &Registry,
+    subject: &str,
+    requested: RequestedVersion,
+) -> Result<RequestedVersion> {
+    let last = registry.versions(subject).next_back().map_or(0, |last| last.number);
+    let next = last.checked_add(1).ok_or_else(|| Error::refused(Refusal::Exhausted, subject))?;
+    match requested {
+        RequestedVersion::Number(number) if number != next => {
+            Err(Error::refused(Refusal::NotNext(next), subject))
+        }
+        _ => Ok(RequestedVersion::Number(next)),
+    }
+}
+
 async fn plan_registration(
     call: &RequestContext<'_>,
     registry: &Registry,
@@ -126,6 +144,8 @@ async fn plan_registration(
     // Go clients send the id 0 to mean that there is no id.
     let id = submitted.id.filter(|id| *id > 0 || is_importing);
     let latest = registry.latest(subject).filter(|_| !is_importing);
+    let completed = (!submitted.has_schema()).then(|| submitted.with_schema_of(latest)).transpose()?;
+    let (submitted, copies_latest) = (completed.as_ref().unwrap_or(submitted), completed.is_some());
     let candidate =
         offload(call.host, || submitted.to_candidate(call, registry, subject, latest, is_importing)).await?;
     let (context, guid) = (names::split(subject).0, submitted.guid.filter(|_| is_importing && id.is_some()));
@@ -151,7 +171,9 @@ async fn plan_registration(
         call.require(Action::Configure, context)?;
         Preconditions::default()
     } else {
-        offload(call.host, || candidate.check_as_new(call, registry, subject)).await?;
+        if !copies_latest {
+            offload(call.host, || candidate.check_as_new(call, registry, subject)).await?;
+        }
         let level = registry.level(subject);
         let versions: Vec<_> = registry.versions_to_check(subject, level).collect();
         let reasons =
@@ -182,7 +204,11 @@ async fn plan_registration(
         content,
         id,
         guid,
-        version: submitted.version,
+        version: if copies_latest {
+            pin_next_version(registry, subject, submitted.version)?
+        } else {
+            submitted.version
+        },
         now_ms: call.host.now_ms(),
         preconditions,
     }))

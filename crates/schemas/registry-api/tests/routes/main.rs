@@ -2,6 +2,7 @@
 
 mod compatibility;
 mod contexts;
+mod contracts;
 mod deletion;
 mod host;
 mod identity;
