@@ -297,11 +297,16 @@ impl Interpreter<'_> {
             _ => None,
         };
         let in_range = |scalar: Scalar| {
-            integer.filter(|integer| scalar.check_range(*integer).is_ok()).map(Value::Integer)
+            let integer = if context == Context::Default { integer? } else { as_unsigned(scalar, integer?) };
+            scalar.check_range(integer).is_ok().then_some(Value::Integer(integer))
         };
         let value = match (field.kind, literal) {
             (Kind::Scalar(Scalar::String | Scalar::Bytes), Literal::Bytes(bytes)) => {
                 Some(Value::Bytes(bytes.clone()))
+            }
+            // Confluent's Java client prints this default without its quotes.
+            (Kind::Scalar(Scalar::Bytes), Literal::Identifier(name)) if context == Context::Default => {
+                Some(Value::Bytes(name.clone().into_bytes()))
             }
             (Kind::Scalar(Scalar::Float), _) => {
                 float(literal, context).map(|float| Value::Float(float as f32))
@@ -366,6 +371,19 @@ impl Interpreter<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Reads a negative value of an unsigned type as its two's complement, because Confluent's Java client prints options with signed types.
+fn as_unsigned(scalar: Scalar, integer: i128) -> i128 {
+    match scalar {
+        Scalar::Uint32 | Scalar::Fixed32 => {
+            i32::try_from(integer).map_or(integer, |signed| signed.cast_unsigned().into())
+        }
+        Scalar::Uint64 | Scalar::Fixed64 => {
+            i64::try_from(integer).map_or(integer, |signed| signed.cast_unsigned().into())
+        }
+        _ => integer,
     }
 }
 

@@ -395,3 +395,22 @@ fn template_of_a_recursive_struct_is_finite() {
     let template = schema.template(None, 0).unwrap();
     assert_eq!((template.json.as_str(), template.mismatch), ("{}", None));
 }
+
+#[test]
+fn javas_spellings_of_values_are_accepted() {
+    let file = |small: &str, large: &str, bytes: &str| {
+        parse_with(
+            &format!(
+                "import 'google/protobuf/descriptor.proto'; message Rule {{ optional fixed32 max = 1; }}
+                 extend google.protobuf.FieldOptions {{ optional Rule rule = 5000; optional uint64 mask = 5001; }}
+                 message A {{ optional bytes b = 1 [(rule) = {{ max: {small} }}, (mask) = {large}, default = {bytes}]; }}"
+            ),
+            &[],
+        )
+    };
+    let source = file("2147483648", "18446744073709551615", "'abc'").unwrap();
+    let java = file("-2147483648", "-1", "abc").unwrap();
+    assert_eq!((java.canonical(), java.serialized()), (source.canonical(), source.serialized()));
+    assert_refused(file("-2147483649", "1", "''"), "does not fit");
+    assert_refused(parse_with("message A { optional uint32 n = 1 [default = -1]; }", &[]), "does not fit");
+}
