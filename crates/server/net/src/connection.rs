@@ -55,10 +55,13 @@ pub(crate) struct ConnectionDriver<S> {
     peer: SocketAddr,
     /// The monotonic time of the current wake-up.
     now: Duration,
-    opened_at: Duration,
+    /// The time at which the peer's first bytes arrived.
+    first_bytes_at: Option<Duration>,
+    /// The time at which a connection without any bytes is closed, if connections are scarce then.
+    silence_deadline: Duration,
     /// The last time at which bytes were read or written, or a call completed.
     last_active: Duration,
-    /// The time since which the connection has been waiting for a frame, or for the rest of one, while the server was ready to read it.
+    /// The time since which the connection has been waiting for the rest of a frame, while the server was ready to read it.
     frame_since: Option<Duration>,
     had_frame: bool,
     /// Whether any response was written. Until then, the peer sees a TCP reset if this process exits, and clients retry after a reset.
@@ -98,7 +101,8 @@ impl<S: Session> ConnectionDriver<S> {
             timer: Timer::default(),
             peer,
             now,
-            opened_at: now,
+            first_bytes_at: None,
+            silence_deadline: now + admitted.shared.limits.first_request_max,
             last_active: now,
             frame_since: None,
             had_frame: false,

@@ -14,10 +14,10 @@ pub struct Limits {
     /// A connection without traffic and without in-flight calls is closed after this time (`connections.max.idle.ms`). So is one whose peer
     /// reads none of its responses.
     pub idle_max: Duration,
-    /// The time within which the first frame, and any frame that has started, must be complete. Each 4 KiB received extends it by a second,
-    /// so a slow upload succeeds but a trickled header times out.
+    /// The time within which a frame that has started must be complete. Each 4 KiB received extends it by a second, so a slow upload
+    /// succeeds but a trickled header times out. While connections are scarce, one that has sent nothing for this long is closed too.
     pub first_request_max: Duration,
-    /// The time after connecting within which a peer must authenticate, if it has to.
+    /// The time after its first bytes within which a peer must authenticate, if it has to.
     pub login_max: Duration,
     /// The maximum number of in-flight calls per connection. Reading pauses at this limit.
     pub in_flight_max: usize,
@@ -44,6 +44,8 @@ impl Default for Limits {
     }
 }
 
+/// Connections are scarce once this share of the total limit, or of their address's limit, is in use.
+pub(crate) const SCARCE_CONNECTIONS_PERCENT: usize = 80;
 /// The minimum rate at which a partially received frame must arrive.
 pub(crate) const FRAME_BYTES_PER_SECOND_MIN: usize = 4096;
 /// No further call starts while more than this many response bytes are waiting to be written.

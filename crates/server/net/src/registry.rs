@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use crate::{
     counters::{Counters, add},
-    limits::Limits,
+    limits::{Limits, SCARCE_CONNECTIONS_PERCENT},
     memory::RequestMemory,
     signals::{ServerCommand, WakeSignals},
 };
@@ -129,6 +129,18 @@ pub(crate) struct AdmittedConnection {
     pub(crate) signals: Arc<WakeSignals>,
     pub(crate) shared: Arc<ServerState>,
     address: IpAddr,
+}
+
+impl AdmittedConnection {
+    /// Returns whether a limit that this connection counts toward is nearly reached.
+    pub(crate) fn are_connections_scarce(&self) -> bool {
+        let is_near = |count: usize, limit: &AtomicUsize| {
+            count.saturating_mul(100) >= limit.load(Relaxed).saturating_mul(SCARCE_CONNECTIONS_PERCENT)
+        };
+        let open = self.shared.connections();
+        is_near(open.connections.len(), &self.shared.connections_max)
+            || is_near(open.addresses[&self.address], &self.shared.connections_per_address_max)
+    }
 }
 
 impl Drop for AdmittedConnection {

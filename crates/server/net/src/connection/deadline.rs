@@ -50,16 +50,21 @@ impl<S: Session> ConnectionDriver<S> {
         let may_read = |budget: FrameBudget| budget.open && !self.framer.exceeds_budget(budget);
         let waits_for_peer = self.close_reason.is_none()
             && !self.read_closed
-            && match self.framer.has_partial_frame() {
-                true => may_read(self.frame_budget()),
-                false => !self.had_frame,
-            };
+            && self.framer.has_partial_frame()
+            && may_read(self.frame_budget());
         if waits_for_peer {
-            self.frame_since.get_or_insert(if self.had_frame { self.now } else { self.opened_at });
+            self.frame_since.get_or_insert(self.now);
         } else {
             self.frame_since = None;
         }
         loop {
+            // Some clients, such as kafka-go, connect long before their first request, and never reconnect.
+            if self.first_bytes_at.is_none()
+                && self.silence_deadline <= self.now
+                && !self.admitted.are_connections_scarce()
+            {
+                self.silence_deadline = self.now + self.shared().limits.first_request_max;
+            }
             let Some((at, reason)) = self.deadline() else { return Poll::Pending };
             if at <= self.now {
                 return Poll::Ready(self.close_reason.take().unwrap_or(reason));
@@ -90,8 +95,12 @@ impl<S: Session> ConnectionDriver<S> {
             let earned = (self.framer.received_bytes() / FRAME_BYTES_PER_SECOND_MIN) as u64;
             consider(since + limits.first_request_max + Duration::from_secs(earned), CloseReason::Slow);
         }
-        if self.session.is_before_login() {
-            consider(self.opened_at + limits.login_max, CloseReason::Slow);
+        match self.first_bytes_at {
+            None => consider(self.silence_deadline, CloseReason::Slow),
+            Some(since) if self.session.is_before_login() => {
+                consider(since + limits.login_max, CloseReason::Slow)
+            }
+            Some(_) => {}
         }
         if let Some(until) = self.close_deadline {
             consider(until, CloseReason::PeerClosed);

@@ -123,6 +123,7 @@ impl<S: Session> ConnectionDriver<S> {
             Ok(bytes) => {
                 add(&self.shared().counters.bytes_in, bytes as u64);
                 self.last_active = self.now;
+                self.first_bytes_at.get_or_insert(self.now);
                 return true;
             }
         }

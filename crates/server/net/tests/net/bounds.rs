@@ -51,11 +51,29 @@ async fn a_dribbled_frame_is_read_if_it_is_in_time() {
 }
 
 #[tokio::test]
-async fn silence_before_the_first_frame_closes() {
-    let limits = Limits { first_request_max: Duration::from_millis(100), ..Limits::default() };
-    let setup = Setup::new(limits).await;
-    assert_eq!(setup.client().await.response().await, None);
-    assert_eq!(setup.server.counts().closed_slow, 1);
+async fn a_silent_connection_stays_while_connections_are_plentiful() {
+    let setup =
+        Setup::new(Limits { first_request_max: Duration::from_millis(500), ..Limits::default() }).await;
+    let mut client = setup.client().await;
+    sleep(Duration::from_millis(1200)).await;
+    let frame = frame(b'a', 0, b"late");
+    client.send(&frame[..6]).await;
+    sleep(Duration::from_millis(10)).await;
+    client.send(&frame[6..]).await;
+    assert_eq!(client.text().await.unwrap(), "late");
+}
+
+#[tokio::test]
+async fn a_silent_connection_closes_once_connections_are_scarce() {
+    for (total, per_address) in [(1, 100), (100, 1)] {
+        let limits = Limits { first_request_max: Duration::from_millis(100), ..Limits::default() };
+        let setup = Setup::new(limits).await;
+        let mut client = setup.client().await;
+        sleep(Duration::from_millis(250)).await;
+        setup.server.set_connections_max(total, per_address);
+        assert_eq!(client.response().await, None);
+        assert_eq!(setup.server.counts().closed_slow, 1);
+    }
 }
 
 #[tokio::test]
