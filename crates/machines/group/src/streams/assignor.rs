@@ -1,13 +1,15 @@
 //! The sticky task assignor. Its goals, in order of priority:
 //!
 //! 1. Each task is active on one member, and no process has a task twice.
-//! 2. The members' numbers of active tasks differ by at most one.
+//! 2. The members' numbers of active tasks differ by at most one, and so do their numbers of stateful ones, which do most of the work.
+//!    No process has more than its members' share of either, rounded up.
 //! 3. A task stays with its member. If it must move, it goes to a process that has its state, if one has capacity.
 //! 4. Standby tasks even out the members' total numbers of tasks, and otherwise stay where they are.
 //!
 //! The time is O(n log n) in the number of tasks and their replicas.
 
 mod loads;
+mod quota;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +17,7 @@ use std::cmp::Reverse;
 
 use super::{StreamsMember, TaskAssignment, TaskId};
 use loads::Loads;
+use quota::Quota;
 
 /// The maximum number of passes that move standby tasks to less loaded members. The first one does nearly all of the work.
 const BALANCING_PASSES_MAX: usize = 8;
@@ -50,7 +53,8 @@ pub(super) fn assign(
         loads: Loads::new(members.iter().map(|member| &*member.profile.process)),
         replicas: vec![Vec::new(); tasks.len()],
     };
-    assignor.assign_active_tasks(members);
+    assignor.assign_active_tasks(members, true);
+    assignor.assign_active_tasks(members, false);
     assignor.assign_standby_tasks(standby_replicas);
     let mut targets = vec![TaskAssignment::default(); members.len()];
     for (task, replicas) in tasks.iter().zip(&assignor.replicas) {
@@ -81,22 +85,6 @@ fn candidates(tasks: &[Task], members: &[&StreamsMember]) -> Vec<Vec<(Affinity, 
     candidates
 }
 
-/// The share of the active tasks that each member gets.
-struct Quota {
-    tasks_min: usize,
-    /// The number of members that may still get one more task than `tasks_min`.
-    extra_tasks: usize,
-}
-
-impl Quota {
-    /// Reserves one more task for a member that has `load` tasks. Returns false if the member is full.
-    fn reserve(&mut self, load: usize) -> bool {
-        let takes_extra = load == self.tasks_min && self.extra_tasks > 0;
-        self.extra_tasks -= usize::from(takes_extra);
-        takes_extra || load < self.tasks_min
-    }
-}
-
 /// An assignment in progress. Tasks and members are identified by their indexes.
 struct Assignor<'a> {
     tasks: &'a [Task],
@@ -112,36 +100,37 @@ impl Assignor<'_> {
         self.loads.add_task(member);
     }
 
-    fn assign_active_tasks(&mut self, members: &[&StreamsMember]) {
-        let count = self.tasks.len();
-        let mut quota = Quota { tasks_min: count / members.len(), extra_tasks: count % members.len() };
+    /// Assigns the stateful tasks or the stateless ones, so that the members' numbers of all tasks so far are even.
+    fn assign_active_tasks(&mut self, members: &[&StreamsMember], is_stateful: bool) {
+        let mut order: Vec<usize> =
+            (0..self.tasks.len()).filter(|&task| self.tasks[task].is_stateful == is_stateful).collect();
+        let mut quota = Quota::new(&self.loads, order.len());
         // A member with too many tasks loses the last ones in this order: first those whose state an underloaded member has, and then
         // some of each subtopology.
         let is_underloaded = |&(_, member): &(Affinity, usize)| {
-            members[member].progress.assigned.active.len() < quota.tasks_min
+            members[member].progress.assigned.active.len() < (self.tasks.len() / members.len()).max(1)
         };
-        let mut order: Vec<usize> = (0..count).collect();
         order.sort_by_cached_key(|&task| {
             (self.candidates[task].iter().any(is_underloaded), self.tasks[task].id.partition)
         });
         for &task in &order {
             if let Some(&(Affinity::Active, owner)) = self.candidates[task].first()
-                && quota.reserve(self.loads.of(owner))
+                && quota.reserve(&self.loads, owner)
             {
                 self.add_replica(task, owner);
             }
         }
         order.retain(|&task| self.replicas[task].is_empty());
-        order.sort_by_key(|&task| !self.tasks[task].is_stateful);
         for &task in &order {
             let mut with_state = self.candidates[task]
                 .iter()
                 .flat_map(|&(_, member)| [member, self.loads.least_loaded_in_process_of(member)]);
-            if let Some(member) = with_state.find(|&member| quota.reserve(self.loads.of(member))) {
+            if let Some(member) = with_state.find(|&member| quota.reserve(&self.loads, member)) {
                 self.add_replica(task, member);
             }
         }
-        (0..count).for_each(|task| self.fill_replicas(task, 1));
+        order.sort_unstable();
+        order.into_iter().for_each(|task| self.fill_replicas(task, 1));
     }
 
     fn assign_standby_tasks(&mut self, standby_replicas: usize) {

@@ -49,6 +49,20 @@ impl Loads {
         Self { tasks_of_member: vec![0; process_of_member.len()], process_of_member, processes, ranking }
     }
 
+    pub(super) fn member_count(&self) -> usize {
+        self.tasks_of_member.len()
+    }
+
+    /// Returns the number of members of each process.
+    pub(super) fn process_sizes(&self) -> impl Iterator<Item = usize> {
+        self.processes.iter().map(|process| process.members.len())
+    }
+
+    /// Returns the index of a member's process.
+    pub(super) fn process_of(&self, member: usize) -> usize {
+        self.process_of_member[member]
+    }
+
     /// Returns a member's number of tasks.
     pub(super) fn of(&self, member: usize) -> usize {
         self.tasks_of_member[member]
