@@ -19,6 +19,16 @@ use crate::{
 /// Kafka's key for the addresses that clients are told to connect to.
 const ADVERTISED_LISTENERS_KEY: &str = "advertised.listeners";
 const DEFAULT_REPLICATION_FACTOR_KEY: &str = "default.replication.factor";
+/// The release of Kafka whose APIs the broker serves.
+const KAFKA_VERSION: &str = "4.4";
+const KAFKA_ACL_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+/// Returns the row of a key that only reports a fact.
+fn read_only_row(name: &'static str, value: String, kind: ConfigType, doc: &'static str) -> ConfigRow {
+    let value = Some(value);
+    let synonyms = vec![(name, value.clone(), SOURCE_DEFAULT)];
+    ConfigRow { name, value, source: SOURCE_DEFAULT, read_only: true, sensitive: false, synonyms, kind, doc }
+}
 
 impl Setting {
     fn row(&self, settings: &[Setting]) -> ConfigRow {
@@ -57,19 +67,30 @@ impl AdminService {
             row.synonyms = vec![(row.name, row.value.clone(), row.source)];
         }
         if self.local_shards.peers().is_some() {
-            let value = Some(self.describe_served_shards().join(","));
-            rows.push(ConfigRow {
-                name: "klamm.broker.shards",
-                source: SOURCE_DEFAULT,
-                read_only: true,
-                sensitive: false,
-                synonyms: vec![("klamm.broker.shards", value.clone(), SOURCE_DEFAULT)],
-                value,
-                kind: ConfigType::List,
-                doc: "The shards that the broker serves now, each as ID:CONTENTS:COUNT. The contents are metadata (topics), \
-                      groups, or partitions of a storage class.",
-            });
+            rows.push(read_only_row(
+                "klamm.broker.shards",
+                self.describe_served_shards().join(","),
+                ConfigType::List,
+                "The shards that the broker serves now, each as ID:CONTENTS:COUNT. The contents are metadata (topics), \
+                 groups, or partitions of a storage class.",
+            ));
         }
+        // Admin tools switch features off, or skip their own checks of ACLs, if these keys are missing.
+        let authorizer = if self.access.authorizer.has_acls() { KAFKA_ACL_AUTHORIZER } else { "" };
+        rows.extend([
+            read_only_row(
+                "authorizer.class.name",
+                authorizer.to_owned(),
+                ConfigType::String,
+                "The authorizer of Kafka that has the effect of the key authorization.",
+            ),
+            read_only_row(
+                "inter.broker.protocol.version",
+                KAFKA_VERSION.to_owned(),
+                ConfigType::String,
+                "The release of Kafka whose APIs the broker serves.",
+            ),
+        ]);
         rows.sort_unstable_by_key(|row| (java_hash_map_bucket(row.name, BROKER_HASH_MAP_BUCKETS), row.name));
         rows
     }
