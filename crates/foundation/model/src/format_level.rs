@@ -94,6 +94,8 @@ impl FormatLevel {
     pub const JOURNAL_STORE: Self = Self(4);
     /// The call with which a proxy asks an owner's put budget to yield (`docs/adr/0096`).
     pub const HELD_STAGED_CALLS: Self = Self(4);
+    /// Records of a share group that wait for their next delivery (`docs/adr/0097`).
+    pub const RETRY_BACKOFF: Self = Self(4);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///

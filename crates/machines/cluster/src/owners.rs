@@ -93,6 +93,9 @@ impl Cluster {
         let configs = apply_change(&self.configs_of(owner), change);
         if matches!(owner, ConfigOwner::Group(_)) {
             self.format_level().require(FormatLevel::CONSUMER_GROUPS, "a group configuration")?;
+            if configs.keys().any(|name| name.starts_with("klamm.share.retry.")) {
+                self.format_level().require(FormatLevel::RETRY_BACKOFF, "a share group's retry backoff")?;
+            }
             if configs.keys().any(|name| name.starts_with("streams.")) {
                 self.format_level()
                     .require(FormatLevel::STREAMS_GROUPS, "a streams group's configuration")?;

@@ -58,8 +58,9 @@ pub use record::GroupRecord;
 pub use refusal::Refusal;
 pub use share::{
     AcknowledgeError, Acknowledgement, DeadLetterCause, DeadLetterRange, Delivered, DeliveryRequest,
-    DeliveryRules, DeliveryWindow, PartitionAvailability, PartitionDelivery, ShareChange, ShareGroup,
-    ShareHeartbeat, ShareMember, ShareOperation, ShareReply, ShareRequest, ShareTopic, WindowSummary,
+    DeliveryRules, DeliveryWindow, PartitionAvailability, PartitionDelivery, RetryBackoff, ShareChange,
+    ShareGroup, ShareHeartbeat, ShareMember, ShareOperation, ShareReply, ShareRequest, ShareTopic,
+    WindowSummary,
 };
 pub use state::{CommittedOffset, Generation, GenerationMember, Group, Groups};
 pub use streams::{

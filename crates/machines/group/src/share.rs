@@ -8,6 +8,7 @@
 //! Invariants: at most one member holds a record. A record that is done is never acquired again, unless an administrator sets the start
 //! offset. The start offset advances only past records that are done, or that the log no longer contains.
 
+mod backoff;
 mod codec;
 mod delivery;
 pub(crate) mod membership;
@@ -16,6 +17,7 @@ mod state;
 mod window;
 mod wire;
 
+pub use backoff::RetryBackoff;
 pub use delivery::{
     AcknowledgeError, Acknowledgement, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules,
     PartitionAvailability, PartitionDelivery, WindowSummary,

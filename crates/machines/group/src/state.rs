@@ -1,6 +1,6 @@
 //! The durable state of the groups, as replayed from their records. It is also the image from which committed offsets are read.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -8,7 +8,7 @@ use klamm_model::{Offset, ProducerId, TopicId, TopicName};
 
 use crate::{
     ConsumerGroup, GroupError, GroupId, InstanceId, MemberId, ShareGroup, StreamsGroup,
-    transactional::TransactionalOffsets,
+    consumer::embedded::add_subscribed_topics, transactional::TransactionalOffsets,
 };
 
 /// A member of a classic group, as recorded in a completed generation.
@@ -131,6 +131,28 @@ impl Group {
     /// Returns whether the group has members.
     pub fn has_members(&self) -> bool {
         self.member_count() > 0
+    }
+
+    /// Returns the topics of which the group reads all partitions: those with an offset, and those that a member subscribes to. A simple
+    /// group has none, because its consumers choose their partitions.
+    pub fn consumed_topics(&self) -> BTreeSet<String> {
+        let mut topics = BTreeSet::new();
+        match (&self.generation, &self.consumer, &self.streams) {
+            (Some(generation), ..) if &*generation.protocol_type == "consumer" => {
+                for member in &generation.members {
+                    add_subscribed_topics(&member.metadata, &mut topics);
+                }
+            }
+            (_, Some(group), _) => topics.extend(group.subscribed.keys().map(ToString::to_string)),
+            (.., Some(group)) => {
+                let topology = group.topology().filter(|_| self.has_members());
+                let parts = topology.into_iter().flat_map(|topology| topology.subtopologies.values());
+                topics.extend(parts.flat_map(|part| part.inputs()).map(ToString::to_string));
+            }
+            _ => return topics,
+        }
+        topics.extend(self.offsets.keys().map(ToString::to_string));
+        topics
     }
 
     pub(crate) fn set_consumer(&mut self, group: ConsumerGroup, time_ms: i64) {

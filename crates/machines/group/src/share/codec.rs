@@ -29,6 +29,8 @@ codec! {
         1 => Acquired(lock),
         2 => Archiving(cause),
         3 => Done,
+        #[level(FormatLevel::RETRY_BACKOFF)]
+        4 => Waiting { due_ms },
     } else Corrupt::Unknown("an unknown state of a share group's records");
     struct AcquisitionLock { member, session, leader_epoch, offer, since_ms, duration_ms }
     enum DeadLetterCause {

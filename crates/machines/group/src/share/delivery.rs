@@ -7,7 +7,7 @@ use klamm_machine::Decision;
 use klamm_model::{Bug, Offset, PartitionId, planted};
 
 use super::{
-    DeadLetterCause, DeliveryWindow, ShareChange, ShareGroup,
+    DeadLetterCause, DeliveryWindow, RetryBackoff, ShareChange, ShareGroup,
     window::{AcquisitionLock, RecordSpan, RecordState, WindowChange},
 };
 use crate::{GroupId, GroupRecord, Groups, MemberId, Reply};
@@ -17,6 +17,8 @@ const SUMMARY_RANGES_MAX: usize = 64;
 /// Limits the fragmentation of a window. With more than this many spans for each permitted lock, the window admits no new records until it
 /// has shrunk.
 const SPANS_PER_LOCK_MAX: usize = 4;
+/// Up to this many spans of waiting records, each with the span that follows it, do not count toward that limit.
+const UNCOUNTED_WAITING_SPANS_MAX: usize = 10_000;
 
 /// The type of a member's acknowledgement for records that it holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +51,8 @@ pub struct DeliveryRules {
     pub locks_max: u32,
     /// Whether rejected records, and records that reach the delivery limit, are copied to a dead-letter topic.
     pub has_dead_letter_topic: bool,
+    /// The wait of a released record. The encoding of the rules lacks it, so a call carries it separately.
+    pub backoff: RetryBackoff,
 }
 
 /// A partition leader's request to acknowledge and acquire records on behalf of one share session.
@@ -142,7 +146,7 @@ pub struct WindowSummary {
     pub available: Vec<Range<Offset>>,
     /// The number of further records that members may acquire before they reach the lock limit.
     pub locks_free: u32,
-    /// The time until the next lock expires; None if there are no locks.
+    /// The time until the next lock expires or the next waiting record is due; None if there is neither.
     pub expires_in_ms: Option<u64>,
     /// The first ranges that are waiting to be copied to the dead-letter topic.
     pub dead_letters: Vec<DeadLetterRange>,
@@ -178,11 +182,25 @@ impl DeliveryRules {
         }
     }
 
-    fn release(self, span: &mut RecordSpan) {
+    fn release(self, span: &mut RecordSpan, wall_ms: i64) {
         match span.deliveries >= self.deliveries_max {
             true => self.dead_letter_or_finish(span, DeadLetterCause::DeliveryLimit),
             false if planted(Bug::ReleaseDropsRecord) => span.finish(),
-            false => span.state = RecordState::Available,
+            false => {
+                let due_ms = self.backoff.due_ms(span.deliveries, wall_ms);
+                span.state = due_ms.map_or(RecordState::Available, |due_ms| RecordState::Waiting { due_ms });
+            }
+        }
+    }
+
+    /// Returns the time until the span's lock expires or its wait ends; None if it has neither.
+    fn remaining_ms(self, span: &RecordSpan, wall_ms: i64) -> Option<u64> {
+        match &span.state {
+            RecordState::Acquired(lock) => Some(lock.remaining_ms(wall_ms)),
+            RecordState::Waiting { due_ms } => {
+                Some(self.backoff.remaining_ms(*due_ms, span.deliveries, wall_ms))
+            }
+            _ => None,
         }
     }
 
@@ -206,7 +224,7 @@ struct WindowDraft<'a> {
 }
 
 impl WindowDraft<'_> {
-    /// Applies all steps that precede the acquisition: the log start, undone offers, expired locks, acknowledgements, the close of the
+    /// Applies all steps that precede the acquisition: the log start, undone offers, ended waits, expired locks, acknowledgements, the close of the
     /// session, and archived dead letters.
     fn apply_updates(&mut self) -> Result<(), AcknowledgeError> {
         let (DeliveryRequest { rules, session, .. }, request, wall_ms) =
@@ -218,6 +236,8 @@ impl WindowDraft<'_> {
         for span in &mut self.window.spans {
             if span.lock().is_some_and(|lock| request.unsent.contains(&lock.offer)) {
                 (span.state, span.deliveries) = (RecordState::Available, span.deliveries - 1);
+            } else if span.is_waiting() && rules.remaining_ms(span, wall_ms) == Some(0) {
+                span.state = RecordState::Available;
             }
         }
         let is_expired = |lock: &AcquisitionLock| {
@@ -244,13 +264,13 @@ impl WindowDraft<'_> {
         acknowledged
     }
 
-    /// Finishes the available records below the log start offset. Held records and pending dead letters stay in the window, because a dead
+    /// Finishes the available and waiting records below the log start offset. Held records and pending dead letters stay in the window, because a dead
     /// letter does not need its record.
     fn skip_removed_records(&mut self) {
         let removed = self.window.start..self.request.log_start;
         self.window.extend_to(removed.end);
         self.window.update_ranges([(removed, ())], |span, ()| {
-            if span.state == RecordState::Available {
+            if span.state == RecordState::Available || span.is_waiting() {
                 span.finish();
             }
         });
@@ -258,7 +278,7 @@ impl WindowDraft<'_> {
 
     fn release_where(&mut self, is_released: impl Fn(&RecordSpan) -> bool) {
         let released = self.window.spans.iter_mut().filter(|span| is_released(span));
-        released.for_each(|span| self.delivery.rules.release(span));
+        released.for_each(|span| self.delivery.rules.release(span, self.wall_ms));
     }
 
     /// Applies the acknowledgements, all or none. Offsets below the start offset are already done, so they are ignored, whoever held them.
@@ -284,7 +304,7 @@ impl WindowDraft<'_> {
                     span.state = RecordState::Available;
                 }
                 Acknowledgement::Gap | Acknowledgement::Accept => span.finish(),
-                Acknowledgement::Release => rules.release(span),
+                Acknowledgement::Release => rules.release(span, wall_ms),
                 Acknowledgement::Reject => rules.dead_letter_or_finish(span, DeadLetterCause::Rejected),
                 Acknowledgement::Renew => {
                     if let RecordState::Acquired(lock) = &mut span.state {
@@ -297,7 +317,9 @@ impl WindowDraft<'_> {
     }
 
     fn admits_new_records(&self) -> bool {
-        self.window.spans.len() <= SPANS_PER_LOCK_MAX * self.delivery.rules.locks_max as usize
+        let waiting = self.window.spans.iter().filter(|span| span.is_waiting()).count();
+        let spans_max = SPANS_PER_LOCK_MAX * self.delivery.rules.locks_max as usize;
+        self.window.spans.len() <= spans_max + 2 * waiting.min(UNCOUNTED_WAITING_SPANS_MAX)
     }
 
     fn locks_free(&self) -> u32 {
@@ -377,8 +399,7 @@ impl WindowDraft<'_> {
             available: available.chain(new).take(SUMMARY_RANGES_MAX).collect(),
             locks_free: self.locks_free(),
             expires_in_ms: spans()
-                .filter_map(RecordSpan::lock)
-                .map(|lock| lock.remaining_ms(self.wall_ms))
+                .filter_map(|span| self.delivery.rules.remaining_ms(span, self.wall_ms))
                 .min(),
             dead_letters: dead_letters.take(SUMMARY_RANGES_MAX).collect(),
         }

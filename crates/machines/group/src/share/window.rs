@@ -47,6 +47,10 @@ pub(crate) enum RecordState {
     Archiving(DeadLetterCause),
     /// The records are never delivered again: they were accepted or given up, or are not visible to consumers.
     Done,
+    /// The records were released, and become available at this wall-clock time.
+    Waiting {
+        due_ms: i64,
+    },
 }
 
 /// A range of consecutive records with the same state and delivery count.
@@ -76,6 +80,10 @@ impl RecordSpan {
             RecordState::Acquired(lock) => Some(lock),
             _ => None,
         }
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        matches!(self.state, RecordState::Waiting { .. })
     }
 
     pub(crate) fn count(&self) -> u64 {

@@ -5,7 +5,7 @@ use klamm_model::FormatLevel;
 
 use super::{
     AcknowledgeError, Acknowledgement, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules,
-    PartitionAvailability, PartitionDelivery, WindowSummary,
+    PartitionAvailability, PartitionDelivery, RetryBackoff, WindowSummary,
 };
 use crate::codec::GroupFormat;
 
@@ -15,7 +15,9 @@ codec! {
     in GroupFormat;
     #[level(FormatLevel::SHARE_GROUPS)]
     struct DeliveryRequest { group, member, session, offer, rules, splits_batches, is_final, partitions }
-    struct DeliveryRules { lock_ms, deliveries_max, locks_max, has_dead_letter_topic }
+    struct DeliveryRules { lock_ms, deliveries_max, locks_max, has_dead_letter_topic; backoff = RetryBackoff::default() }
+    #[level(FormatLevel::RETRY_BACKOFF)]
+    struct RetryBackoff { initial_ms, max_ms }
     struct PartitionDelivery {
         id, leader_epoch, log_start, reset_offset, acknowledged, unsent, archived, skipped, offered,
     }

@@ -14,7 +14,7 @@ use crate::{
     Acknowledgement::{self, Accept, Reject, Release, Renew},
     Command, DeadLetterCause, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules, DeliveryWindow,
     GroupConfig, GroupFormat, GroupRecord, PartitionAvailability, PartitionDelivery, Reply, Request,
-    WindowSummary,
+    RetryBackoff, WindowSummary,
 };
 
 const LOCK_MS: u64 = 1_000;
@@ -46,6 +46,7 @@ impl ShareFixture {
             deliveries_max: 3,
             locks_max: 20,
             has_dead_letter_topic: false,
+            backoff: RetryBackoff::default(),
         };
         Self { story, rules, splits_batches: false, leader_epoch: 1, log_start: 0, offers: 0 }
     }
@@ -72,7 +73,9 @@ impl ShareFixture {
             is_final,
             partitions: vec![request],
         };
-        assert_eq!(round_trip(&delivery), delivery);
+        let mut decoded = round_trip(&delivery);
+        decoded.rules.backoff = round_trip(&self.rules.backoff);
+        assert_eq!(decoded, delivery);
         let reply = self.story.decide(Command { epoch: None, request: Request::Deliver(Box::new(delivery)) });
         let Reply::Delivered(mut replies) = reply else { panic!("{reply:?}") };
         assert_eq!(round_trip(&replies), replies);
@@ -137,6 +140,43 @@ fn lock_is_released_on_timeout_session_close_or_leader_change() {
     assert_eq!(queue.offer("d", &[0..4]), [], "a new coordinator knows the locks");
     queue.leader_epoch = 2;
     assert_eq!(queue.offer("d", &[0..4]), [(1..4, 3)]);
+}
+
+#[test]
+fn released_and_expired_records_wait_longer_each_time() {
+    let mut queue = ShareFixture::new();
+    (queue.rules.deliveries_max, queue.rules.backoff) = (10, RetryBackoff { initial_ms: 800, max_ms: 2_400 });
+    assert_eq!(queue.offer("a", &[0..2]), [(0..2, 1)]);
+    for (deliveries, delay_ms) in [(2, 800), (3, 1_600), (4, 2_400), (5, 2_400)] {
+        match deliveries {
+            2 => queue.acknowledge("a", &[(0..2, Release)]).unwrap(),
+            3 => queue.story.advance_clock(LOCK_MS),
+            4 => drop(queue.deliver("a", true, |_| ())),
+            _ => queue.leader_epoch += 1,
+        }
+        let wait_ms = summary(queue.deliver("b", false, |_| ())).expires_in_ms.unwrap();
+        assert!((delay_ms..delay_ms + delay_ms / 8).contains(&wait_ms), "{wait_ms} ms");
+        queue.story.advance_clock(wait_ms - 1);
+        assert_eq!((queue.offer("a", &[0..2]), queue.window().lag(0..2)), (vec![], 2));
+        queue.story.advance_clock(1);
+        assert_eq!(queue.offer("a", &[0..2]), [(0..2, deliveries)]);
+    }
+}
+
+#[test]
+fn waiting_records_survive_a_failover_and_block_no_new_ones() {
+    let mut queue = ShareFixture::new();
+    queue.rules.backoff = RetryBackoff { initial_ms: 3_600_000, max_ms: 0 };
+    for offset in (0..200).step_by(2) {
+        assert_eq!(queue.offer("a", &[0..offset + 2]), [(offset..offset + 2, 1)]);
+        queue.acknowledge("a", &[(offset..offset + 1, Release), (offset + 1..offset + 2, Accept)]).unwrap();
+    }
+    queue.story.perform("fails over");
+    queue.leader_epoch += 1;
+    assert_eq!(queue.offer("b", &[0..201]), [(200..201, 1)]);
+    queue.log_start = 2;
+    queue.rules.backoff = RetryBackoff::default();
+    assert_eq!(queue.offer("b", &[0..4]), [(2..3, 2)], "turning the backoff off ends the waits");
 }
 
 #[test]

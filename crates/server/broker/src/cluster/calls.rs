@@ -9,7 +9,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use klamm_cluster::{Effect, SecurityChange};
-use klamm_group::{Delivered, DeliveryRequest};
+use klamm_group::{Delivered, DeliveryRequest, RetryBackoff};
 use klamm_model::{BrokerId, Offset, PartitionId, ProducerId, ShardId, Slot};
 use klamm_partition::{Move, MoveState, TransactionEnd};
 use klamm_peer::{Raw, Repeated};
@@ -93,6 +93,8 @@ klamm_peer::calls! {
         MeasureNames = 61: Repeated<NameSelector> => Repeated<u64>,
         /// Like `AppendStaged`, from a proxy whose put budget is yielding to a client. Since format level 4.
         AppendStagedForHeld = 62: StagedReference => (Bytes, u32),
+        /// Like `DeliverShares`, for a group with a retry backoff. Since format level 4.
+        DeliverSharesWithBackoff = 63: (DeliveryRequest, RetryBackoff) => Vec<Delivered>,
     }
 }
 

@@ -248,6 +248,13 @@ impl Broker {
                 serve(calls::DeliverShares, input, |delivery| self.shares.handle_deliver_shares(delivery))
                     .await
             }
+            Kind::DeliverSharesWithBackoff => {
+                serve(calls::DeliverSharesWithBackoff, input, |(mut delivery, backoff)| {
+                    delivery.rules.backoff = backoff;
+                    self.shares.handle_deliver_shares(delivery)
+                })
+                .await
+            }
             Kind::GetLogRanges => {
                 serve(calls::GetLogRanges, input, |ids| ready(Ok(self.shares.handle_log_ranges(ids)))).await
             }

@@ -100,8 +100,9 @@ impl ConfigService {
         )
     }
 
-    /// Returns a group's configuration, as DescribeConfigs reports it.
-    pub(crate) fn group_config_rows(&self, group: &str) -> Vec<ConfigRow> {
+    /// Returns a group's configuration, as DescribeConfigs reports it. Klamm's own keys are listed if they are set, or with
+    /// `with_klamm_defaults`.
+    pub(crate) fn group_config_rows(&self, group: &str, with_klamm_defaults: bool) -> Vec<ConfigRow> {
         let values = self.group_config_values(group);
         let numbers = NUMBER_KEYS.iter().map(|key| {
             let inherited = synonyms(&values.tunables.settings, key.default.name);
@@ -114,7 +115,9 @@ impl ConfigService {
             };
             values.row((key.name, key.kind, key.doc), values.text(key).to_owned(), inherited)
         });
-        let is_listed = |row: &ConfigRow| row.source != SOURCE_DEFAULT || !INTERNAL_KEYS.contains(&row.name);
+        let is_hidden =
+            |name| INTERNAL_KEYS.contains(&name) || !with_klamm_defaults && name.starts_with("klamm.");
+        let is_listed = |row: &ConfigRow| row.source != SOURCE_DEFAULT || !is_hidden(row.name);
         numbers.chain(texts).filter(is_listed).collect()
     }
 

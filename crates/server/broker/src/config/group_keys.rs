@@ -1,5 +1,5 @@
 //! The keys with which a group can override the broker's defaults, and the lookup of a group's effective values. Names, defaults and ranges
-//! match Kafka 4.4.
+//! match Kafka 4.4, except for the keys that begin with `klamm.`.
 
 use std::sync::Arc;
 
@@ -70,6 +70,22 @@ pub(crate) const SHARE_DELIVERY_COUNT_LIMIT: NumericGroupKey = number_key!("shar
     "How often a share group delivers a record at most.");
 pub(crate) const SHARE_RECORD_LOCKS_MAX: NumericGroupKey = number_key!("share", "partition.max.record.locks", from 100, 100 <= 2_000 <= 4_000,
     "How many records of a partition the members of a share group may hold together.");
+pub(crate) const SHARE_RETRY_BACKOFF: NumericGroupKey = NumericGroupKey {
+    name: "klamm.share.retry.backoff.ms",
+    doc: "How long a released record waits after its first delivery. The wait doubles with each further one. 0: no wait.",
+    least: 0,
+    default: NumericBrokerKey { name: "klamm.share.retry.backoff.ms", fallback: 0 },
+    min: None,
+    max: None,
+};
+pub(crate) const SHARE_RETRY_BACKOFF_MAX: NumericGroupKey = NumericGroupKey {
+    name: "klamm.share.retry.backoff.max.ms",
+    doc: "The wait at which that doubling ends.",
+    least: 0,
+    default: NumericBrokerKey { name: "klamm.share.retry.backoff.max.ms", fallback: 3_600_000 },
+    min: None,
+    max: None,
+};
 pub(crate) const STREAMS_HEARTBEAT_INTERVAL: NumericGroupKey = number_key!("streams", "heartbeat.interval.ms", from 1, 5_000 <= 5_000 <= 15_000,
     "The heartbeat interval of a streams group's members.");
 pub(crate) const STREAMS_SESSION_TIMEOUT: NumericGroupKey = number_key!("streams", "session.timeout.ms", from 1, 45_000 <= 45_000 <= 60_000,
@@ -109,7 +125,7 @@ const STREAMS_WARMUP_REPLICAS: NumericGroupKey = NumericGroupKey {
     max: Some(NumericBrokerKey { name: "group.streams.max.warmup.replicas", fallback: 20 }),
 };
 
-pub(crate) const NUMBER_KEYS: [&NumericGroupKey; 16] = [
+pub(crate) const NUMBER_KEYS: [&NumericGroupKey; 18] = [
     &CONSUMER_HEARTBEAT_INTERVAL,
     &CONSUMER_SESSION_TIMEOUT,
     &CONSUMER_ASSIGNMENT_INTERVAL,
@@ -119,6 +135,8 @@ pub(crate) const NUMBER_KEYS: [&NumericGroupKey; 16] = [
     &SHARE_LOCK_DURATION,
     &SHARE_DELIVERY_COUNT_LIMIT,
     &SHARE_RECORD_LOCKS_MAX,
+    &SHARE_RETRY_BACKOFF,
+    &SHARE_RETRY_BACKOFF_MAX,
     &STREAMS_HEARTBEAT_INTERVAL,
     &STREAMS_SESSION_TIMEOUT,
     &STREAMS_STANDBY_REPLICAS,

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use klamm_cluster::topic_config::Configs;
-use klamm_group::DeliveryRules;
+use klamm_group::{DeliveryRules, RetryBackoff};
 
 use super::group_keys::{
     DEAD_LETTER_COPY_RECORD, DEAD_LETTER_OWNER_KEY, DEAD_LETTER_TOPIC, SHARE_DELIVERY_COUNT_LIMIT,
     SHARE_HEARTBEAT_INTERVAL, SHARE_ISOLATION_LEVEL, SHARE_LOCK_DURATION, SHARE_MEMBERS_MAX,
-    SHARE_OFFSET_RESET, SHARE_RECORD_LOCKS_MAX, SHARE_RENEW_ENABLE, SHARE_SESSION_TIMEOUT,
-    SHARE_SESSIONS_MAX, setting,
+    SHARE_OFFSET_RESET, SHARE_RECORD_LOCKS_MAX, SHARE_RENEW_ENABLE, SHARE_RETRY_BACKOFF,
+    SHARE_RETRY_BACKOFF_MAX, SHARE_SESSION_TIMEOUT, SHARE_SESSIONS_MAX, setting,
 };
 use crate::{AccessService, ConfigService, Operation, Owner, Resource};
 
@@ -113,6 +113,10 @@ impl ConfigService {
                 deliveries_max: i16::try_from(values.number(&SHARE_DELIVERY_COUNT_LIMIT)).unwrap_or(i16::MAX),
                 locks_max: values.number(&SHARE_RECORD_LOCKS_MAX).unsigned_abs(),
                 has_dead_letter_topic: dead_letter_topic.is_some(),
+                backoff: RetryBackoff {
+                    initial_ms: values.number(&SHARE_RETRY_BACKOFF).unsigned_abs(),
+                    max_ms: values.number(&SHARE_RETRY_BACKOFF_MAX).unsigned_abs(),
+                },
             },
             reset: OffsetReset::parse(values.text(&SHARE_OFFSET_RESET)).unwrap_or(OffsetReset::Latest),
             reads_committed: values.text(&SHARE_ISOLATION_LEVEL) == "read_committed",

@@ -23,6 +23,7 @@ use crate::{
     },
     observability::telemetry,
     request::{
+        client_id::is_klamm_client,
         context::{NoResponse, Routed},
         errors,
         response_budget::RepeatedNameBudget,
@@ -153,7 +154,7 @@ fn resource_configs(
         CLIENT_METRICS if name.is_empty() => {
             Err((ErrorCode::INVALID_REQUEST, "Client metrics subscription name must not be empty".to_owned()))
         }
-        GROUP => Ok(service.configs.group_config_rows(name)),
+        GROUP => Ok(service.configs.group_config_rows(name, is_klamm_client(&incoming.client))),
         CLIENT_METRICS => {
             let owner = ConfigOwner::ClientMetrics(name.to_owned());
             Ok(telemetry::rows(&service.local_shards.image.load().configs_of(&owner)))

@@ -154,6 +154,7 @@ fn count_traffic(incoming: &Routed<'_, ShareService>, outcomes: &PartitionOutcom
         let bytes = outcome.pieces.iter().map(Bytes::len).sum();
         let records = outcome.acquired.iter().map(|(offsets, _)| offsets.end - offsets.start).sum();
         incoming.service.requests.traffic.count(id.topic, Direction::Out, bytes, records);
+        incoming.activity.note_fetched(id.topic);
     }
 }
 

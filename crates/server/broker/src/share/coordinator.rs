@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::{
     ShareService,
-    cluster::calls::{DeliverShares, GetLogRanges},
+    cluster::calls::{DeliverShares, DeliverSharesWithBackoff, GetLogRanges},
     groups::coordinators::submit_group_command,
 };
 
@@ -50,9 +50,14 @@ impl ShareService {
             return self.apply_share_delivery_locally(delivery).await;
         };
         let image = self.local_shards.image.load();
-        let replies =
-            peers.call_or_relay(DeliverShares, &image, coordinator, &delivery, CALL_TIMEOUT).await?;
-        match replies.len() == delivery.partitions.len() {
+        let (partitions, backoff) = (delivery.partitions.len(), delivery.rules.backoff);
+        let replies = if backoff.is_on() {
+            let request = (delivery, backoff);
+            peers.call_or_relay(DeliverSharesWithBackoff, &image, coordinator, &request, CALL_TIMEOUT).await?
+        } else {
+            peers.call_or_relay(DeliverShares, &image, coordinator, &delivery, CALL_TIMEOUT).await?
+        };
+        match replies.len() == partitions {
             true => Ok(replies),
             false => Err(Corrupt::Malformed("a reply about other partitions").into()),
         }
@@ -83,7 +88,7 @@ impl ShareService {
         }
     }
 
-    /// Serves [`DeliverShares`].
+    /// Serves [`DeliverShares`] and [`DeliverSharesWithBackoff`].
     pub(crate) async fn handle_deliver_shares(
         &self,
         delivery: DeliveryRequest,

@@ -112,7 +112,7 @@ impl ShareCursor {
             || state.next_lock_expiry().is_some_and(|at| now >= at)
     }
 
-    /// Returns the time at which the next acquisition lock expires.
+    /// Returns the time at which the next acquisition lock expires, or the next waiting record is due.
     pub(super) fn next_lock_expiry(&self) -> Option<Duration> {
         self.state.lock().next_lock_expiry()
     }

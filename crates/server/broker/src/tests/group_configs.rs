@@ -207,7 +207,8 @@ async fn streams_group_overrides_the_brokers_values() {
     assert_eq!(own.rack_aware_tags, ["a", "b"]);
     assert_eq!((inherited.standby_replicas, inherited.acceptable_recovery_lag), (1, 10_000));
     assert_eq!(inherited.rack_aware_tags, ["zone"]);
-    let lists_lag = |group: &str| broker.configs.group_config_rows(group).iter().any(|row| row.name == LAG);
+    let lists_lag =
+        |group: &str| broker.configs.group_config_rows(group, false).iter().any(|row| row.name == LAG);
     assert!(lists_lag("g") && !lists_lag("other"), "an internal key is described only if it is set");
 }
 

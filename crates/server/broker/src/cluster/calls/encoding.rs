@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use klamm_cluster::{ClusterFormat, Effect, SecurityChange};
-use klamm_group::{Delivered, DeliveryRequest, GroupFormat};
+use klamm_group::{Delivered, DeliveryRequest, GroupFormat, RetryBackoff};
 use klamm_machine::{Codec, Corrupt, Format, PayloadReader, PayloadWriter, TrueIfOne, codec};
 use klamm_model::{FormatLevel, Offset};
 use klamm_partition::{Move, MoveState, PartitionFormat};
@@ -39,6 +39,7 @@ codec! {
     use Move as PartitionFormat;
     use MoveState as PartitionFormat;
     use DeliveryRequest as GroupFormat;
+    use RetryBackoff as GroupFormat;
     use Delivered as GroupFormat;
     use klamm_registry::Command as RegistryFormat;
     convert Effect => Bytes { put: |effect| ClusterFormat::to_bytes(effect).into(), get: ClusterFormat::from_bytes }
