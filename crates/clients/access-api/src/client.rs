@@ -1,9 +1,18 @@
 //! The client of the access API. It sends each request to the controller, and retries during a controller change.
 
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use klamm_client::{Client, JsonRequest};
 use serde::de::DeserializeOwned;
 
-use crate::{API, CLIENT_ID, Caps, Check, Decision, Failure, Members, Request, Revoked, Role, Team};
+use crate::{
+    API, CLIENT_ID, CONNECTION_ROWS_MAX, Caps, Check, ConnectionQuery, Connections, Decision, Failure,
+    Identity, Members, Request, Revoked, Role, Team,
+};
+
+/// The time after which a list of connections goes without a broker.
+const CONNECTIONS_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The error of a call to the access API.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -67,6 +76,36 @@ impl AccessClient {
     /// Checks whether a principal may perform an operation on a resource.
     pub async fn check(&self, check: Check) -> Result<Decision, Error> {
         self.call(&Request::Check(check)).await
+    }
+
+    /// Returns the caller's identity.
+    pub async fn identify(&self) -> Result<Identity, Error> {
+        self.call(&Request::Identify).await
+    }
+
+    /// Returns the connections of all brokers that the caller may see. It fails only if no broker responds.
+    pub async fn connections(&self, query: &ConnectionQuery) -> Result<Connections, Error> {
+        // A client that is among the first in the cluster need not be among the first on any broker.
+        let limit = if query.by_client { CONNECTION_ROWS_MAX } else { query.limit };
+        let request = Request::ListConnections(ConnectionQuery { limit, ..query.clone() });
+        let metadata = self.0.refresh(Some(&[]), false).await?;
+        let wait_max = self.0.timeout().min(CONNECTIONS_WAIT_MAX);
+        let calls = metadata.brokers.keys().map(|id| self.0.call_broker_json(*id, &request, wait_max));
+        let responses: Vec<Result<Connections, Error>> = join_all(calls).await;
+        if let Some(Err(error)) = responses.first().filter(|_| responses.iter().all(Result::is_err)) {
+            return Err(error.clone());
+        }
+        let mut all = Connections::default();
+        for (id, response) in metadata.brokers.keys().zip(responses) {
+            match response {
+                Ok(Connections { rows, total, .. }) => {
+                    all.total += total;
+                    all.rows.extend(rows);
+                }
+                Err(error) => all.missing_brokers.push(format!("broker {id}: {error}")),
+            }
+        }
+        Ok(Connections { rows: query.rank(all.rows.into_iter()), ..all })
     }
 
     async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {

@@ -1,4 +1,4 @@
-//! The brokers' private API for roles and access checks (`docs/adr/0055`): its messages, and [`AccessClient`], which the command line and REST call.
+//! The brokers' private API for roles, access checks and connections (`docs/adr/0055`): its messages, and [`AccessClient`], which the command line and REST call.
 //!
 //! | frame | contents |
 //! |---|---|
@@ -8,8 +8,13 @@
 //! Any broker responds to reads, which need Describe on the cluster. The controller makes changes, which need Alter.
 
 mod client;
+mod connections;
 
 pub use client::{AccessClient, Error};
+pub use connections::{
+    CONNECTION_ROWS_MAX, CONNECTION_TOPICS_MAX, Connection, ConnectionQuery, ConnectionSort, Connections,
+    Rates,
+};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -38,12 +43,20 @@ pub enum Request {
     ListTeams,
     /// Replaces the caps of the team with this name.
     SetCaps(String, Caps),
+    /// Returns the [`Connections`] of the broker that is called. A caller without Describe on the cluster gets only its own and those of
+    /// its teams.
+    ListConnections(ConnectionQuery),
+    /// Returns the caller's own [`Identity`]. It needs no right.
+    Identify,
 }
 
 impl Request {
     /// Whether the request modifies the cluster's state.
     pub fn is_change(&self) -> bool {
-        !matches!(self, Self::ListRoles | Self::Check(_) | Self::ListTeams)
+        !matches!(
+            self,
+            Self::ListRoles | Self::Check(_) | Self::ListTeams | Self::ListConnections(_) | Self::Identify
+        )
     }
 }
 
@@ -54,6 +67,17 @@ pub struct Members {
     pub role: String,
     /// The principals of the members.
     pub members: Vec<String>,
+}
+
+/// A caller, as the authorizer sees it.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Identity {
+    /// The caller's principal, and those of its groups.
+    pub principals: Vec<String>,
+    /// The caller's IP address.
+    pub host: String,
+    /// Those of its principals and roles that `super.users` names.
+    pub super_users: Vec<String>,
 }
 
 /// What the revocation of a user has removed.

@@ -42,12 +42,14 @@ pub struct Accumulator {
     batch_bytes_max: usize,
     /// The open batch of each partition, with the monotonic time at which its first record was added.
     open: BTreeMap<TopicPartition, (Duration, Batch)>,
+    /// The total size of the open batches, without their headers.
+    bytes: usize,
 }
 
 impl Accumulator {
     /// Creates an accumulator that closes batches before they exceed `batch_bytes_max`, uncompressed. A larger record gets its own batch.
     pub fn new(compression: Compression, batch_bytes_max: usize) -> Self {
-        Self { compression, batch_bytes_max, open: BTreeMap::new() }
+        Self { compression, batch_bytes_max, open: BTreeMap::new(), bytes: 0 }
     }
 
     /// Adds a record. If it does not fit in the partition's open batch, closes and returns that batch. `now` is on the monotonic clock.
@@ -58,10 +60,15 @@ impl Accumulator {
         origin: Origin,
         now: Duration,
     ) -> Option<Ready> {
-        let full = if self.is_full(tp, record) { self.open.remove_entry(tp) } else { None };
-        let compression = self.compression;
-        self.open.entry(tp.clone()).or_insert_with(|| (now, Batch::new(compression))).1.push(record, origin);
-        full.map(into_ready_batch)
+        let full = if self.is_full(tp, record) { self.close(tp) } else { None };
+        let (_, batch) = match self.open.get_mut(tp) {
+            Some(open) => open,
+            None => self.open.entry(tp.clone()).or_insert((now, Batch::new(self.compression))),
+        };
+        self.bytes -= batch.builder.bytes() - HEAD_BYTES;
+        batch.push(record, origin);
+        self.bytes += batch.builder.bytes() - HEAD_BYTES;
+        full
     }
 
     /// Whether a partition has an open batch.
@@ -77,7 +84,8 @@ impl Accumulator {
 
     /// Closes and returns one of the open batches, or None if there are none.
     pub fn close_one(&mut self) -> Option<Ready> {
-        self.open.pop_first().map(into_ready_batch)
+        let first = self.open.keys().next()?.clone();
+        self.close(&first)
     }
 
     /// Returns the time at which the oldest open batch was started.
@@ -89,17 +97,19 @@ impl Accumulator {
     pub fn close_since(&mut self, time: Duration) -> Option<Ready> {
         let (tp, _) = self.open.iter().find(|(_, (started, _))| *started <= time)?;
         let tp = tp.clone();
-        self.open.remove_entry(&tp).map(into_ready_batch)
+        self.close(&tp)
     }
 
     /// Returns the total size of the open batches, excluding their batch headers.
     pub fn bytes(&self) -> usize {
-        self.open.values().map(|(_, batch)| batch.builder.bytes() - HEAD_BYTES).sum()
+        self.bytes
     }
-}
 
-fn into_ready_batch((tp, (_, batch)): (TopicPartition, (Duration, Batch))) -> Ready {
-    (tp, batch)
+    fn close(&mut self, tp: &TopicPartition) -> Option<Ready> {
+        let (tp, (_, batch)) = self.open.remove_entry(tp)?;
+        self.bytes -= batch.builder.bytes() - HEAD_BYTES;
+        Some((tp, batch))
+    }
 }
 
 #[cfg(test)]

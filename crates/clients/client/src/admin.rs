@@ -1,5 +1,6 @@
 //! Administrative calls: topics and their configurations, groups and their offsets, users and their permissions.
 
+mod batches;
 mod configs;
 mod features;
 mod group_details;
@@ -13,6 +14,7 @@ mod streams;
 mod topics;
 mod transactions;
 
+pub use batches::Effect;
 pub use configs::{ConfigChange, ConfigEntry, ConfigOwner};
 pub use features::{BrokerFeature, FeatureLevels};
 pub use group_details::{GroupDescription, GroupDetails, GroupMember, MemberDetails};

@@ -2,13 +2,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use klamm_env::Env;
 use klamm_filter::Filter;
 use klamm_protocol::{ApiKey, ErrorCode, MetadataRequest, Request, metadata::MetadataRequestTopic};
+use klamm_security::Mechanism;
 use parking_lot::Mutex;
 
 use crate::{
@@ -58,6 +59,7 @@ pub struct Client {
     id: Arc<str>,
     token: Option<TokenSource>,
     obeys_throttle_times: bool,
+    tries_sha_512: bool,
     connections: Arc<Mutex<BTreeMap<String, Arc<CachedConnection>>>>,
 }
 
@@ -65,6 +67,8 @@ struct SharedClientState {
     suspects: Suspects,
     env: Env,
     options: Options,
+    /// The options with SCRAM-SHA-512, once that has worked in place of their own mechanism.
+    fallback_options: OnceLock<Options>,
     metadata: Mutex<Arc<Metadata>>,
 }
 
@@ -75,13 +79,19 @@ impl Client {
     /// Creates a client. It does not connect until the first call.
     pub fn new(env: Env, options: Options) -> Self {
         let id = options.client_id.as_str().into();
-        let inner =
-            SharedClientState { suspects: Suspects::default(), env, options, metadata: Mutex::default() };
+        let inner = SharedClientState {
+            suspects: Suspects::default(),
+            env,
+            options,
+            fallback_options: OnceLock::new(),
+            metadata: Mutex::default(),
+        };
         Self {
             inner: Arc::new(inner),
             id,
             token: None,
             obeys_throttle_times: false,
+            tries_sha_512: false,
             connections: Arc::default(),
         }
     }
@@ -96,6 +106,18 @@ impl Client {
     #[doc(hidden)]
     pub fn with_throttling(self) -> Self {
         Self { obeys_throttle_times: true, connections: Arc::default(), ..self }
+    }
+
+    /// Makes the client try SCRAM-SHA-512 if a broker refuses its login. Not a stable interface.
+    #[doc(hidden)]
+    pub fn with_sha_512_fallback(self) -> Self {
+        Self { tries_sha_512: true, ..self }
+    }
+
+    /// Returns the client's options, with the mechanism that has worked. Not a stable interface.
+    #[doc(hidden)]
+    pub fn effective_options(&self) -> &Options {
+        self.inner.fallback_options.get().unwrap_or(&self.inner.options)
     }
 
     /// Returns a clone with its own connections. Brokers respond to a connection's requests in order, so a long fetch or a group join would
@@ -145,15 +167,36 @@ impl Client {
             return Ok(Arc::clone(connection));
         }
         *cached = None;
-        let SharedClientState { env, options, .. } = &*self.inner;
-        let opened = Connection::open(env, address, &self.id, options, self.token.as_ref()).await;
-        let mut connection = opened.map_err(|error| self.add_bootstrap_to_error(error))?;
+        let mut connection = self.open(address).await.map_err(|error| self.add_bootstrap_to_error(error))?;
         if self.obeys_throttle_times {
-            connection.obey_throttle_times(env);
+            connection.obey_throttle_times(self.env());
         }
         let connection = Arc::new(connection);
         *cached = Some(Arc::clone(&connection));
         Ok(connection)
+    }
+
+    async fn open(&self, address: &str) -> Result<Connection> {
+        let (env, options) = (self.env(), self.effective_options());
+        let opened = Connection::open(env, address, &self.id, options, self.token.as_ref()).await;
+        let code = opened.as_ref().err().and_then(Error::code);
+        let is_refused = matches!(
+            code,
+            Some(ErrorCode::SASL_AUTHENTICATION_FAILED | ErrorCode::UNSUPPORTED_SASL_MECHANISM)
+        );
+        let mechanism = Some(Mechanism::Sha512);
+        let login = options.login.as_ref().filter(|login| login.mechanism != mechanism);
+        let Some(login) = login.filter(|_| is_refused && self.tries_sha_512) else { return opened };
+        let options = Options { login: Some(Login { mechanism, ..login.clone() }), ..options.clone() };
+        match Connection::open(env, address, &self.id, &options, None).await {
+            Ok(connection) => {
+                self.inner.fallback_options.get_or_init(|| options);
+                Ok(connection)
+            }
+            Err(error) if error.code() == Some(ErrorCode::UNSUPPORTED_SASL_MECHANISM) => opened,
+            Err(error) if code == Some(ErrorCode::UNSUPPORTED_SASL_MECHANISM) => Err(error),
+            Err(_) => opened,
+        }
     }
 
     /// If a connection to an advertised address failed, adds the bootstrap addresses to the error. Users only recognize the addresses that

@@ -70,6 +70,8 @@ mod tail;
 mod transaction;
 mod versions;
 
+#[doc(hidden)]
+pub use admin::Effect;
 pub use admin::{
     BrokerFeature, ConfigChange, ConfigEntry, ConfigOwner, FeatureLevels, GroupDescription, GroupDetails,
     GroupMember, GroupOffset, GroupType, Lag, ListedGroup, ListedTransaction, ListedUser, MemberDetails,

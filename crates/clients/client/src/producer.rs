@@ -342,7 +342,15 @@ impl Producer {
         group: GroupMetadata,
         offsets: BTreeMap<TopicPartition, i64>,
     ) -> Result<()> {
-        self.run_command(|reply| SenderCommand::Offsets(group, offsets, reply)).await?
+        self.run_command(|reply| SenderCommand::Offsets(group, offsets, String::new(), reply)).await?
+    }
+
+    /// Stores a text with the transaction, as the metadata of a group's offset in a partition. The offset is -1, so that the group shows no
+    /// lag. Not a stable interface.
+    #[doc(hidden)]
+    pub async fn send_note(&mut self, group: &str, of: &TopicPartition, note: String) -> Result<()> {
+        let (group, offsets) = (GroupMetadata::of(group), BTreeMap::from([(of.clone(), -1)]));
+        self.run_command(|reply| SenderCommand::Offsets(group, offsets, note, reply)).await?
     }
 
     /// Queues all open batches and then a command for the sender task, and waits for the command's reply.

@@ -39,8 +39,8 @@ pub(crate) enum SenderCommand {
     Batch(Ready),
     /// Replies once all earlier batches have been written or have failed.
     Flush(oneshot::Sender<()>),
-    /// Commits a group's offsets as part of the transaction.
-    Offsets(GroupMetadata, BTreeMap<TopicPartition, i64>, oneshot::Sender<Result<()>>),
+    /// Commits a group's offsets, each with this metadata, as part of the transaction.
+    Offsets(GroupMetadata, BTreeMap<TopicPartition, i64>, String, oneshot::Sender<Result<()>>),
     /// Commits the transaction if the flag is true, and otherwise aborts it.
     EndTransaction(bool, oneshot::Sender<Result<()>>),
 }
@@ -162,10 +162,10 @@ impl Sender {
         match command {
             SenderCommand::Batch(ready) => self.enqueue(ready),
             SenderCommand::Flush(reply) => _ = reply.send(()),
-            SenderCommand::Offsets(group, offsets, reply) => {
+            SenderCommand::Offsets(group, offsets, metadata, reply) => {
                 let result = match (&mut self.transaction, self.id) {
                     (Some(transaction), Some(producer)) => {
-                        transaction.add_offsets(&self.client, producer, &group, &offsets).await
+                        transaction.add_offsets(&self.client, producer, &group, &offsets, &metadata).await
                     }
                     _ => Err(not_transactional_error()),
                 };

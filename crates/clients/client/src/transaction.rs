@@ -60,9 +60,10 @@ impl Transaction {
         producer: ProducerId,
         group: &GroupMetadata,
         offsets: &BTreeMap<TopicPartition, i64>,
+        metadata: &str,
     ) -> Result<()> {
         self.has_offsets = true;
-        let added = client.add_offsets(&self.id, producer, group, offsets).await;
+        let added = client.add_offsets(&self.id, producer, group, offsets, metadata).await;
         self.has_failed_offsets |= added.is_err();
         added
     }
@@ -184,6 +185,7 @@ impl Client {
         producer: ProducerId,
         group: &GroupMetadata,
         offsets: &BTreeMap<TopicPartition, i64>,
+        metadata: &str,
     ) -> Result<()> {
         let ProducerId { id: producer_id, epoch: producer_epoch } = producer;
         let GroupMetadata { group, member, generation } = group;
@@ -206,7 +208,7 @@ impl Client {
             topics.last_mut().expect("it was pushed").partitions.push(TxnOffsetCommitRequestPartition {
                 partition_index: tp.partition,
                 committed_offset: *offset,
-                committed_metadata: Some("".into()),
+                committed_metadata: Some(metadata.into()),
                 ..Default::default()
             });
         }

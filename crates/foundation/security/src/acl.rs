@@ -80,6 +80,13 @@ impl Acl {
                 == (Pattern::Prefixed, Operation::All, Permission::Allow)
     }
 
+    /// Returns whether the ACL makes another role than `role` the owner of a prefix that overlaps this one.
+    pub fn overlaps_team(&self, role: &str, prefix: &str) -> bool {
+        // Topic names that differ only in '.' and '_' collide.
+        let (own, other) = (prefix.replace('.', "_"), self.name.replace('.', "_"));
+        self.is_team_grant() && self.principal != role && (other.starts_with(&own) || own.starts_with(&other))
+    }
+
     fn matches_name(&self, name: &str) -> bool {
         match self.pattern {
             Pattern::Literal => self.name == name || self.name == ANY,

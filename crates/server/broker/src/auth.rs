@@ -5,6 +5,7 @@ pub(crate) mod access_check;
 pub(crate) mod acls;
 pub(crate) mod authentication;
 pub(crate) mod authorizer;
+mod connection_list;
 pub(crate) mod delegation_tokens;
 pub(crate) mod owner;
 pub(crate) mod plain_users;

@@ -1,5 +1,6 @@
 //! The path from a frame to its handler and back: sessions, the table of APIs, dispatch, quotas, and limits on responses.
 
+pub(crate) mod activity;
 pub(crate) mod apis;
 pub(crate) mod client_id;
 pub(crate) mod connections;

@@ -29,8 +29,8 @@ pub(crate) async fn get(client: &Client) -> Result<v1::GetMetricsResponse, Statu
     let mut groups = Vec::new();
     for group in client.groups().await.map_err(status)? {
         // Skip groups that the caller may not describe.
-        let Ok(lag) = client.lag(&group.id, true).await else { continue };
-        let lag = lag.iter().filter_map(klamm_client::Lag::records).sum();
+        let Ok(lag) = client.group_offsets(&group.id, true).await else { continue };
+        let lag = lag.iter().filter_map(|one| one.lag).sum();
         groups.push(v1::GroupMetrics { name: group.id, state: group.state, lag });
     }
     Ok(v1::GetMetricsResponse {

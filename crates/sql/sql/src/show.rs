@@ -12,7 +12,6 @@ use datafusion::{
     },
     error::Result,
 };
-use klamm_client::{GroupType, Lag};
 use serde_json::{Value, json};
 
 use crate::{continuous, entry::CatalogEntry, error::broker_error, scope::Scope};
@@ -76,14 +75,8 @@ async fn group_rows(scope: &Scope) -> Result<Vec<Value>> {
     let (client, mut rows) = (scope.client()?, Vec::new());
     for group in client.groups().await.map_err(broker_error)? {
         // The lag is NULL if it can't be fetched: a caller may be allowed to list a group but not to read its offsets.
-        let lag: Option<i64> = match group.group_type() {
-            Some(GroupType::Share) => {
-                client.share_offsets(&group.id).await.ok().and_then(|all| all.iter().map(|one| one.lag).sum())
-            }
-            _ => {
-                client.lag(&group.id, true).await.ok().map(|lags| lags.iter().filter_map(Lag::records).sum())
-            }
-        };
+        let offsets = client.group_offsets(&group.id, true).await.ok();
+        let lag: Option<i64> = offsets.map(|all| all.iter().filter_map(|one| one.lag).sum());
         rows.push(json!({"group": group.id, "state": group.state, "lag": lag}));
     }
     Ok(rows)

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use klamm_protocol::{
     DescribeConfigsRequest, ErrorCode, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    describe_configs::DescribeConfigsResource,
+    describe_configs::{DescribeConfigsResource, DescribeConfigsResult},
     incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
 };
 
-use crate::{Client, Error, Result, connection::Connection};
+use super::batches::{BatchItem, ItemResponse, TOPICS_PER_REQUEST_MAX};
+use crate::{Client, Effect, Error, Result, connection::Connection};
 
 const CONFIG_OPERATION_SET: i8 = 0;
 const CONFIG_OPERATION_DELETE: i8 = 1;
@@ -88,6 +89,69 @@ impl ConfigResource {
             description: format!("group {name}"),
         }
     }
+
+    fn to_describe(&self) -> DescribeConfigsResource<'static> {
+        DescribeConfigsResource {
+            resource_type: self.kind,
+            resource_name: self.name.clone().into(),
+            configuration_keys: None,
+        }
+    }
+
+    /// Returns the entries of a response, sorted by name.
+    fn entries(&self, result: &DescribeConfigsResult<'_>) -> Result<Vec<ConfigEntry>> {
+        let what = || format!("describing the configuration of {}", self.description);
+        Error::check(result.error_code, result.error_message.as_deref(), what)?;
+        let mut entries = Vec::from_iter(result.configs.iter().map(|config| ConfigEntry {
+            own: config.config_source == self.own_source || config.name == REPLICATION_FACTOR_KEY,
+            name: config.name.to_string(),
+            value: config.value.as_deref().map(str::to_owned),
+        }));
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(entries)
+    }
+
+    fn to_alter(&self, changes: &[ConfigChange]) -> AlterConfigsResource<'static> {
+        let change = |change: &ConfigChange| {
+            let (name, config_operation, value) = match change {
+                ConfigChange::Set(name, value) => (name, CONFIG_OPERATION_SET, Some(value.clone().into())),
+                ConfigChange::Delete(name) => (name, CONFIG_OPERATION_DELETE, None),
+            };
+            AlterableConfig { name: name.clone().into(), config_operation, value }
+        };
+        AlterConfigsResource {
+            resource_type: self.kind,
+            resource_name: self.name.clone().into(),
+            configs: changes.iter().map(change).collect(),
+        }
+    }
+}
+
+/// A topic's name and the changes of its configuration.
+impl BatchItem for (String, Vec<ConfigChange>) {
+    type Request = IncrementalAlterConfigsRequest<'static>;
+
+    fn name(&self) -> &str {
+        &self.0
+    }
+
+    fn failure(&self) -> String {
+        format!("can't configure topic {}", self.0)
+    }
+
+    fn request(items: &[&Self], _: i32, validate_only: bool) -> Self::Request {
+        let resource =
+            |(name, changes): &&Self| ConfigResource::of(&ConfigOwner::Topic(name.clone())).to_alter(changes);
+        IncrementalAlterConfigsRequest { resources: items.iter().map(resource).collect(), validate_only }
+    }
+
+    fn responses(response: &IncrementalAlterConfigsResponse<'_>) -> Vec<ItemResponse> {
+        let all = response.responses.iter();
+        all.map(|one| {
+            (one.resource_name.to_string(), one.error_code, one.error_message.as_deref().map(Into::into))
+        })
+        .collect()
+    }
 }
 
 impl Client {
@@ -111,14 +175,39 @@ impl Client {
         self.describe_resource_configs(&ConfigResource::group(group)).await
     }
 
+    /// Calls `visit` with the configuration of each of these topics. Not a stable interface.
+    #[doc(hidden)]
+    pub async fn visit_topic_configs(
+        &self,
+        names: &[String],
+        mut visit: impl FnMut(&str, Result<Vec<ConfigEntry>>) -> Result<()>,
+    ) -> Result<()> {
+        let resource = |name: &str| ConfigResource::of(&ConfigOwner::Topic(name.to_owned()));
+        for names in names.chunks(TOPICS_PER_REQUEST_MAX) {
+            let resources = names.iter().map(|name| resource(name).to_describe()).collect();
+            let raw_response =
+                self.send_to_any(&DescribeConfigsRequest { resources, ..Default::default() }).await?;
+            for result in raw_response.get()?.results {
+                visit(&result.resource_name, resource(&result.resource_name).entries(&result))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes the configurations of distinct topics, and returns the outcome of each. Not a stable interface.
+    #[doc(hidden)]
+    pub async fn alter_topic_configs(
+        &self,
+        topics: &[(String, Vec<ConfigChange>)],
+        effect: Effect,
+    ) -> Result<Vec<Result<()>>> {
+        self.send_in_batches(topics, effect).await
+    }
+
     #[klamm_env::boxed]
     async fn describe_resource_configs(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>> {
-        let requested = DescribeConfigsResource {
-            resource_type: resource.kind,
-            resource_name: resource.name.clone().into(),
-            configuration_keys: None,
-        };
-        let request = DescribeConfigsRequest { resources: vec![requested], ..Default::default() };
+        let request =
+            DescribeConfigsRequest { resources: vec![resource.to_describe()], ..Default::default() };
         let raw_response = match resource.broker {
             Some(id) => {
                 self.registered_broker_connection(id)
@@ -128,18 +217,7 @@ impl Client {
             }
             None => self.send_to_any(&request).await?,
         };
-        let mut entries = Vec::new();
-        for result in raw_response.get()?.results {
-            let what = || format!("describing the configuration of {}", resource.description);
-            Error::check(result.error_code, result.error_message.as_deref(), what)?;
-            entries.extend(result.configs.into_iter().map(|config| ConfigEntry {
-                own: config.config_source == resource.own_source || config.name == REPLICATION_FACTOR_KEY,
-                name: config.name.into_owned(),
-                value: config.value.map(|value| value.into_owned()),
-            }));
-        }
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(entries)
+        raw_response.get()?.results.first().map_or(Ok(Vec::new()), |result| resource.entries(result))
     }
 
     /// Changes a configuration.
@@ -158,20 +236,10 @@ impl Client {
         resource: &ConfigResource,
         changes: &[ConfigChange],
     ) -> Result<()> {
-        let change = |change: &ConfigChange| {
-            let (name, config_operation, value) = match change {
-                ConfigChange::Set(name, value) => (name, CONFIG_OPERATION_SET, Some(value.clone().into())),
-                ConfigChange::Delete(name) => (name, CONFIG_OPERATION_DELETE, None),
-            };
-            AlterableConfig { name: name.clone().into(), config_operation, value }
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![resource.to_alter(changes)],
+            validate_only: false,
         };
-        let configs = changes.iter().map(change).collect();
-        let altered = AlterConfigsResource {
-            resource_type: resource.kind,
-            resource_name: resource.name.clone().into(),
-            configs,
-        };
-        let request = IncrementalAlterConfigsRequest { resources: vec![altered], validate_only: false };
         let first_error = |response: &IncrementalAlterConfigsResponse<'_>| {
             response.responses.first().map_or(ErrorCode::NONE, |owner| owner.error_code)
         };

@@ -73,6 +73,8 @@ pub struct GroupDetails {
     pub members: Vec<MemberDetails>,
     /// The topology of a streams group; None for other groups.
     pub topology: Option<StreamsTopology>,
+    /// Whether the group's consumers subscribe to topics. Otherwise they choose their partitions, or are no consumers.
+    pub(super) subscribes: bool,
 }
 
 impl Client {
@@ -148,6 +150,7 @@ impl Client {
             assignor: found.protocol_data.to_string(),
             members,
             topology: None,
+            subscribes: assigns_partitions,
         }))
     }
 
@@ -173,6 +176,7 @@ impl Client {
             streams: None,
         });
         Ok(GroupDetails {
+            subscribes: true,
             group_type: GroupType::Consumer,
             state: found.group_state.to_string(),
             epoch: Some(found.group_epoch),
@@ -204,6 +208,7 @@ impl Client {
             streams: None,
         });
         Ok(GroupDetails {
+            subscribes: true,
             group_type: GroupType::Share,
             state: found.group_state.to_string(),
             epoch: Some(found.group_epoch),
@@ -251,6 +256,7 @@ fn streams_group_details(group: &str, response: &StreamsGroupDescribeResponse<'_
         streams: Some(StreamsMember::from_wire(member)),
     });
     Ok(GroupDetails {
+        subscribes: true,
         group_type: GroupType::Streams,
         state: found.group_state.to_string(),
         epoch: Some(found.group_epoch),

@@ -69,6 +69,13 @@ impl ListedGroup {
     }
 }
 
+type OffsetsWithMetadata = BTreeMap<TopicPartition, (i64, String)>;
+
+/// Returns the offsets that are committed.
+fn without_metadata(offsets: OffsetsWithMetadata) -> BTreeMap<TopicPartition, i64> {
+    offsets.into_iter().map(|(of, (offset, _))| (of, offset)).filter(|(_, offset)| *offset >= 0).collect()
+}
+
 impl Client {
     /// Returns the groups of all brokers, sorted by id.
     pub async fn groups(&self) -> Result<Vec<ListedGroup>> {
@@ -114,7 +121,7 @@ impl Client {
         group: &str,
         partitions: Option<&[TopicPartition]>,
     ) -> Result<BTreeMap<TopicPartition, i64>> {
-        self.fetch_offsets(group, partitions, false).await
+        Ok(without_metadata(self.fetch_offsets(group, partitions, false).await?))
     }
 
     /// Returns a group's committed offsets for `partitions`, once no open transaction can change them. A member that takes over partitions
@@ -124,7 +131,20 @@ impl Client {
         group: &str,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, i64>> {
-        self.fetch_offsets(group, Some(partitions), true).await
+        Ok(without_metadata(self.fetch_offsets(group, Some(partitions), true).await?))
+    }
+
+    /// Returns the text that [`Producer::send_note`](crate::Producer::send_note) has committed; empty if there is none. With
+    /// `wants_stable`, it waits for open transactions. Not a stable interface.
+    #[doc(hidden)]
+    pub async fn committed_note(
+        &self,
+        group: &str,
+        of: &TopicPartition,
+        wants_stable: bool,
+    ) -> Result<String> {
+        let mut offsets = self.fetch_offsets(group, Some(std::slice::from_ref(of)), wants_stable).await?;
+        Ok(offsets.remove(of).map(|(_, metadata)| metadata).unwrap_or_default())
     }
 
     #[klamm_env::boxed]
@@ -133,7 +153,7 @@ impl Client {
         group: &str,
         partitions: Option<&[TopicPartition]>,
         wants_stable: bool,
-    ) -> Result<BTreeMap<TopicPartition, i64>> {
+    ) -> Result<OffsetsWithMetadata> {
         let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
         for tp in partitions.unwrap_or_default() {
             by_topic.entry(&tp.topic).or_default().push(tp.partition);
@@ -184,21 +204,34 @@ impl Client {
         let what = || format!("fetching the offsets of group {group}");
         Error::check(code(&response), None, what)?;
         let mut offsets = BTreeMap::new();
-        let mut add_offset = |topic: &str, partition, offset, code| {
+        let mut add_offset = |topic: &str, partition, offset, metadata: Option<&str>, code| {
             Error::check(code, None, what)?;
-            if offset >= 0 {
-                offsets.insert(TopicPartition::new(topic, partition), offset);
-            }
+            offsets.insert(
+                TopicPartition::new(topic, partition),
+                (offset, metadata.unwrap_or_default().to_owned()),
+            );
             Ok(())
         };
         for topic in response.topics {
             for one in topic.partitions {
-                add_offset(&topic.name, one.partition_index, one.committed_offset, one.error_code)?;
+                add_offset(
+                    &topic.name,
+                    one.partition_index,
+                    one.committed_offset,
+                    one.metadata.as_deref(),
+                    one.error_code,
+                )?;
             }
         }
         for topic in response.groups.into_iter().flat_map(|group| group.topics) {
             for one in topic.partitions {
-                add_offset(&topic.name, one.partition_index, one.committed_offset, one.error_code)?;
+                add_offset(
+                    &topic.name,
+                    one.partition_index,
+                    one.committed_offset,
+                    one.metadata.as_deref(),
+                    one.error_code,
+                )?;
             }
         }
         Ok(offsets)

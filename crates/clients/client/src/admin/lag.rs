@@ -1,9 +1,15 @@
 //! Computes the lag of groups, and prepares resets of their offsets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use super::group_details::is_other_group_type;
-use crate::{At, Client, Error, GroupType, Result, TopicPartition};
+use crate::{At, Client, Error, ErrorCode, GroupType, Result, TopicPartition};
+
+/// The offset of a partition in which a group has not committed.
+const NO_OFFSET: i64 = -1;
 
 /// A group's lag in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,12 +35,21 @@ impl Lag {
 pub struct GroupOffset {
     /// The partition.
     pub of: TopicPartition,
-    /// The committed offset, or the start offset for a share group.
+    /// The committed offset, or the start offset for a share group. It is -1 if the group reads the partition and has not committed.
     pub offset: i64,
     /// The partition's end offset; None if the partition no longer exists.
     pub end: Option<i64>,
-    /// The number of records left to consume. A share group may already be done with some of the records after its start offset.
+    /// The number of records left to consume, without deleted ones. Without a commit, it counts all records. A share group may already
+    /// be done with some of the records after its start offset.
     pub lag: Option<i64>,
+}
+
+impl GroupOffset {
+    /// Returns the lag of a group at `offset` in a log with these offsets. Not a stable interface.
+    #[doc(hidden)]
+    pub fn lag_in(offset: i64, log: &Range<i64>) -> i64 {
+        (log.end - offset.max(log.start)).max(0)
+    }
 }
 
 /// A prepared reset of a group's offsets, which has not changed anything yet: see [`Client::prepare_reset`].
@@ -58,56 +73,100 @@ impl OffsetReset {
 }
 
 impl Client {
-    /// Returns the lag of a classic, consumer or streams group. With `only_committed`, the lag is measured to the last stable offset.
+    /// Returns the committed offsets of a classic, consumer or streams group, with the ends of their partitions. With `only_committed`, the
+    /// end is the last stable offset. [`Self::group_offsets`] also knows deleted records, and partitions without a commit.
     pub async fn lag(&self, group: &str, only_committed: bool) -> Result<Vec<Lag>> {
         let committed = self.committed(group, None).await?;
-        self.with_end_offsets(committed, only_committed).await
+        let existing = self.existing_partitions(committed.keys()).await?;
+        let ends = self.offsets(&existing, At::Latest, only_committed).await?;
+        Ok(committed
+            .into_iter()
+            .map(|(of, committed)| Lag { end: ends.get(&of).copied(), of, committed })
+            .collect())
     }
 
     /// Returns the offsets and lag of a group of any type; empty if there is no such group. `only_committed` is as for [`Self::lag`], but
     /// the broker computes a share group's lag by its own rule.
     pub async fn group_offsets(&self, group: &str, only_committed: bool) -> Result<Vec<GroupOffset>> {
-        let mut lags = empty_if_other_group_type(Box::pin(self.lag(group, only_committed)).await)?;
+        let mut positions = empty_if_other_group_type(Box::pin(self.group_positions(group)).await)?;
         let mut broker_lags = BTreeMap::new();
-        if lags.is_empty() {
-            let mut starts = BTreeMap::new();
+        if positions.is_empty() {
             for one in empty_if_other_group_type(Box::pin(self.share_offsets(group)).await)? {
                 broker_lags.extend(one.lag.map(|lag| (one.of.clone(), lag)));
-                starts.insert(one.of, one.start);
+                positions.insert(one.of, one.start);
             }
-            lags = Box::pin(self.with_end_offsets(starts, only_committed)).await?;
         }
-        let offset = |one: Lag| GroupOffset {
-            lag: broker_lags.get(&one.of).copied().or(one.records()),
-            offset: one.committed,
-            end: one.end,
-            of: one.of,
+        let existing = self.existing_partitions(positions.keys()).await?;
+        let logs = Box::pin(self.log_ranges(&existing, only_committed)).await?;
+        let offset = |(of, offset)| GroupOffset {
+            lag: broker_lags.get(&of).copied().or(logs.get(&of).map(|log| GroupOffset::lag_in(offset, log))),
+            end: logs.get(&of).map(|log| log.end),
+            offset,
+            of,
         };
-        Ok(lags.into_iter().map(offset).collect())
+        Ok(positions.into_iter().map(offset).collect())
     }
 
-    /// Pairs each committed offset with the end offset of its partition.
-    async fn with_end_offsets(
-        &self,
-        committed: BTreeMap<TopicPartition, i64>,
-        only_committed: bool,
-    ) -> Result<Vec<Lag>> {
-        let mut topics: Vec<_> = committed.keys().map(|tp| tp.topic.clone()).collect();
-        topics.dedup();
-        if topics.is_empty() {
-            return Ok(vec![]);
+    /// Returns the committed offset, or -1, of each partition that a classic, consumer or streams group reads. A group that subscribes
+    /// reads all partitions of the topics in which it has an offset or an assignment. Not a stable interface.
+    #[doc(hidden)]
+    pub async fn group_positions(&self, group: &str) -> Result<BTreeMap<TopicPartition, i64>> {
+        let mut positions = self.committed(group, None).await?;
+        let details = match Box::pin(self.group_details(group)).await {
+            // To describe a group can take rights on all its topics.
+            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => None,
+            details => details?,
+        };
+        let Some(details) =
+            details.filter(|details| details.subscribes && details.group_type != GroupType::Share)
+        else {
+            return Ok(positions);
+        };
+        let assigned = details.members.iter().flat_map(|member| &member.assigned);
+        let topics: BTreeSet<_> = positions.keys().chain(assigned).map(|of| of.topic.clone()).collect();
+        for of in self.partitions_of(topics).await? {
+            positions.entry(of).or_insert(NO_OFFSET);
         }
-        let metadata = self.refresh(Some(&topics), false).await?;
-        let exists = |tp: &&TopicPartition| {
-            let topic = metadata.topics.get(&tp.topic);
-            topic.is_some_and(|topic| topic.partitions.iter().any(|one| one.index == tp.partition))
+        Ok(positions)
+    }
+
+    /// Returns the start and end offsets of partitions. With `only_committed`, the end is the last stable offset. Not a stable interface.
+    #[doc(hidden)]
+    pub async fn log_ranges(
+        &self,
+        partitions: &[TopicPartition],
+        only_committed: bool,
+    ) -> Result<BTreeMap<TopicPartition, Range<i64>>> {
+        let starts = self.offsets(partitions, At::Earliest, false).await?;
+        let ends = self.offsets(partitions, At::Latest, only_committed).await?;
+        let range = |(of, end): (TopicPartition, i64)| {
+            let start = starts[&of].min(end);
+            (of, start..end)
         };
-        let ends = self.offsets(committed.keys().filter(exists), At::Latest, only_committed).await?;
-        let lag = |(tp, committed)| {
-            let end = ends.get(&tp).copied();
-            Lag { of: tp, committed, end }
-        };
-        Ok(committed.into_iter().map(lag).collect())
+        Ok(ends.into_iter().map(range).collect())
+    }
+
+    /// Returns the partitions of those topics that exist, and that the client may describe.
+    async fn partitions_of(&self, names: BTreeSet<String>) -> Result<Vec<TopicPartition>> {
+        let names = Vec::from_iter(names);
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let metadata = self.refresh(Some(&names), false).await?;
+        let topics = names.iter().filter_map(|name| metadata.topics.get(name));
+        Ok(topics
+            .flat_map(|topic| topic.partitions.iter().map(|one| TopicPartition::new(&topic.name, one.index)))
+            .collect())
+    }
+
+    async fn existing_partitions(
+        &self,
+        wanted: impl Iterator<Item = &TopicPartition>,
+    ) -> Result<Vec<TopicPartition>> {
+        let wanted: BTreeSet<_> = wanted.collect();
+        let mut all = self.partitions_of(wanted.iter().map(|of| of.topic.clone()).collect()).await?;
+        all.retain(|of| wanted.contains(of));
+        Ok(all)
     }
 
     /// Returns `offset` for each partition, clamped to the partition's start and end offsets.
@@ -178,9 +237,9 @@ impl Client {
 }
 
 /// Returns `list`, or an empty list if the request failed because the group has another type.
-fn empty_if_other_group_type<T>(list: Result<Vec<T>>) -> Result<Vec<T>> {
+fn empty_if_other_group_type<T: Default>(list: Result<T>) -> Result<T> {
     match list {
-        Err(error) if is_other_group_type(&error) => Ok(Vec::new()),
+        Err(error) if is_other_group_type(&error) => Ok(T::default()),
         list => list,
     }
 }

@@ -13,7 +13,7 @@ use klamm_security::{
     ResourceType,
 };
 
-use crate::{Client, Error, ErrorCode, Result};
+use crate::{Client, Effect, Error, ErrorCode, Result};
 
 /// The code that matches any value in a field of an ACL filter.
 const ACL_FILTER_ANY: i8 = 1;
@@ -154,6 +154,17 @@ impl Client {
 
     /// Changes quotas. A value of None removes the quota.
     pub async fn alter_quotas(&self, owner: &QuotaOwner, changes: &[(Quota, Option<f64>)]) -> Result<()> {
+        self.change_quotas(owner, changes, Effect::Apply).await
+    }
+
+    /// Like [`Self::alter_quotas`], but can also validate the changes. Not a stable interface.
+    #[doc(hidden)]
+    pub async fn change_quotas(
+        &self,
+        owner: &QuotaOwner,
+        changes: &[(Quota, Option<f64>)],
+        effect: Effect,
+    ) -> Result<()> {
         let part = |kind: &'static str, name: &Option<Named>| {
             let entity_name = match name.as_ref()? {
                 Named::Default => None,
@@ -169,7 +180,7 @@ impl Client {
             remove: rate.is_none(),
         };
         let entries = vec![RequestEntryData { entity, ops: changes.iter().map(op).collect() }];
-        let request = AlterClientQuotasRequest { entries, validate_only: false };
+        let request = AlterClientQuotasRequest { entries, validate_only: effect == Effect::Validate };
         let raw_response =
             self.controller_connection().await?.request(&request, i16::MAX, self.timeout()).await?;
         for result in raw_response.get()?.entries {

@@ -3,13 +3,10 @@
 use std::time::Duration;
 
 use klamm_protocol::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, ErrorCode, Message as _, Request,
-    create_partitions::CreatePartitionsTopic,
-    create_topics::{CreatableTopic, CreatableTopicConfig},
-    delete_topics::DeleteTopicState,
+    DeleteTopicsRequest, ErrorCode, Message as _, Request, delete_topics::DeleteTopicState,
 };
 
-use crate::{Client, Error, Result, backoff::Backoff, connection::Answer};
+use crate::{Client, Effect, Error, Result, backoff::Backoff, connection::Answer};
 
 /// The specification of a topic to create.
 #[derive(Debug, Clone, Default)]
@@ -25,7 +22,7 @@ pub struct NewTopic {
 }
 
 impl Client {
-    fn timeout_ms(&self) -> i32 {
+    pub(super) fn timeout_ms(&self) -> i32 {
         i32::try_from(self.timeout().as_millis()).unwrap_or(i32::MAX)
     }
 
@@ -57,7 +54,7 @@ impl Client {
     }
 
     /// Waits for the throttle time that a broker returned (KIP-599). Returns false immediately if the wait would exceed the deadline.
-    async fn wait_out_throttle(&self, backoff: &Backoff, throttle_ms: i32) -> bool {
+    pub(super) async fn wait_out_throttle(&self, backoff: &Backoff, throttle_ms: i32) -> bool {
         let wait = Duration::from_millis(throttle_ms.max(1).unsigned_abs().into());
         let has_time = wait < backoff.left(self.env().clock.monotonic());
         if has_time {
@@ -68,27 +65,7 @@ impl Client {
 
     /// Creates a topic, and waits until it can be used.
     pub async fn create_topic(&self, new: &NewTopic) -> Result<()> {
-        let config = |(name, value): &(String, String)| CreatableTopicConfig {
-            name: name.clone().into(),
-            value: Some(value.clone().into()),
-        };
-        let topic = CreatableTopic {
-            name: (&new.name).into(),
-            num_partitions: new.partitions.unwrap_or(-1),
-            replication_factor: new.replicas.unwrap_or(-1),
-            assignments: vec![],
-            configs: new.configs.iter().map(config).collect(),
-        };
-        let timeout_ms = self.timeout_ms();
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms, validate_only: false };
-        let first_error = |response: &klamm_protocol::CreateTopicsResponse<'_>| {
-            response.topics.first().map_or(ErrorCode::NONE, |topic| topic.error_code)
-        };
-        let raw_response = self.send_to_controller(&request, first_error).await?;
-        for topic in raw_response.get()?.topics {
-            let what = || format!("can't create topic {}", new.name);
-            Error::check(topic.error_code, topic.error_message.as_deref(), what)?;
-        }
+        self.create_topics(std::slice::from_ref(new), Effect::Apply).await?.remove(0)?;
         // The new topic may take a moment to appear in a broker's metadata.
         let mut backoff = self.backoff();
         loop {
@@ -153,16 +130,6 @@ impl Client {
 
     /// Increases the number of partitions of a topic to `count`.
     pub async fn grow_topic(&self, name: &str, count: i32) -> Result<()> {
-        let topics = vec![CreatePartitionsTopic { name: name.into(), count, assignments: None }];
-        let request = CreatePartitionsRequest { topics, timeout_ms: self.timeout_ms(), validate_only: false };
-        let first_error = |response: &klamm_protocol::CreatePartitionsResponse<'_>| {
-            response.results.first().map_or(ErrorCode::NONE, |topic| topic.error_code)
-        };
-        let raw_response = self.send_to_controller(&request, first_error).await?;
-        for result in raw_response.get()?.results {
-            let what = || format!("can't give topic {name} {count} partitions");
-            Error::check(result.error_code, result.error_message.as_deref(), what)?;
-        }
-        Ok(())
+        self.grow_topics(&[(name.to_owned(), count)], Effect::Apply).await?.remove(0)
     }
 }

@@ -1,10 +1,12 @@
-//! Serves the private API for roles and access checks. `klamm-access-api` defines its messages and has the client.
+//! Serves the private API for roles, access checks and connections. `klamm-access-api` defines its messages and has the client.
 
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use klamm_access_api::{API, Decision, Failure, Request, Rule};
-use klamm_security::Acl;
+use klamm_access_api::{API, Decision, Failure, Identity, Request, Rule};
+use klamm_env::offload;
+use klamm_security::{Acl, ROLE_PREFIX};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::roles::{MemberChange, RoleAdmin};
@@ -25,31 +27,48 @@ pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
 
 fn handle(caller: Caller, request: private_api::Request) -> Option<Response> {
     Some(Box::pin(async move {
-        let result = dispatch(&caller.broker.access, &caller.principal, caller.peer, &request.body).await;
-        vec![Bytes::from(json!(result).to_string())]
+        let Caller { broker, principal, peer } = &caller;
+        let response = match parse(&request.body) {
+            // A list can have thousands of rows.
+            Ok(Request::ListConnections(query)) => {
+                offload(|| encode(&Ok(broker.access.list_connections(principal, peer.ip(), &query)))).await
+            }
+            Ok(request) => encode(&dispatch(&broker.access, principal, *peer, request).await),
+            Err(failure) => encode::<()>(&Err(failure)),
+        };
+        vec![response]
     }))
+}
+
+fn encode<T: Serialize>(result: &Result<T, Failure>) -> Bytes {
+    serde_json::to_vec(result).expect("responses are JSON").into()
+}
+
+fn parse(body: &[u8]) -> Result<Request, Failure> {
+    if body.len() > REQUEST_BYTES_MAX {
+        let message =
+            format!("the request is larger than {REQUEST_BYTES_MAX} bytes; send fewer members at once");
+        return Err(Failure::Invalid(message));
+    }
+    serde_json::from_slice(body)
+        .map_err(|_| Failure::Invalid("this broker does not know the call; upgrade it".to_owned()))
 }
 
 async fn dispatch(
     service: &AccessService,
     principal: &Principal,
     address: SocketAddr,
-    body: &[u8],
+    request: Request,
 ) -> Result<Value, Failure> {
-    if body.len() > REQUEST_BYTES_MAX {
-        let message =
-            format!("the request is larger than {REQUEST_BYTES_MAX} bytes; send fewer members at once");
-        return Err(Failure::Invalid(message));
-    }
-    let request: Request = serde_json::from_slice(body)
-        .map_err(|_| Failure::Invalid("this broker does not know the call; upgrade it".to_owned()))?;
     let operation = if request.is_change() { Operation::Alter } else { Operation::Describe };
     if matches!(request, Request::ListTeams)
         && !service.may(principal, address.ip(), operation, Resource::Cluster)
     {
         return Ok(json!(service.list_teams(Some(principal)).await?));
     }
-    if !service.authorize(principal, address, operation, Resource::Cluster) {
+    if !matches!(request, Request::Identify)
+        && !service.authorize(principal, address, operation, Resource::Cluster)
+    {
         return Err(Failure::Denied(format!(
             "{principal} lacks the right {} on the cluster",
             operation.name()
@@ -57,6 +76,8 @@ async fn dispatch(
     }
     let admin = RoleAdmin { service, principal, address };
     Ok(match request {
+        Request::Identify => json!(identify(service, principal, address)),
+        Request::ListConnections(_) => unreachable!("`handle` serves it"),
         Request::ListRoles => json!(service.list_roles()?),
         Request::AddMembers(members) => json!(admin.change_members(MemberChange::Add, &members).await?),
         Request::RemoveMembers(members) => json!(admin.change_members(MemberChange::Remove, &members).await?),
@@ -70,6 +91,14 @@ async fn dispatch(
             json!(Decision { allowed, reason, host, roles, rules: rules.iter().map(acl_to_rule).collect() })
         }
     })
+}
+
+fn identify(service: &AccessService, principal: &Principal, address: SocketAddr) -> Identity {
+    let principals = [&[principal.as_str().to_owned()], principal.groups()].concat();
+    let roles = service.roles_of(principal).into_iter().map(|role| format!("{ROLE_PREFIX}{role}"));
+    let super_users =
+        principals.iter().cloned().chain(roles).filter(|name| service.authorizer.is_super_user(name));
+    Identity { super_users: super_users.collect(), host: address.ip().to_canonical().to_string(), principals }
 }
 
 fn acl_to_rule(acl: &Acl) -> Rule {

@@ -187,6 +187,11 @@ impl Login {
         state.principal.clone().filter(|_| state.expires_at.is_none_or(|at| clock.monotonic() < at))
     }
 
+    /// Returns the client's principal, even if its login has expired.
+    pub(crate) fn last_principal(&self) -> Option<Principal> {
+        self.0.lock().principal.clone()
+    }
+
     pub(crate) fn is_revoked(&self, image: &Cluster) -> bool {
         let state = self.0.lock();
         let mut users = state.principal.iter().map(Principal::as_str).chain(state.token_requester.as_deref());

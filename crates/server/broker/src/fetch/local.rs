@@ -176,6 +176,7 @@ pub(super) fn apply_quota(incoming: &Routed<'_, FetchService>, output: ReadOutpu
     let ReadOutput { mut results, volumes, .. } = output;
     if incoming.try_charge_fetched_bytes(volumes.iter().map(|volume| volume.bytes).sum()) {
         for volume in &volumes {
+            incoming.activity.note_fetched(volume.topic);
             incoming.service.requests.traffic.count(
                 volume.topic,
                 Direction::Out,

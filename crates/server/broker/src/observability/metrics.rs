@@ -1,6 +1,8 @@
 //! A broker's metrics for monitoring. Requests are counted as they complete; all other metrics are computed on demand.
 
 use std::{
+    collections::BTreeMap,
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -17,6 +19,8 @@ use klamm_shard::{ShardProgress, ShardState};
 use crate::{MonitoringService, request::apis::served};
 
 /// The error count and the latency histogram of one API.
+const NO_OFFSET: i64 = -1;
+
 #[derive(Debug, Default)]
 struct ApiCounters {
     errors: AtomicU64,
@@ -93,7 +97,8 @@ pub struct GroupMetrics {
     pub state: &'static str,
     /// The number of members in the group.
     pub members: usize,
-    /// The topic, partition, offset and lag of each committed offset. The lag is None unless this broker leads the partition.
+    /// The topic, partition, committed offset and lag of each partition that the group reads. Without a commit, the offset is -1, and all
+    /// records count as lag. The lag is None unless this broker leads the partition.
     pub offsets: Vec<(String, i32, i64, Option<i64>)>,
 }
 
@@ -173,14 +178,17 @@ impl MonitoringService {
         for shard in self.local_shards.groups().values() {
             let image = shard.image();
             for (name, group) in image.groups.iter() {
-                let offsets = image.groups.offsets(name.as_str()).map(|(topic, partition, committed)| {
-                    let end = self.high_watermark_of(topic.as_str(), partition);
-                    (
-                        topic.to_string(),
-                        partition,
-                        committed.offset,
-                        end.map(|end| (end - committed.offset).max(0)),
-                    )
+                let mut offsets = BTreeMap::new();
+                let consumed = group.consumed_topics();
+                for topic in consumed.iter().filter_map(|name| self.metadata.topic(name, Uuid::ZERO).ok()) {
+                    let indexes = (0..).take(topic.partitions.len());
+                    offsets.extend(indexes.map(|index| ((topic.name.to_string(), index), NO_OFFSET)));
+                }
+                let committed = image.groups.offsets(name.as_str()).filter(|(.., one)| one.offset >= 0);
+                offsets.extend(committed.map(|(topic, index, one)| ((topic.to_string(), index), one.offset)));
+                let offsets = offsets.into_iter().map(|((topic, partition), offset)| {
+                    let log = self.log_range_of(&topic, partition);
+                    (topic, partition, offset, log.map(|log| (log.end - offset.max(log.start)).max(0)))
                 });
                 let (group_type, state) = type_and_state(group);
                 all.push(GroupMetrics {
@@ -195,10 +203,16 @@ impl MonitoringService {
         all
     }
 
-    /// Returns a partition's high watermark, if this broker leads the partition.
-    fn high_watermark_of(&self, topic: &str, partition: i32) -> Option<i64> {
+    /// Returns a partition's log start offset and high watermark, if this broker leads the partition.
+    fn log_range_of(&self, topic: &str, partition: i32) -> Option<Range<i64>> {
         let located = self.metadata.locate(self.metadata.topic(topic, Uuid::ZERO).ok()?, partition).ok()?;
-        Some(located.shard.view.get(located.id)?.watermarks().high_watermark)
+        let marks = located.shard.view.get(located.id)?.watermarks();
+        Some(marks.log_start..marks.high_watermark)
+    }
+
+    /// Returns the cluster's id, as clients see it.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.local_shards.image.load().id().map(|id| Uuid(id).to_string())
     }
 
     /// Returns the number of live brokers, and the controller's id.

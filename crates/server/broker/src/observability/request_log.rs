@@ -63,12 +63,13 @@ impl RequestLog {
             client = &*incoming.client.name,
             %address,
             bytes_in = incoming.frame.len(),
-            bytes_out = response_bytes(completed),
+            bytes_out = completed.action.bytes(),
             took_ms = millis(took),
             "request answered"
         );
         let processing_time = took.saturating_sub(incoming.waited());
         incoming.requests.counters.count(*api, processing_time, completed.error.is_err());
+        incoming.activity.count_request(now, incoming.frame.len(), completed.action.bytes(), completed.error);
         if processing_time > self.slow_threshold && self.slow_lines.allows(now) {
             let (client, took_ms) = (&*incoming.client.name, millis(processing_time));
             info!(target: TARGET, %api, client, %address, took_ms, "slow request");
@@ -198,13 +199,6 @@ fn outcome(completed: &CompletedRequest) -> &str {
     match &completed.action {
         ResponseAction::Close(why) => why,
         ResponseAction::Frame(_) | ResponseAction::Nothing => completed.error.name(),
-    }
-}
-
-fn response_bytes(completed: &CompletedRequest) -> usize {
-    match &completed.action {
-        ResponseAction::Frame(segments) => segments.iter().map(bytes::Bytes::len).sum(),
-        ResponseAction::Nothing | ResponseAction::Close(_) => 0,
     }
 }
 

@@ -167,6 +167,7 @@ impl<'r> BatchAdmission<'r> {
         let log = tunables.log.with(&topic.configs);
         let validated = self.validate_records(topic, partition.index, &log, &records);
         count_traffic(service, topic, records.len(), &validated);
+        incoming.activity.note_produced(topic.id);
         let validated = validated?;
         let batch = PartitionBatch {
             partition: PartitionId { topic: topic.id, index: partition.index },

@@ -1,4 +1,4 @@
-//! The clients' open connections, so that the broker can close one that is idle or waits for a response.
+//! The clients' open connections, so that the broker can list them, and close one that is idle or waits for a response.
 
 use std::{
     collections::BTreeMap,
@@ -10,6 +10,7 @@ use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::activity::Activity;
 use crate::auth::sasl::Login;
 
 #[derive(Default)]
@@ -18,7 +19,13 @@ pub(crate) struct Connections(Mutex<Registry>);
 #[derive(Default)]
 struct Registry {
     last_id: u64,
-    open: BTreeMap<u64, (Arc<Login>, oneshot::Sender<&'static str>)>,
+    open: BTreeMap<u64, OpenConnection>,
+}
+
+struct OpenConnection {
+    login: Arc<Login>,
+    activity: Arc<Activity>,
+    close: oneshot::Sender<&'static str>,
 }
 
 /// One connection's entry in [`Connections`]. Dropping it removes the entry.
@@ -29,17 +36,28 @@ pub(crate) struct Registration {
 }
 
 impl Connections {
-    pub(crate) fn register(self: &Arc<Self>, login: &Arc<Login>) -> Registration {
+    pub(crate) fn register(self: &Arc<Self>, login: &Arc<Login>, activity: &Arc<Activity>) -> Registration {
         let ((close, closed), mut registry) = (oneshot::channel(), self.0.lock());
         registry.last_id += 1;
         let id = registry.last_id;
-        registry.open.insert(id, (Arc::clone(login), close));
+        registry
+            .open
+            .insert(id, OpenConnection { login: Arc::clone(login), activity: Arc::clone(activity), close });
         Registration { id, closed, connections: Arc::clone(self) }
     }
 
     pub(crate) fn close_if(&self, reason: &'static str, condition: impl Fn(&Login) -> bool) {
-        let closed = Vec::from_iter(self.0.lock().open.extract_if(.., |_, (login, _)| condition(login)));
-        closed.into_iter().for_each(|(_, (_, close))| _ = close.send(reason));
+        let closed = Vec::from_iter(self.0.lock().open.extract_if(.., |_, open| condition(&open.login)));
+        closed.into_iter().for_each(|(_, open)| _ = open.close.send(reason));
+    }
+
+    pub(crate) fn list(&self) -> Vec<(Arc<Login>, Arc<Activity>)> {
+        self.0
+            .lock()
+            .open
+            .values()
+            .map(|open| (Arc::clone(&open.login), Arc::clone(&open.activity)))
+            .collect()
     }
 }
 

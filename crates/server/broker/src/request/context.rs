@@ -28,7 +28,7 @@ use crate::{
     observability::{access_log::DeniedCaller, outside_commits::NonMemberCommitTracker},
     produce::inflate_budget::{DecompressionBudget, OutOfFrameMemory},
     produce::order::ProduceOrder,
-    request::{client_id::ClientId, listener::Endpoint, quotas::MutedUntil},
+    request::{activity::Activity, client_id::ClientId, listener::Endpoint, quotas::MutedUntil},
     share::sessions::ConnectionShareSessions,
 };
 
@@ -46,6 +46,16 @@ pub enum ResponseAction {
     Nothing,
     /// Closes the connection, for this reason.
     Close(String),
+}
+
+impl ResponseAction {
+    /// Returns the size of the response.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Frame(segments) => segments.iter().map(Bytes::len).sum(),
+            Self::Nothing | Self::Close(_) => 0,
+        }
+    }
 }
 
 /// The outcome of a request, with its error code for the request log and metrics.
@@ -84,6 +94,7 @@ pub(crate) struct Incoming {
     pub(crate) share_sessions: Arc<ConnectionShareSessions>,
     pub(crate) outside_commits: Arc<NonMemberCommitTracker>,
     pub(crate) reader: Arc<ResponseReader>,
+    pub(crate) activity: Arc<Activity>,
     pub(crate) waited_us: AtomicU64,
     /// The time until which the connection is throttled for exceeding a quota.
     pub(crate) muted: Arc<MutedUntil>,

@@ -38,6 +38,7 @@ use crate::{
     produce::{inflate_budget::OutOfFrameMemory, order::ProduceOrder},
     registry,
     request::{
+        activity::Activity,
         apis::{self, APIS_ALLOWED_BEFORE_LOGIN},
         client_id::{ClientId, is_klamm_client},
         connections::Registration,
@@ -301,6 +302,7 @@ pub struct Session {
     share_sessions: Arc<ConnectionShareSessions>,
     outside_commits: Arc<NonMemberCommitTracker>,
     reader: Arc<ResponseReader>,
+    activity: Arc<Activity>,
     /// True if the requests come from an in-process client, such as the REST API, or are forwarded by another broker.
     is_proxied: bool,
     registration: Option<Registration>,
@@ -311,6 +313,7 @@ impl Session {
     pub fn open(broker: Arc<Broker>, listener: Arc<Listener>, local: SocketAddr, peer: SocketAddr) -> Self {
         Self {
             login: Arc::new(Login::new(listener.has_sasl, broker.access.last_revocation())),
+            activity: Arc::new(Activity::new(peer, Arc::clone(&listener), broker.env.clock.monotonic())),
             broker,
             endpoint: Endpoint { listener, local },
             peer,
@@ -389,7 +392,9 @@ impl Session {
     /// Returns the reason once the broker wants the connection closed. It must not be polled after that.
     pub fn poll_closed(&mut self, context: &mut Context<'_>) -> Poll<&'static str> {
         let connections = self.broker.local_shards.connections();
-        self.registration.get_or_insert_with(|| connections.register(&self.login)).poll_closed(context)
+        self.registration
+            .get_or_insert_with(|| connections.register(&self.login, &self.activity))
+            .poll_closed(context)
     }
 
     /// Returns whether the broker turns clients away, because its metadata is stale.
@@ -436,7 +441,15 @@ impl Session {
             principal,
             peer: self.peer,
         });
-        api.call(caller, frame).unwrap_or_else(|error| future::ready(self.refuse(error.to_string())).boxed())
+        let (activity, clock, bytes_in) =
+            (Arc::clone(&self.activity), Arc::clone(&self.broker.env.clock), frame.len());
+        let count = move |action: &ResponseAction| {
+            activity.count_request(clock.monotonic(), bytes_in, action.bytes(), ErrorCode::NONE)
+        };
+        match api.call(caller, frame) {
+            Ok(response) => response.inspect(count).boxed(),
+            Err(error) => future::ready(self.refuse(error.to_string())).boxed(),
+        }
     }
 
     /// Returns how long the connection's requests are still throttled.
@@ -505,6 +518,7 @@ impl Session {
             share_sessions: Arc::clone(&self.share_sessions),
             outside_commits: Arc::clone(&self.outside_commits),
             reader: Arc::clone(&self.reader),
+            activity: Arc::clone(&self.activity),
             waited_us: AtomicU64::new(0),
             muted: Arc::clone(&self.muted),
             is_proxied: self.is_proxied,
@@ -536,6 +550,7 @@ impl Session {
         }
         self.is_zone_settled = unknown.is_none();
         if !self.client.matches(client_id) || self.client.zone != client.zone {
+            self.activity.set_client_id(&client.name);
             self.client = Arc::new(client);
         }
     }

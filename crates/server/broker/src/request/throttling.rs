@@ -192,7 +192,7 @@ impl Incoming {
     /// overdrawn. Otherwise the caller must call [`Self::settle_fetch_quota`] after the acquisition.
     pub(crate) fn try_reserve_fetch_quota(&self, bytes: usize, pause: &MutedUntil) -> bool {
         let charged = self.charge_unless_overdrawn(bytes, pause);
-        charged.inspect_err(|wait| pause.extend(self.requests.env.clock.monotonic() + *wait)).is_ok()
+        charged.inspect_err(|wait| self.throttle(pause, *wait)).is_ok()
     }
 
     /// Refunds the reserved bytes that a share session did not acquire, and pauses the session if the client is still in debt.
@@ -200,9 +200,7 @@ impl Incoming {
         let Some((key, rate)) = self.account(Quota::Fetch) else { return };
         let now = self.requests.env.clock.monotonic();
         let wait = self.requests.limits.accounts.refund(key, unused_bytes as f64, rate, now);
-        if !wait.is_zero() {
-            pause.extend(now + wait);
-        }
+        self.throttle(pause, wait);
     }
 
     /// Returns how long a share session must still wait before it acquires records. Deleting the quota ends the pause.
@@ -278,8 +276,14 @@ impl Incoming {
 
     /// Delays the connection's next requests until `wait` has passed.
     fn mute(&self, wait: Duration) {
+        self.throttle(&self.muted, wait);
+    }
+
+    fn throttle(&self, until: &MutedUntil, wait: Duration) {
         if !wait.is_zero() {
-            self.muted.extend(self.requests.env.clock.monotonic() + wait);
+            let now = self.requests.env.clock.monotonic();
+            until.extend(now + wait);
+            self.activity.count_throttle(now, wait);
         }
     }
 }

@@ -193,9 +193,7 @@ impl MonitoringService {
                 all.push(group);
             };
         for group in self.group_metrics() {
-            // A negative offset means that nothing is committed.
-            let committed = group.offsets.into_iter().filter(|(_, _, offset, _)| *offset >= 0);
-            let mut positions = committed.map(|(topic, index, offset, lag)| {
+            let mut positions = group.offsets.into_iter().map(|(topic, index, offset, lag)| {
                 (Position { topic, index, offset, done: None }, lag.map(i64::unsigned_abs))
             });
             add(group.name, group.members, &mut positions);

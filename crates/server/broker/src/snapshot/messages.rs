@@ -237,8 +237,7 @@ pub struct Position {
 impl Position {
     /// Returns the lag in a partition whose log has these offsets.
     pub fn lag(&self, log: &Range<i64>) -> u64 {
-        // A share group's lag excludes deleted records.
-        let reached = self.done.map_or(self.offset, |done| self.offset.saturating_add(done).max(log.start));
+        let reached = self.offset.saturating_add(self.done.unwrap_or(0)).max(log.start);
         u64::try_from(log.end.saturating_sub(reached)).unwrap_or(0)
     }
 }

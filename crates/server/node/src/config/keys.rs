@@ -199,6 +199,8 @@ keys! {
     http_allowed_hosts: String, "http.allowed.hosts" = "", Kind::Text;
     /// The web console at the HTTP address. read-only: it makes no changes.
     http_console: String, "http.console" = "on", Kind::Word(&["on", "read-only", "off"]);
+    /// The cluster's name in the console, such as production. Without it, the console shows the cluster's id.
+    http_console_name: String, "http.console.name" = "", Kind::Text;
     /// The time between two of the 360 points that the broker keeps for the console's charts.
     http_history_interval_ms: u64, "http.history.interval.ms" = "10000", Kind::Millis { min: 100, max: 3_600_000 };
     /// An additional path prefix for HTTP, for a reverse proxy that does not strip it: /kafka.

@@ -316,6 +316,8 @@ impl Klamm {
             metrics_partitions_max: config.klamm_metrics_partitions_max,
             console,
             topic_rates: Arc::default(),
+            chores: klamm_http::ChoreSlots::default(),
+            cluster_name: config.http_console_name.as_str().into(),
             env: env.clone(),
             #[cfg(feature = "sql")]
             sql: sql.as_ref().map(|sql| sql.http.clone()),
