@@ -6,13 +6,16 @@ ARG BINARY
 FROM ${KLAMM_IMAGE} AS broker
 
 FROM rust:1.95-bookworm AS build
-WORKDIR /operator
-COPY operator .
+# The operator shares one crate with the broker. That crate takes its version from the broker's workspace.
+COPY Cargo.toml /source/
+COPY crates/foundation/resources /source/crates/foundation/resources
+COPY operator /source/operator
+WORKDIR /source/operator
 ARG TARGETARCH
 # The caches keep the compiled dependencies. Cargo compares file times, so without touch it would reuse the code of a newer checkout.
 RUN --mount=type=cache,id=klamm-operator-registry-${TARGETARCH},target=/usr/local/cargo/registry,sharing=locked \
-  --mount=type=cache,id=klamm-operator-target-${TARGETARCH},target=/operator/target,sharing=locked \
-  find src -type f -exec touch {} + \
+  --mount=type=cache,id=klamm-operator-target-${TARGETARCH},target=/source/operator/target,sharing=locked \
+  find src ../crates -type f -exec touch {} + \
   && cargo build --release --locked && cp target/release/klamm-operator /usr/local/bin/
 
 FROM scratch AS prebuilt

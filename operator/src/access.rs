@@ -1,19 +1,16 @@
 //! Code shared by KlammUser and KlammRole: reads the ACLs, quotas and members of principals from a cluster, and executes the planner's
 //! steps.
 
-mod plan;
-mod spec;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use http::Method;
+pub use klamm_resources::access::{Acl, Quotas};
+use klamm_resources::principal::{AclRule, QuotaLimits};
+pub use klamm_resources::principal::{PasswordAction, PrincipalSettings, Step, plan};
 use serde::Deserialize;
 use serde_json::json;
 
-use self::plan::{AclRule, QuotaLimits};
-pub use self::plan::{PasswordAction, PrincipalSettings, Step, plan};
-pub use self::spec::{Acl, Quotas};
 use crate::managed::{ManagedNamesLedger, ManagedResource, NotReadyReason, StatusReporter};
 use crate::rest::{RestClient, RestError, encode, list};
 

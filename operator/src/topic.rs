@@ -1,17 +1,18 @@
 //! Reconciles a KlammTopic: observes the topic, executes the planner's steps and writes the status.
 
-mod plan;
+mod deletion;
 mod spec;
 
 use http::Method;
+pub use klamm_resources::topic::DeletionPolicy;
+use klamm_resources::topic::{ObservedTopic, STORAGE_CLASS_KEY, Step, plan};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-pub use self::plan::{DeletionDecision, decide_deletion};
-use self::plan::{ObservedTopic, STORAGE_CLASS_KEY, Step, plan};
+pub use self::deletion::{DeletionDecision, decide_deletion};
 use self::spec::TopicStatus;
-pub use self::spec::{DeletionPolicy, KlammTopic, definition};
+pub use self::spec::{KlammTopic, definition};
 use crate::context::Context;
 use crate::managed::{ManagedResource, NotReadyReason, StatusReporter};
 use crate::rest::{RestClient, RestError, encode};
@@ -43,7 +44,7 @@ async fn apply(
     status: &mut TopicStatus,
 ) -> Result<String, NotReadyReason> {
     let resource = reporter.resource;
-    let (name, spec) = (resource.claimed_name(), &resource.spec);
+    let (name, spec) = (resource.claimed_name(), &resource.spec.desired());
     let mut observed = fetch_topic_state(rest, name).await?;
     let initial_plan = plan(spec, &status.managed_config, observed.as_ref());
     if !matches!(initial_plan.steps.first(), Some(Step::Create | Step::Configure(_))) {
@@ -52,7 +53,7 @@ async fn apply(
     for step in &initial_plan.steps {
         let (method, path, body) = match step {
             Step::Create => {
-                let configs = spec.config_strings();
+                let configs = &spec.config;
                 let body = json!({ "name": name, "partitions": spec.partitions, "replicas": spec.replicas, "configs": configs });
                 (Method::POST, "/api/v1/topics".to_owned(), body)
             }
@@ -77,8 +78,8 @@ async fn apply(
         observed.ok_or_else(|| NotReadyReason::unavailable("not all brokers know the topic yet"))?;
     (status.partitions, status.replicas) = (Some(observed.partitions), Some(observed.replicas));
     let remaining_plan = plan(spec, &status.managed_config, Some(&observed));
-    if let Some(problem) = remaining_plan.problem {
-        return Err(problem);
+    if let Some(message) = remaining_plan.too_many_partitions {
+        return Err(NotReadyReason::new("TooManyPartitions", message));
     }
     if let Some(step) = remaining_plan.steps.first() {
         return Err(NotReadyReason::unavailable(format!(

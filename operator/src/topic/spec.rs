@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use klamm_resources::topic::{DeletionPolicy, DesiredTopic};
 use kube::{CustomResource, CustomResourceExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -65,13 +66,6 @@ pub struct TopicSpec {
     pub deletion_policy: DeletionPolicy,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
-pub enum DeletionPolicy {
-    #[default]
-    Retain,
-    Delete,
-}
-
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicStatus {
@@ -93,10 +87,11 @@ pub struct TopicStatus {
 }
 
 impl TopicSpec {
-    /// Returns `config` with every value as a string, the form that the brokers accept.
-    pub fn config_strings(&self) -> BTreeMap<String, String> {
+    /// Returns the requested state, with every configuration value as a string, the form that the brokers accept.
+    pub fn desired(&self) -> DesiredTopic {
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        self.config.iter().map(|(key, value)| (key.clone(), text(value))).collect()
+        let config = self.config.iter().map(|(key, value)| (key.clone(), text(value))).collect();
+        DesiredTopic { partitions: self.partitions, replicas: self.replicas, config }
     }
 }
 

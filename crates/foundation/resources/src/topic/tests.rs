@@ -5,8 +5,15 @@ use serde_json::{Value, json};
 use super::*;
 
 /// Checks the plan for a replicated topic with 3 partitions, whose configuration `config` is written as `key=value key=value`.
-fn check(mut spec: Value, managed: &[&str], config: &str, expected: &str) {
-    spec["cluster"] = json!("c");
+fn check(spec: Value, managed: &[&str], config: &str, expected: &str) {
+    let number = |field: &str| spec[field].as_i64().map(|number| number as i32);
+    let entries = spec["config"].as_object().into_iter().flatten();
+    let entries = entries.map(|(key, value)| (key.clone(), value.to_string().trim_matches('"').to_owned()));
+    let desired = DesiredTopic {
+        partitions: number("partitions"),
+        replicas: number("replicas"),
+        config: entries.collect(),
+    };
     let pairs = config.split_whitespace().filter_map(|pair| pair.split_once('='));
     let config: BTreeMap<String, String> = pairs.map(|(key, value)| (key.into(), value.into())).collect();
     let storage_class = config.get(STORAGE_CLASS_KEY).cloned().unwrap_or("replicated".into());
@@ -14,17 +21,16 @@ fn check(mut spec: Value, managed: &[&str], config: &str, expected: &str) {
         config.get(REPLICATION_FACTOR_KEY).map_or(3, |factor| factor.parse::<i32>().unwrap().min(3));
     let observed = ObservedTopic { partitions: 3, replicas, storage_class, config };
     let managed: Vec<_> = managed.iter().map(|key| key.to_string()).collect();
-    let plan = plan(&serde_json::from_value(spec.clone()).unwrap(), &managed, Some(&observed));
+    let plan = plan(&desired, &managed, Some(&observed));
     let steps = plan.steps.iter().map(|step| step.describe("t").1);
     let all: Vec<_> =
-        steps.chain(plan.problem.map(|problem| problem.reason.into())).chain(plan.notes).collect();
+        steps.chain(plan.too_many_partitions.map(|_| "TooManyPartitions".into())).chain(plan.notes).collect();
     assert_eq!(all.join("; "), expected, "{spec}");
 }
 
 #[test]
 fn creates_a_missing_topic() {
-    let spec = serde_json::from_value(json!({ "cluster": "c" })).unwrap();
-    assert_eq!(plan(&spec, &[], None).steps, [Step::Create]);
+    assert_eq!(plan(&DesiredTopic::default(), &[], None).steps, [Step::Create]);
 }
 
 #[test]
@@ -78,24 +84,4 @@ fn replicas_set_the_factor() {
     check(json!({ "replicas": 5 }), &[], "klamm.replication.factor=5", lacking);
     let no_effect = "spec.replicas has no effect in the storage class object";
     check(json!({ "replicas": 1 }), &[], "klamm.storage.class=object", no_effect);
-}
-
-#[test]
-fn deletes_only_if_the_managing_resource_requested_it() {
-    let cases: [(&[(&str, bool)], DeletionDecision); 6] = [
-        (&[], DeletionDecision::FinalStateUnknown),
-        (&[("Retain", true)], DeletionDecision::Retain),
-        (&[("Delete", true)], DeletionDecision::Delete),
-        (&[("Delete", false)], DeletionDecision::NeverReady),
-        (&[("Retain", true), ("Delete", false)], DeletionDecision::Retain),
-        (&[("Delete", true), ("Retain", false)], DeletionDecision::Retain),
-    ];
-    for (rows, expected) in cases {
-        let resource = |&(policy, was_ready): &(&str, bool)| {
-            let spec = json!({ "cluster": "c", "deletionPolicy": policy });
-            let status = json!({ "topicName": was_ready.then_some("t") });
-            serde_json::from_value(json!({ "metadata": {}, "spec": spec, "status": status })).unwrap()
-        };
-        assert_eq!(decide_deletion(&rows.iter().map(resource).collect::<Vec<_>>()), expected, "{rows:?}");
-    }
 }

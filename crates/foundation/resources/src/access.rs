@@ -1,11 +1,12 @@
 //! The ACLs and quotas in the specs of KlammUser and KlammRole. The doc comments here become descriptions in the CRDs.
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+#[cfg_attr(feature = "kubernetes", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
-#[schemars(extend("x-kubernetes-validations" = [
+#[cfg_attr(not(feature = "kubernetes"), serde(deny_unknown_fields))]
+#[cfg_attr(feature = "kubernetes", schemars(extend("x-kubernetes-validations" = [
     {
         "rule": "self.resource == 'Cluster' ? !has(self.name) && self.patternType == 'Literal' : has(self.name)",
         "message": "a rule needs a name, except for the resource Cluster, which takes neither name nor patternType",
@@ -27,29 +28,44 @@ use serde::{Deserialize, Serialize};
         "rule": "self.resource != 'TransactionalId' || self.operations.all(o, o in ['All', 'Write', 'Describe', 'TwoPhaseCommit'])",
         "message": "the operations on a TransactionalId are All, Write, Describe and TwoPhaseCommit",
     },
-]))]
+])))]
 pub struct Acl {
     pub resource: ResourceType,
     /// The resource's name, or * for all.
-    #[schemars(length(min = 1, max = 255))]
+    #[cfg_attr(feature = "kubernetes", schemars(length(min = 1, max = 255)))]
+    #[cfg_attr(not(feature = "kubernetes"), serde(skip_serializing_if = "Option::is_none"))]
     pub name: Option<String>,
     #[serde(default)]
+    #[cfg_attr(not(feature = "kubernetes"), serde(skip_serializing_if = "is_default"))]
     pub pattern_type: PatternType,
-    #[schemars(length(min = 1, max = 14))]
+    #[cfg_attr(feature = "kubernetes", schemars(length(min = 1, max = 14)))]
     pub operations: Vec<Operation>,
     #[serde(default)]
+    #[cfg_attr(not(feature = "kubernetes"), serde(skip_serializing_if = "is_default"))]
     pub permission: Permission,
     /// The address from which the user connects.
     #[serde(default = "any_host")]
-    #[schemars(length(max = 45))]
+    #[cfg_attr(feature = "kubernetes", schemars(length(max = 45)))]
+    #[cfg_attr(not(feature = "kubernetes"), serde(skip_serializing_if = "is_any_host"))]
     pub host: String,
+}
+
+/// Returns whether a field can be left out of a file.
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+#[cfg(not(feature = "kubernetes"))]
+fn is_any_host(host: &str) -> bool {
+    host == any_host()
 }
 
 fn any_host() -> String {
     "*".to_owned()
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
+#[cfg_attr(feature = "kubernetes", derive(schemars::JsonSchema))]
 pub enum ResourceType {
     Topic,
     Group,
@@ -59,14 +75,16 @@ pub enum ResourceType {
     User,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[cfg_attr(feature = "kubernetes", derive(schemars::JsonSchema))]
 pub enum PatternType {
     #[default]
     Literal,
     Prefixed,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
+#[cfg_attr(feature = "kubernetes", derive(schemars::JsonSchema))]
 pub enum Operation {
     All,
     Read,
@@ -84,26 +102,33 @@ pub enum Operation {
     TwoPhaseCommit,
 }
 
-#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[cfg_attr(feature = "kubernetes", derive(schemars::JsonSchema))]
 pub enum Permission {
     #[default]
     Allow,
     Deny,
 }
 
-#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[cfg_attr(feature = "kubernetes", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(not(feature = "kubernetes"), serde(deny_unknown_fields))]
 pub struct Quotas {
     /// Bytes a second that are produced.
-    #[schemars(range(min = 1, max = 1_000_000_000_000_i64))]
+    #[cfg_attr(feature = "kubernetes", schemars(range(min = 1, max = 1_000_000_000_000_i64)))]
+    #[cfg_attr(not(feature = "kubernetes"), serde(skip_serializing_if = "Option::is_none"))]
     pub producer_byte_rate: Option<i64>,
     /// Bytes a second that are fetched.
-    #[schemars(range(min = 1, max = 1_000_000_000_000_i64))]
+    #[cfg_attr(feature = "kubernetes", schemars(range(min = 1, max = 1_000_000_000_000_i64)))]
+    #[cfg_attr(not(feature = "kubernetes"), serde(skip_serializing_if = "Option::is_none"))]
     pub consumer_byte_rate: Option<i64>,
     /// Work, in percent of a processor.
-    #[schemars(range(min = 0.001))]
+    #[cfg_attr(feature = "kubernetes", schemars(range(min = 0.001)))]
+    #[cfg_attr(not(feature = "kubernetes"), serde(skip_serializing_if = "Option::is_none"))]
     pub request_percentage: Option<f64>,
     /// Partitions a second that are created or deleted.
-    #[schemars(range(min = 0.001))]
+    #[cfg_attr(feature = "kubernetes", schemars(range(min = 0.001)))]
+    #[cfg_attr(not(feature = "kubernetes"), serde(skip_serializing_if = "Option::is_none"))]
     pub controller_mutation_rate: Option<f64>,
 }

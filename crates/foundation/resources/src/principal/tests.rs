@@ -3,13 +3,19 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::role::RoleSpec;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RoleSpec {
+    acls: Vec<Acl>,
+    quotas: Option<Quotas>,
+    members: Vec<String>,
+}
 
 fn check(desired: Value, actual: Value, password_action: PasswordAction, expected: &str) {
-    let settings = |mut spec: Value| {
-        spec["cluster"] = json!("c");
-        let RoleSpec { acls, quotas, members, .. } = serde_json::from_value(spec).unwrap();
-        PrincipalSettings::from_spec(Principal::Role("billing"), &acls, quotas.as_ref(), &members)
+    let settings = |spec: Value| {
+        let RoleSpec { acls, quotas, members } = serde_json::from_value(spec).unwrap();
+        PrincipalSettings::from_spec("Role:billing", &acls, quotas.as_ref(), &members)
     };
     let steps = plan(&settings(desired.clone()), &settings(actual), password_action);
     let notes: Vec<_> = steps.iter().map(|step| step.describe().1).collect();

@@ -1,20 +1,34 @@
 //! Plans the changes to a topic. Does no I/O.
 //!
-//! Invariant: leaving something out of a spec never loses records. A configuration key is reset only if the operator had set it, and a
-//! topic is deleted only if the final state of its resource requests that.
+//! Invariant: leaving something out of a spec never loses records. A configuration key is reset only if the resource had set it.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use super::spec::{DeletionPolicy, KlammTopic, TopicSpec};
-use crate::managed::{ManagedResource, NotReadyReason};
+use serde::{Deserialize, Serialize};
 
 pub const STORAGE_CLASS_KEY: &str = "klamm.storage.class";
-const REPLICATION_FACTOR_KEY: &str = "klamm.replication.factor";
+pub const REPLICATION_FACTOR_KEY: &str = "klamm.replication.factor";
 /// This configuration key has an effect only when a topic is created.
 const FORK_KEY: &str = "klamm.fork";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[cfg_attr(feature = "kubernetes", derive(schemars::JsonSchema))]
+pub enum DeletionPolicy {
+    #[default]
+    Retain,
+    Delete,
+}
+
+/// The state that a resource requests. What it leaves out does not change.
+#[derive(Clone, Debug, Default)]
+pub struct DesiredTopic {
+    pub partitions: Option<i32>,
+    pub replicas: Option<i32>,
+    pub config: BTreeMap<String, String>,
+}
 
 /// The observed state of a topic in the cluster.
 #[derive(Debug)]
@@ -22,6 +36,7 @@ pub struct ObservedTopic {
     pub partitions: i32,
     /// The lowest replica count among the topic's partitions.
     pub replicas: i32,
+    /// Empty on a broker without storage classes.
     pub storage_class: String,
     /// The configuration set on this topic itself, without inherited defaults.
     pub config: BTreeMap<String, String>,
@@ -38,17 +53,17 @@ pub enum Step {
 #[derive(Debug, Default)]
 pub struct Plan {
     pub steps: Vec<Step>,
-    /// A mismatch between the spec and the topic that no step can repair.
-    pub problem: Option<NotReadyReason>,
-    /// Remarks for the `Ready` condition's message, which do not keep the topic from being ready.
+    /// The message about a topic with more partitions than its spec, which no step can repair.
+    pub too_many_partitions: Option<String>,
+    /// Remarks that do not keep the topic from matching its spec.
     pub notes: Vec<String>,
 }
 
-/// Plans the steps that make the topic match `spec`. `managed_keys` lists the configuration keys that the operator has set before.
-pub fn plan(spec: &TopicSpec, managed_keys: &[String], observed: Option<&ObservedTopic>) -> Plan {
+/// Plans the steps that make the topic match `spec`. `managed_keys` lists the configuration keys that the resource has set before.
+pub fn plan(spec: &DesiredTopic, managed_keys: &[String], observed: Option<&ObservedTopic>) -> Plan {
     let Some(observed) = observed else { return Plan { steps: vec![Step::Create], ..Plan::default() } };
     let mut plan = Plan::default();
-    let desired = spec.config_strings();
+    let desired = &spec.config;
     let mut changes = BTreeMap::new();
     for (key, value) in desired.iter().filter(|(key, _)| *key != FORK_KEY) {
         let actual =
@@ -71,7 +86,13 @@ pub fn plan(spec: &TopicSpec, managed_keys: &[String], observed: Option<&Observe
         let class = desired.get(STORAGE_CLASS_KEY).unwrap_or(&observed.storage_class).trim();
         let factor =
             observed.config.get(REPLICATION_FACTOR_KEY).and_then(|text| text.parse().ok()).unwrap_or(3);
-        if !matches!(class, "replicated" | "tiered") {
+        if class.is_empty() {
+            let (actual, tool) = (observed.replicas, "kafka-reassign-partitions");
+            plan.notes.extend(
+                (actual != replicas)
+                    .then(|| format!("it has {actual} replica(s) and not {replicas}; {tool} changes that")),
+            );
+        } else if !matches!(class, "replicated" | "tiered") {
             plan.notes.push(format!("spec.replicas has no effect in the storage class {class}"));
         } else if effective_replicas(factor) != effective_replicas(replicas) {
             changes.insert(REPLICATION_FACTOR_KEY.to_owned(), Some(effective_replicas(replicas).to_string()));
@@ -91,7 +112,7 @@ pub fn plan(spec: &TopicSpec, managed_keys: &[String], observed: Option<&Observe
             let message = format!(
                 "the topic has {actual} partitions, and none can be removed; set spec.partitions to {actual}"
             );
-            plan.problem = Some(NotReadyReason::new("TooManyPartitions", message));
+            plan.too_many_partitions = Some(message);
         }
         _ => {}
     }
@@ -120,28 +141,6 @@ fn is_same_config_value(key: &str, desired: &str, actual: &str) -> bool {
         || actual
             .parse::<f64>()
             .is_ok_and(|number| desired.trim_end_matches(['d', 'D', 'f', 'F']).parse() == Ok(number))
-}
-
-/// The decision about a topic that no KlammTopic claims anymore.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum DeletionDecision {
-    Retain,
-    Delete,
-    /// The resource's policy was `Delete`, but the resource was never ready, so it never managed the topic.
-    NeverReady,
-    /// The operator did not see the resource's final state, in which the deletion policy may have changed.
-    FinalStateUnknown,
-}
-
-/// Decides whether to delete an unclaimed topic, from the final states of its deleted KlammTopics.
-pub fn decide_deletion(last_states: &[KlammTopic]) -> DeletionDecision {
-    let retains = |resource: &KlammTopic| resource.spec.deletion_policy == DeletionPolicy::Retain;
-    match last_states {
-        [] => DeletionDecision::FinalStateUnknown,
-        all if all.iter().any(retains) => DeletionDecision::Retain,
-        all if all.iter().any(ManagedResource::has_been_ready) => DeletionDecision::Delete,
-        _ => DeletionDecision::NeverReady,
-    }
 }
 
 impl Step {

@@ -10,8 +10,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::Principal;
-use super::spec::{Acl, Operation, PatternType, Quotas, ResourceType};
+use crate::access::{Acl, Operation, PatternType, Quotas, ResourceType};
 
 /// An ACL rule, as the REST API represents it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
@@ -65,26 +64,27 @@ pub enum Step {
     RemoveMembers(Vec<String>),
 }
 
-impl PrincipalSettings {
-    pub fn from_spec(
-        principal: Principal,
-        acls: &[Acl],
-        quotas: Option<&Quotas>,
-        members: &[String],
-    ) -> Self {
-        let quotas = quotas.cloned().unwrap_or_default();
-        let limits = QuotaLimits {
+impl From<&Quotas> for QuotaLimits {
+    fn from(quotas: &Quotas) -> Self {
+        Self {
             produce: quotas.producer_byte_rate.map(|rate| rate as f64),
             fetch: quotas.consumer_byte_rate.map(|rate| rate as f64),
             requests: quotas.request_percentage,
             mutations: quotas.controller_mutation_rate,
-        };
+        }
+    }
+}
+
+impl PrincipalSettings {
+    pub fn from_spec(principal: &str, acls: &[Acl], quotas: Option<&Quotas>, members: &[String]) -> Self {
+        let limits = quotas.map(QuotaLimits::from).unwrap_or_default();
         let rules = acls.iter().flat_map(|acl| expand_acl_rules(principal, acl)).collect();
         Self { rules, limits, members: members.iter().cloned().collect() }
     }
 }
 
-fn expand_acl_rules(principal: Principal, acl: &Acl) -> Vec<AclRule> {
+/// Returns the rule for each operation of an ACL.
+pub fn expand_acl_rules(principal: &str, acl: &Acl) -> Vec<AclRule> {
     // The REST API uses the variant names in lower case.
     let api_name = |variant: &dyn std::fmt::Debug| format!("{variant:?}").to_lowercase();
     let (kind, name) = (api_name(&acl.resource), acl.name.as_deref().unwrap_or_default());
@@ -94,12 +94,12 @@ fn expand_acl_rules(principal: Principal, acl: &Acl) -> Vec<AclRule> {
         (_, PatternType::Prefixed) => format!("{kind}:{name}*"),
     };
     let rule = |operation: &Operation| AclRule {
-        principal: principal.to_string(),
+        principal: principal.to_owned(),
         permission: api_name(&acl.permission),
         operation: api_name(operation),
         resource: resource.clone(),
         host: acl.host.clone(),
-        literal: false,
+        literal: acl.pattern_type == PatternType::Literal && name != "*" && name.ends_with('*'),
     };
     acl.operations.iter().map(rule).collect()
 }
