@@ -25,6 +25,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-schema",
             "klamm-node",
             "klamm-broker",
+            "klamm-apply",
+            "klamm-copy",
             "klamm-backup",
             "klamm-iceberg-api",
             "klamm-mirror-api",
@@ -124,6 +126,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "klamm-http",
         &[
+            "klamm-apply",
+            "klamm-copy",
             "klamm-access-api",
             "klamm-iceberg-api",
             "klamm-mirror-api",
@@ -176,6 +180,21 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-env",
         ],
     ),
+    // Brings a cluster to the state that files describe: a client of any broker.
+    (
+        "klamm-apply",
+        &[
+            "klamm-registry-client",
+            "klamm-schema",
+            "klamm-access-api",
+            "klamm-client",
+            "klamm-resources",
+            "klamm-security",
+            "klamm-model",
+        ],
+    ),
+    // Copies ranges of records, and returns dead letters: a client of any broker.
+    ("klamm-copy", &["klamm-client"]),
     // Iceberg's file formats, and the conversion of records to rows.
     ("klamm-iceberg-format", &["klamm-debezium", "klamm-schema"]),
     // The messages of the private API for Iceberg tables, and its client.
@@ -328,6 +347,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-records", &[]),
     ("klamm-protocol", &[]),
     ("klamm-env", &[]),
+    // The rules for resources, which the operator uses too.
+    ("klamm-resources", &[]),
     ("klamm-model", &[]),
 ];
 

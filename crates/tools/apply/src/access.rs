@@ -1,0 +1,302 @@
+//! Plans and makes the changes of users, roles, teams and other principals.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_access_api::AccessClient;
+use klamm_client::{Client, Effect};
+use klamm_resources::principal::{AclRule, PasswordAction, PrincipalSettings, Step, plan};
+use klamm_security::{ANY, Acl, Pattern, Permission, Quota, QuotaOwner, ROLE_PREFIX, ResourceType};
+
+use crate::{
+    Action, ApplyError, Change, Problem,
+    cluster::AccessRules,
+    draft::{Draft, Item},
+    error::Document,
+    format::CapsSpec,
+    ledger::{Entry, Key},
+    resources::{Described, PrincipalResource},
+    rules::{
+        Rates, USER_PREFIX, acl_of, describe_rate_changes, quota_owner, quotas_of, rate_changes, rates_of,
+        rule_of,
+    },
+};
+
+/// The most ACLs in a request.
+const ACLS_PER_REQUEST_MAX: usize = 1_000;
+
+pub(crate) struct PrincipalWork {
+    pub(crate) principal: String,
+    pub(crate) steps: Vec<Step>,
+    pub(crate) rate_changes: Vec<(Quota, Option<f64>)>,
+    pub(crate) caps: Option<CapsSpec>,
+}
+
+/// The state of the cluster that principals are compared with.
+pub(crate) struct Observed<'a> {
+    pub(crate) rules: &'a AccessRules,
+    pub(crate) quotas: &'a BTreeMap<QuotaOwner, Rates>,
+    /// The users with a password; None if the caller may not list them.
+    pub(crate) users: Option<BTreeSet<String>>,
+}
+
+impl Observed<'_> {
+    fn rates(&self, principal: &str) -> Rates {
+        quota_owner(principal).and_then(|owner| self.quotas.get(&owner)).cloned().unwrap_or_default()
+    }
+
+    fn settings(&self, principal: &str) -> PrincipalSettings {
+        PrincipalSettings {
+            rules: self.rules.acls.get(principal).into_iter().flatten().map(rule_of).collect(),
+            limits: (&quotas_of(&self.rates(principal))).into(),
+            members: self.rules.members.get(principal).cloned().unwrap_or_default(),
+        }
+    }
+
+    fn exists(&self, principal: &str) -> bool {
+        self.rules.acls.contains_key(principal)
+            || self.rules.members.contains_key(principal)
+            || !self.rates(principal).is_empty()
+    }
+
+    /// Returns the change of a principal, unless it has the desired state.
+    fn change(
+        &self,
+        action: Action,
+        principal: &str,
+        desired: &PrincipalSettings,
+        caps: Option<&CapsSpec>,
+    ) -> Option<(Change, PrincipalWork)> {
+        let steps = plan(desired, &self.settings(principal), PasswordAction::Keep);
+        let rate_changes = rate_changes(&rates_of(desired.limits), &self.rates(principal));
+        let caps = caps
+            .filter(|caps| **caps != self.rules.caps.get(principal).cloned().unwrap_or_default())
+            .cloned();
+        let rule = |verb: &str, rule: &AclRule| {
+            let from = if rule.host == ANY { String::new() } else { format!(" from {}", rule.host) };
+            format!("{verb} {} {} {}{from}", rule.permission, rule.operation, rule.resource)
+        };
+        let mut details = Vec::new();
+        for step in &steps {
+            match step {
+                Step::AddRules(rules) => details.extend(rules.iter().map(|one| rule("add", one))),
+                Step::RemoveRules(rules) => details.extend(rules.iter().map(|one| rule("remove", one))),
+                Step::AddMembers(members) => {
+                    details.extend(members.iter().map(|member| format!("add member {member}")))
+                }
+                Step::RemoveMembers(members) => {
+                    details.extend(members.iter().map(|member| format!("remove member {member}")))
+                }
+                Step::SetQuotas(_) => details.extend(describe_rate_changes(&rate_changes)),
+                Step::SetPassword | Step::DeletePassword => {}
+            }
+        }
+        details.extend(caps.as_ref().map(|caps| format!("set caps {}", serde_json::json!(caps))));
+        let work = PrincipalWork { principal: principal.to_owned(), steps, rate_changes, caps };
+        (!details.is_empty()).then(|| (Change::new(action, label(principal), details), work))
+    }
+}
+
+fn label(principal: &str) -> String {
+    match (
+        principal.strip_prefix(ROLE_PREFIX),
+        principal.strip_prefix(USER_PREFIX).filter(|name| *name != ANY),
+    ) {
+        (Some(role), _) => format!("role {role}"),
+        (_, Some(user)) => format!("user {user}"),
+        _ => format!("ACLs of {principal}"),
+    }
+}
+
+impl PrincipalWork {
+    pub(crate) fn added_rules(&self) -> impl Iterator<Item = &AclRule> {
+        self.steps.iter().flat_map(|step| if let Step::AddRules(rules) = step { &rules[..] } else { &[] })
+    }
+}
+
+/// Returns the mistake in a rule that is new to the cluster.
+fn check_rule(rule: &AclRule, document: &Document) -> Result<Acl, Problem> {
+    let acl = acl_of(rule)
+        .ok_or_else(|| document.problem("acls", format!("{} is not a resource", rule.resource)))?;
+    if acl.name.ends_with(ANY) && (acl.name != ANY || acl.pattern == Pattern::Prefixed) {
+        return Err(
+            document.problem(&acl.name, "for a prefix, leave out the * and set patternType: Prefixed")
+        );
+    }
+    let word = if acl.host != ANY {
+        &acl.host
+    } else if acl.resource == ResourceType::Cluster {
+        "Cluster"
+    } else {
+        &acl.name
+    };
+    match acl.defect() {
+        Some(defect) => Err(document.problem(
+            word,
+            format!("the rule {} {} would have no effect: {defect}", rule.operation, rule.resource),
+        )),
+        None => Ok(acl),
+    }
+}
+
+/// Checks the change of a resource. `grants` has the ACLs with which teams own prefixes after the plan.
+fn check(
+    work: &PrincipalWork,
+    is_team: bool,
+    document: &Document,
+    rules: &AccessRules,
+    grants: &[Acl],
+) -> Result<(), Problem> {
+    if let Some(reason) = rules.lacks_roles.as_ref().filter(|_| work.principal.starts_with(ROLE_PREFIX)) {
+        return Err(document.problem("kind", reason));
+    }
+    for rule in work.added_rules() {
+        let acl = check_rule(rule, document)?;
+        if let Some(reason) = rules.lacks_acls {
+            return Err(document.problem("acls", reason));
+        }
+        if let Some(other) = grants
+            .iter()
+            .find(|other| is_team && acl.is_team_grant() && other.overlaps_team(&acl.principal, &acl.name))
+        {
+            let message = format!(
+                "the prefix {} overlaps {}, which {} owns",
+                acl.name,
+                other.resource_text(),
+                other.principal
+            );
+            return Err(document.problem(&acl.name, message));
+        }
+    }
+    let owns_prefix = grants
+        .iter()
+        .any(|acl| acl.principal == work.principal && acl.resource != ResourceType::TransactionalId);
+    if is_team && !owns_prefix { Err(document.problem("prefixes", "a team needs a prefix")) } else { Ok(()) }
+}
+
+pub(crate) fn plan_principals(
+    resources: &Described<String, PrincipalResource>,
+    observed: &Observed<'_>,
+    draft: &mut Draft,
+) -> Vec<Item<PrincipalWork>> {
+    let (mut items, mut without_password) = (Vec::new(), Vec::new());
+    for (principal, (resource, document)) in resources {
+        let (key, exists) = (Key::Principal(principal.clone()), observed.exists(principal));
+        let created = !exists || draft.stored.get(&key).is_some_and(|entry| entry.created);
+        draft.entries.insert(key.clone(), Entry { created, ..Entry::default() });
+        let user = principal.strip_prefix(USER_PREFIX).filter(|_| resource.needs_password);
+        without_password
+            .extend(user.filter(|user| observed.users.as_ref().is_some_and(|users| !users.contains(*user))));
+        let action = if exists { Action::Update } else { Action::Create };
+        if let Some((change, work)) =
+            observed.change(action, principal, &resource.settings, resource.caps.as_ref())
+        {
+            items.push(Item { key, change, work, document: Some(document.clone()) });
+        }
+    }
+    draft.notes.extend(
+        without_password
+            .iter()
+            .map(|user| format!("user {user} has no password yet; `klamm user set` gives it one")),
+    );
+    let existing = |key: &Key| {
+        if let Key::Principal(name) = key { observed.exists(name).then(|| name.clone()) } else { None }
+    };
+    for (principal, key, entry) in draft.abandoned(existing) {
+        if draft.decide_prune(&label(&principal), &key, &entry, None) {
+            let removal = observed.change(
+                Action::Delete,
+                &principal,
+                &PrincipalSettings::default(),
+                Some(&CapsSpec::default()),
+            );
+            items.extend(removal.map(|(change, work)| Item { key, change, work, document: None }));
+        }
+    }
+    let changed = BTreeSet::from_iter(items.iter().map(|item| &item.work.principal));
+    let unchanged = observed
+        .rules
+        .acls
+        .iter()
+        .filter(|(principal, _)| !changed.contains(principal))
+        .flat_map(|(_, acls)| acls.iter().cloned());
+    let desired = changed
+        .iter()
+        .filter_map(|principal| resources.get(*principal))
+        .flat_map(|(resource, _)| &resource.settings.rules);
+    let grants = Vec::from_iter(unchanged.chain(desired.filter_map(acl_of)).filter(Acl::is_team_grant));
+    for item in &items {
+        if let Some((resource, document)) = resources.get(&item.work.principal) {
+            draft
+                .problems
+                .extend(check(&item.work, resource.caps.is_some(), document, observed.rules, &grants).err());
+        }
+    }
+    // Principals with rights on the cluster change first, so that a caller whose rights move to one of them keeps them throughout.
+    let is_for_cluster =
+        |acl: Acl| (acl.resource, acl.permission) == (ResourceType::Cluster, Permission::Allow);
+    items.sort_by_cached_key(|item| {
+        let rules = resources
+            .get(&item.work.principal)
+            .into_iter()
+            .flat_map(|(resource, _)| &resource.settings.rules);
+        let only_adds =
+            !item.work.steps.iter().any(|step| matches!(step, Step::RemoveRules(_) | Step::RemoveMembers(_)));
+        (!only_adds, !rules.filter_map(acl_of).any(is_for_cluster))
+    });
+    items
+}
+
+impl PrincipalWork {
+    pub(crate) async fn change_quotas(
+        &self,
+        client: &Client,
+        effect: Effect,
+    ) -> Result<(), klamm_client::Error> {
+        match quota_owner(&self.principal).filter(|_| !self.rate_changes.is_empty()) {
+            Some(owner) => client.change_quotas(&owner, &self.rate_changes, effect).await,
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) async fn execute(
+        &self,
+        client: &Client,
+        access: &AccessClient,
+        action: Action,
+    ) -> Result<(), ApplyError> {
+        let role = self.principal.strip_prefix(ROLE_PREFIX);
+        if let Some(role) = role.filter(|_| action == Action::Delete) {
+            return Ok(access.delete_role(role).await?);
+        }
+        let (role, mut caps) = (role.unwrap_or_default(), self.caps.clone());
+        let acls = |rules: &[AclRule]| Vec::from_iter(rules.iter().filter_map(acl_of));
+        for step in &self.steps {
+            match step {
+                Step::AddRules(rules) => {
+                    for rules in rules.chunks(ACLS_PER_REQUEST_MAX) {
+                        client.add_acls(&acls(rules)).await?;
+                    }
+                }
+                Step::RemoveRules(rules) => {
+                    for rules in rules.chunks(ACLS_PER_REQUEST_MAX) {
+                        client.remove_acls(&acls(rules)).await?;
+                    }
+                }
+                Step::SetQuotas(_) => self.change_quotas(client, Effect::Apply).await?,
+                Step::AddMembers(members) => {
+                    // New members find the caps in place.
+                    if let Some(caps) = caps.take() {
+                        access.set_caps(role, caps.into()).await?;
+                    }
+                    access.add_members(role, members.clone()).await?;
+                }
+                Step::RemoveMembers(members) => _ = access.remove_members(role, members.clone()).await?,
+                Step::SetPassword | Step::DeletePassword => {}
+            }
+        }
+        if let Some(caps) = caps {
+            access.set_caps(role, caps.into()).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! A job's progress, and its form as the metadata of committed offsets. No I/O.
+//!
+//! Format: JSON, split into notes that fit Kafka's `offset.metadata.max.bytes`. The first note begins with their number and a colon. It
+//! belongs to the group with the job's name, and note N to the group `NAME.N`.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{CopyError, TimeWindow};
+
+const NOTE_BYTES_MAX: usize = 4000;
+const NOTES_MAX: usize = 128;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Checkpoint {
+    /// The fingerprint of the ids of the source and the anchor. The progress of deleted topics does not count.
+    pub(crate) topics: String,
+    /// The fingerprint of the job.
+    pub(crate) selection: String,
+    pub(crate) window: TimeWindow,
+    /// For each partition, the next offset and the end of this run.
+    pub(crate) unread: BTreeMap<i32, (i64, i64)>,
+    /// The number of records that all runs have written.
+    pub(crate) records: u64,
+    /// Whether this run also writes what earlier ones have written.
+    pub(crate) repeats: bool,
+    /// For each partition, the dead letters that any run has returned.
+    pub(crate) returned: BTreeMap<i32, OffsetSet>,
+}
+
+/// Ranges of offsets that do not touch, as a map from start to end.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OffsetSet(BTreeMap<i64, i64>);
+
+impl OffsetSet {
+    /// Returns the end of the range that contains `offset`.
+    pub(crate) fn end_of(&self, offset: i64) -> Option<i64> {
+        self.0.range(..=offset).next_back().map(|(_, end)| *end).filter(|end| offset < *end)
+    }
+
+    pub(crate) fn insert(&mut self, Range { mut start, mut end }: Range<i64>) {
+        while let Some((&other, &other_end)) =
+            self.0.range(..=end).next_back().filter(|(_, end)| **end >= start)
+        {
+            (start, end) = (start.min(other), end.max(other_end));
+            self.0.remove(&other);
+        }
+        self.0.insert(start, end);
+    }
+
+    pub(crate) fn forget_before(&mut self, offset: i64) {
+        self.0.retain(|_, end| *end > offset);
+    }
+}
+
+/// Returns the group that has a job's note.
+pub(crate) fn group_of_note(name: &str, index: usize) -> String {
+    if index == 0 { name.to_owned() } else { format!("{name}.{index}") }
+}
+
+/// Returns the number of notes, from the first one.
+pub(crate) fn note_count(first: &str) -> Option<usize> {
+    first.split_once(':')?.0.parse().ok().filter(|count| *count <= NOTES_MAX)
+}
+
+impl Checkpoint {
+    pub(crate) fn offsets_left(&self) -> u64 {
+        self.unread.values().map(|(next, end)| end.saturating_sub(*next).max(0).unsigned_abs()).sum()
+    }
+
+    pub(crate) fn encode(&self) -> Result<Vec<String>, CopyError> {
+        let json = serde_json::to_vec(self).expect("a checkpoint is JSON");
+        // The text is ASCII.
+        let mut notes = Vec::from_iter(
+            json.chunks(NOTE_BYTES_MAX).map(|note| String::from_utf8_lossy(note).into_owned()),
+        );
+        if notes.len() > NOTES_MAX {
+            return Err(CopyError::ProgressTooLarge);
+        }
+        notes[0] = format!("{}:{}", notes.len(), notes[0]);
+        Ok(notes)
+    }
+
+    pub(crate) fn decode(notes: &[String]) -> Option<Self> {
+        serde_json::from_str(notes.concat().split_once(':')?.1).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn touching_ranges_merge() {
+        let mut set = OffsetSet::default();
+        [10..12, 2..4, 6..7, 4..6, 20..30, 11..21].into_iter().for_each(|range| set.insert(range));
+        assert_eq!(set.0, [(2, 7), (10, 30)].into());
+        assert_eq!([1, 2, 6, 7].map(|offset| set.end_of(offset)), [None, Some(7), Some(7), None]);
+    }
+
+    #[test]
+    fn the_progress_of_many_partitions_is_split() {
+        let unread = (0..10_000).map(|partition| (partition, (1 << 40, 1 << 41))).collect();
+        let checkpoint = Checkpoint { unread, ..Checkpoint::default() };
+        let notes = checkpoint.encode().unwrap();
+        assert!(notes.iter().all(|note| note.len() <= 4096));
+        assert_eq!(
+            (note_count(&notes[0]), Checkpoint::decode(&notes)),
+            (Some(notes.len()), Some(checkpoint))
+        );
+    }
+
+    #[test]
+    fn the_format_stays() {
+        let note = r#"1:{"topics":"a","selection":"b","window":{"since_ms":5,"until_ms":null},"unread":{"0":[3,9]},"records":3,"repeats":false,"returned":{"0":{"1":2}}}"#;
+        assert_eq!(Checkpoint::decode(&[note.to_owned()]).unwrap().encode().unwrap(), [note]);
+    }
+}

@@ -1,0 +1,342 @@
+//! Runs a job in steps of about a second.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use klamm_client::{Isolation, Record, Topic, TopicPartition};
+use serde_json::json;
+
+use crate::{
+    CopyError, Destination, Job, Placement, Start,
+    checkpoint::Checkpoint,
+    job::fingerprint,
+    reader::{ReadEvent, Reader},
+    redrive::{Redrive, Redriven},
+    target::{TargetTopic, retention_ms},
+    writer::Writer,
+};
+
+const STEP_TIME: Duration = Duration::from_secs(1);
+/// The bytes of a step grow from the minimum while steps are fast, so that a throttled transaction does not time out.
+const STEP_BYTES_MIN: usize = 256 << 10;
+const STEP_BYTES_MAX: usize = 512 << 20;
+/// The most warnings that wait to be taken. A step ends at this number.
+const WARNINGS_MAX: usize = 100;
+
+/// The state of a job.
+#[derive(Debug, Clone, Default)]
+pub struct Progress {
+    /// The records that this run has written to each topic.
+    pub records: BTreeMap<String, u64>,
+    /// The records that earlier runs have written.
+    pub earlier_records: u64,
+    /// The offsets that this run has passed.
+    pub offsets_done: u64,
+    /// The offsets up to the fixed end.
+    pub offsets_left: u64,
+    /// The selected records that this run could not write. Each has a warning.
+    pub missed: u64,
+}
+
+enum Route {
+    Topic(TargetTopic),
+    Origin(Box<Redrive>),
+}
+
+/// An open job.
+pub struct Copier {
+    job: Job,
+    source: Topic,
+    route: Route,
+    reader: Reader,
+    writer: Writer,
+    checkpoint: Checkpoint,
+    progress: Progress,
+    has_created_topic: bool,
+    warnings: Vec<String>,
+    step_bytes: usize,
+}
+
+fn topic_ids(job: &Job) -> String {
+    let id = |client: &klamm_client::Client, name| {
+        client.known().topics.get(name).map(|topic| topic.id.to_string())
+    };
+    fingerprint(&json!([id(&job.source, job.topic.as_str()), id(&job.target, job.anchor())]))
+}
+
+/// Returns the checkpoint with which a run begins. An unfinished run of the same job keeps its end. Otherwise `fresh` has the new ends, and
+/// the run leaves out what earlier ones have written.
+fn resume(job: &Job, mut fresh: Checkpoint, old: Checkpoint) -> Checkpoint {
+    let is_same_job = old.selection == fresh.selection && (old.repeats || !job.repeats);
+    if is_same_job && old.offsets_left() > 0 {
+        return old;
+    }
+    let is_redrive = matches!(job.destination, Destination::Origin { .. });
+    let leaves_no_gap =
+        job.range.since.is_none() && matches!(job.range.start, Start::Beginning | Start::Offset(_));
+    for (partition, (next, end)) in fresh.unread.iter_mut().filter(|_| !job.repeats) {
+        let written = match old.unread.get(partition) {
+            _ if is_redrive => old.returned.get(partition).and_then(|returned| returned.end_of(*next)),
+            Some((written, _)) if leaves_no_gap => Some(*written),
+            written => written.map(|(written, _)| *written.max(next)),
+        };
+        *next = written.unwrap_or(*next);
+        *end = (*end).max(*next);
+    }
+    Checkpoint { records: if job.repeats { 0 } else { old.records }, returned: old.returned, ..fresh }
+}
+
+impl Copier {
+    /// Checks the job, fixes its end, and finds the progress of earlier runs. It creates a missing target last.
+    ///
+    /// # Errors
+    /// If the job is invalid, or the client lacks a right.
+    pub async fn open(job: Job) -> Result<Self, CopyError> {
+        let source = job.source.topic(&job.topic, false).await?;
+        let window = job.range.window(job.source.env().clock.wall_ms())?;
+        let offsets =
+            Box::pin(job.range.offsets(&job.source, &job.topic, window, Isolation::ReadCommitted)).await?;
+        let mut unread: BTreeMap<_, _> =
+            offsets.iter().map(|(of, range)| (of.partition, (range.start, range.end))).collect();
+        let mut route = match &job.destination {
+            Destination::Topic { name, placement, resets_timestamps } => Route::Topic(
+                Box::pin(TargetTopic::find(&job, &source, (name, *placement, *resets_timestamps))).await?,
+            ),
+            Destination::Origin { topic, letters } => {
+                let mut chosen = BTreeMap::new();
+                for &(partition, offset) in letters {
+                    let (start, end) = unread.get(&partition).copied().unwrap_or_default();
+                    if !(start..end).contains(&offset) {
+                        return Err(CopyError::OutsideLog {
+                            of: TopicPartition::new(&job.topic, partition),
+                            offset,
+                            start,
+                            end,
+                        });
+                    }
+                    chosen.entry(partition).or_insert((offset, offset)).1 = offset + 1;
+                }
+                unread = if letters.is_empty() { unread } else { chosen };
+                Route::Origin(Box::new(Redrive::new(&job.target, topic.clone()).await?))
+            }
+        };
+        let (mut writer, mut warnings, mut has_created_topic) =
+            (Box::pin(Writer::start(&job)).await?, Vec::new(), false);
+        if let Route::Topic(target) = &mut route {
+            has_created_topic = !target.exists && !job.is_dry_run;
+            if has_created_topic && !Box::pin(target.create(&job)).await? {
+                warnings.push(format!(
+                    "topic {} has the default configuration: that of {} needs DescribeConfigs",
+                    target.name, job.topic
+                ));
+            }
+            target.retention_ms =
+                retention_ms(&job.target, &target.name).await.filter(|_| !target.resets_timestamps);
+        }
+        let mut checkpoint = Checkpoint {
+            topics: topic_ids(&job),
+            selection: job.selection(),
+            window,
+            unread,
+            repeats: job.repeats,
+            ..Checkpoint::default()
+        };
+        if !matches!(&route, Route::Topic(target) if !target.exists)
+            && let Some(old) = Box::pin(writer.load()).await?.filter(|old| old.topics == checkpoint.topics)
+        {
+            if matches!(route, Route::Topic(_)) && old.selection != checkpoint.selection && !job.repeats {
+                return Err(CopyError::OtherJob(writer.name().to_owned()));
+            }
+            checkpoint = resume(&job, checkpoint, old);
+        }
+        if !checkpoint.returned.is_empty() {
+            for (of, log) in job.source.log_ranges(&Vec::from_iter(offsets.into_keys()), false).await? {
+                checkpoint
+                    .returned
+                    .entry(of.partition)
+                    .and_modify(|returned| returned.forget_before(log.start));
+            }
+        }
+        let progress = Progress {
+            earlier_records: checkpoint.records,
+            offsets_left: checkpoint.offsets_left(),
+            ..Progress::default()
+        };
+        let (reader, step_bytes) = (Reader::new(&job, &checkpoint.unread), STEP_BYTES_MIN);
+        Ok(Self {
+            job,
+            source,
+            route,
+            reader,
+            writer,
+            checkpoint,
+            progress,
+            has_created_topic,
+            warnings,
+            step_bytes,
+        })
+    }
+
+    /// Returns the progress up to the last step that succeeded.
+    pub fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    /// Returns the number of partitions of the target, if the job has created it.
+    pub fn created_partitions(&self) -> Option<usize> {
+        self.has_created_topic.then_some(self.source.partitions.len())
+    }
+
+    /// Returns the placement of a copy's records.
+    pub fn placement(&self) -> Option<Placement> {
+        if let Route::Topic(target) = &self.route { Some(target.placement) } else { None }
+    }
+
+    /// Returns the warnings since the last call. Call it after each step.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
+    }
+
+    /// Copies and commits the next records.
+    ///
+    /// # Errors
+    /// If a record can't be read or written. The step's records are then aborted, and the copier must be dropped.
+    pub async fn step(&mut self) -> Result<(), CopyError> {
+        let (clock, before) = (self.job.source.env().clock.clone(), self.progress.clone());
+        let started = clock.monotonic();
+        let stepped = Box::pin(self.copy_and_commit(started + STEP_TIME)).await;
+        if stepped.is_err() {
+            self.progress = before;
+            self.writer.abort().await;
+        }
+        self.step_bytes = match clock.monotonic() - started {
+            took if took < STEP_TIME / 2 => (self.step_bytes * 4).min(STEP_BYTES_MAX),
+            took if took > STEP_TIME * 4 => (self.step_bytes / 4).max(STEP_BYTES_MIN),
+            _ => self.step_bytes,
+        };
+        stepped
+    }
+
+    async fn copy_and_commit(&mut self, deadline: Duration) -> Result<(), CopyError> {
+        let (clock, mut bytes) = (self.job.source.env().clock.clone(), 0);
+        let (mut now_ms, mut is_late) = (clock.wall_ms(), false);
+        while self.progress.offsets_left > 0
+            && bytes < self.step_bytes
+            && self.warnings.len() < WARNINGS_MAX
+            && !is_late
+        {
+            let (partition, next) = match self.reader.next_event() {
+                None => {
+                    self.reader.fetch().await?;
+                    (now_ms, is_late) = (clock.wall_ms(), clock.monotonic() >= deadline);
+                    continue;
+                }
+                Some(ReadEvent::Reached(partition, next)) => (partition, next),
+                Some(ReadEvent::Deleted(partition, next)) => {
+                    let (first, of) = (
+                        self.checkpoint.unread[&partition].0,
+                        TopicPartition::new(&self.job.topic, partition),
+                    );
+                    self.progress.missed += next.abs_diff(first);
+                    self.warnings.push(format!(
+                        "the offsets {first} to {} of {of} were deleted before they were read",
+                        next - 1
+                    ));
+                    (partition, next)
+                }
+                Some(ReadEvent::Record(partition, record)) => {
+                    let next = record.offset + 1;
+                    if self.checkpoint.window.contains(&record) {
+                        bytes += record.bytes_max();
+                        self.write(partition, record, now_ms).await?;
+                        // A letter can take a fetch of its own.
+                        is_late = matches!(self.route, Route::Origin(_)) && clock.monotonic() >= deadline;
+                    }
+                    (partition, next)
+                }
+            };
+            let position = &mut self.checkpoint.unread.get_mut(&partition).expect("only these are read").0;
+            let passed = next.abs_diff(std::mem::replace(position, next));
+            self.progress.offsets_done += passed;
+            self.progress.offsets_left -= passed;
+        }
+        if topic_ids(&self.job) != self.checkpoint.topics {
+            let is_source = self
+                .job
+                .source
+                .known()
+                .topics
+                .get(&self.job.topic)
+                .is_none_or(|topic| topic.id != self.source.id);
+            return Err(CopyError::Recreated(
+                if is_source { &self.job.topic } else { self.job.anchor() }.to_owned(),
+            ));
+        }
+        self.writer.commit(&self.checkpoint).await
+    }
+
+    async fn write(&mut self, partition: i32, mut record: Record, now_ms: i64) -> Result<(), CopyError> {
+        let from = (partition, record.offset);
+        let target = match &mut self.route {
+            Route::Origin(_) => return Box::pin(self.return_letter(partition, record)).await,
+            Route::Topic(target) => target,
+        };
+        let age_ms = now_ms.saturating_sub(record.timestamp_ms);
+        if target
+            .retention_ms
+            .take_if(|retention_ms| age_ms > *retention_ms && record.timestamp_ms >= 0)
+            .is_some()
+        {
+            self.warnings.push(format!(
+                "some records are older than the retention.ms of {}, which will delete them soon; raise it, or copy with new timestamps",
+                target.name
+            ));
+        }
+        if target.resets_timestamps {
+            record.timestamp_ms = now_ms;
+        }
+        self.writer.send((&target.name, target.partition(&record, partition)), &record, from).await?;
+        count(&mut self.progress, &mut self.checkpoint, &target.name);
+        Ok(())
+    }
+
+    async fn return_letter(&mut self, partition: i32, letter: Record) -> Result<(), CopyError> {
+        let (Route::Origin(redrive), Destination::Origin { letters, .. }) =
+            (&mut self.route, &self.job.destination)
+        else {
+            unreachable!("the route follows from the destination");
+        };
+        let (offset, returned) = (letter.offset, self.checkpoint.returned.get(&partition));
+        let was_returned =
+            !self.checkpoint.repeats && returned.is_some_and(|returned| returned.end_of(offset).is_some());
+        if was_returned || !letters.is_empty() && !letters.contains(&(partition, offset)) {
+            return Ok(());
+        }
+        match redrive.route(letter, partition).await? {
+            Redriven::To(to, record) => {
+                self.writer.send((&to.topic, to.partition), &record, (partition, offset)).await?;
+                count(&mut self.progress, &mut self.checkpoint, &to.topic);
+            }
+            Redriven::Duplicate => {}
+            Redriven::Stays(reason) => {
+                self.progress.missed += 1;
+                self.warnings.push(format!(
+                    "the letter at offset {offset} of {}[{partition}] {reason}",
+                    self.job.topic
+                ));
+                return Ok(());
+            }
+        }
+        // Without a filter, the offsets since the previous letter have no records.
+        let first = if self.job.filter.is_none() { self.checkpoint.unread[&partition].0 } else { offset };
+        self.checkpoint.returned.entry(partition).or_default().insert(first..offset + 1);
+        Ok(())
+    }
+}
+
+fn count(progress: &mut Progress, checkpoint: &mut Checkpoint, topic: &str) {
+    checkpoint.records += 1;
+    match progress.records.get_mut(topic) {
+        Some(records) => *records += 1,
+        None => _ = progress.records.insert(topic.to_owned(), 1),
+    }
+}

@@ -1,0 +1,145 @@
+//! Turns a dead letter into the record that returns, and finds its topic and partition.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_client::{Client, Error, Fetcher, Isolation, Record, TopicPartition};
+
+use crate::{
+    CopyError,
+    letters::{self, LetterOrigin},
+    target::partition_by_key,
+};
+
+/// The number of origins that are remembered, to recognise a second letter about the same record.
+const RECENT_ORIGINS_MAX: usize = 50_000;
+/// A record that is this much newer than its letter belongs to a later topic of the same name.
+const CLOCK_SKEW_MS_MAX: i64 = 1_000;
+const ORIGINALS_BYTES_MAX: usize = 1 << 20;
+
+/// The reason why a dead letter stays where it is. Each message continues a sentence about the letter.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Undeliverable {
+    #[error("has no headers that name its origin; name the topic that should get it")]
+    NoOrigin,
+    #[error("names the topic {0:?}, which does not exist or is internal")]
+    NoTopic(String),
+    #[error("has no key and value, and {0} no longer has its record at offset {1}")]
+    RecordGone(TopicPartition, i64),
+}
+
+pub(crate) enum Redriven {
+    /// The record goes to this topic and partition.
+    To(TopicPartition, Record),
+    /// Another letter about the same record has just been returned.
+    Duplicate,
+    Stays(Undeliverable),
+}
+
+pub(crate) struct Redrive {
+    client: Client,
+    /// The topic that gets all records.
+    topic: Option<String>,
+    /// The partitions of the existing topics that letters have named.
+    partition_counts: BTreeMap<String, usize>,
+    recent: BTreeSet<LetterOrigin>,
+    /// The last records that were read from an origin.
+    originals: Option<(TopicPartition, Vec<Record>)>,
+}
+
+impl Redrive {
+    pub(crate) async fn new(client: &Client, topic: Option<String>) -> Result<Self, CopyError> {
+        if let Some(topic) = &topic {
+            client.topic(topic, false).await?;
+        }
+        Ok(Self {
+            client: client.apart(),
+            topic,
+            partition_counts: BTreeMap::new(),
+            recent: BTreeSet::new(),
+            originals: None,
+        })
+    }
+
+    pub(crate) async fn route(&mut self, mut letter: Record, partition: i32) -> Result<Redriven, CopyError> {
+        let origin = letters::open(&mut letter);
+        let Some(topic) = self.topic.clone().or_else(|| Some(origin.as_ref()?.topic.clone())) else {
+            return Ok(Redriven::Stays(Undeliverable::NoOrigin));
+        };
+        let Some(count) = self.partition_count(&topic).await? else {
+            return Ok(Redriven::Stays(Undeliverable::NoTopic(topic)));
+        };
+        if let Some(origin) = origin.as_ref().filter(|origin| origin.is_incomplete) {
+            let has_contents = letter.key.is_some() || letter.value.is_some();
+            let is_same = |original: &Record| match has_contents {
+                true => (&original.key, &original.value) == (&letter.key, &letter.value),
+                false => original.timestamp_ms <= letter.timestamp_ms.saturating_add(CLOCK_SKEW_MS_MAX),
+            };
+            let of = TopicPartition::new(&origin.topic, origin.partition);
+            match Box::pin(self.original(&of, origin.offset)).await?.filter(is_same) {
+                Some(original) => letter = original,
+                None if has_contents => {}
+                None => return Ok(Redriven::Stays(Undeliverable::RecordGone(of, origin.offset))),
+            }
+            if self.recent.len() == RECENT_ORIGINS_MAX {
+                self.recent.pop_first();
+            }
+            if !self.recent.insert(origin.clone()) {
+                return Ok(Redriven::Duplicate);
+            }
+        }
+        // The old partition is right for the key under any partitioner.
+        let old =
+            origin.filter(|origin| origin.topic == topic && (0..count as i32).contains(&origin.partition));
+        let partition =
+            old.map_or_else(|| partition_by_key(&letter, partition, count), |origin| origin.partition);
+        Ok(Redriven::To(TopicPartition { topic, partition }, Record { timestamp_ms: -1, ..letter }))
+    }
+
+    async fn partition_count(&mut self, name: &str) -> Result<Option<usize>, CopyError> {
+        if let Some(count) = self.partition_counts.get(name) {
+            return Ok(Some(*count));
+        }
+        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        if name.starts_with("__") || !(1..250).contains(&name.len()) || !name.bytes().all(is_legal) {
+            return Ok(None);
+        }
+        let count = match self.client.topic(name, false).await {
+            Err(Error::NoTopic { .. }) => return Ok(None),
+            topic => topic?.partitions.len(),
+        };
+        self.partition_counts.insert(name.to_owned(), count);
+        Ok(Some(count))
+    }
+
+    /// Returns the record at an offset, unless it was deleted.
+    async fn original(&mut self, of: &TopicPartition, offset: i64) -> Result<Option<Record>, CopyError> {
+        let find = |records: &[Record]| {
+            Some(records[records.binary_search_by_key(&offset, |record| record.offset).ok()?].clone())
+        };
+        if let Some(record) =
+            self.originals.as_ref().filter(|(read, _)| read == of).and_then(|(_, records)| find(records))
+        {
+            return Ok(Some(record));
+        }
+        if !(0..self.partition_count(&of.topic).await?.unwrap_or(0) as i32).contains(&of.partition) {
+            return Ok(None);
+        }
+        let position = BTreeMap::from([(of.clone(), offset)]);
+        let mut fetcher = Fetcher::new(self.client.clone(), Isolation::ReadUncommitted, position).at_once();
+        fetcher.limit(ORIGINALS_BYTES_MAX);
+        let clock = &self.client.env().clock;
+        let deadline = clock.monotonic() + 4 * self.client.timeout();
+        while clock.monotonic() < deadline {
+            let fetched = match fetcher.poll().await {
+                Err(Error::OutOfRange { .. }) => return Ok(None),
+                fetched => fetched?.pop(),
+            };
+            if let Some(fetched) = fetched.filter(|fetched| fetched.next > offset || fetched.at_end()) {
+                let record = find(&fetched.records);
+                self.originals = Some((fetched.of, fetched.records));
+                return Ok(record);
+            }
+        }
+        Err(CopyError::Stalled(of.clone()))
+    }
+}

@@ -1,0 +1,101 @@
+//! The topic that a copy writes to: its creation, the placement of records, and its retention.
+
+use klamm_client::{Client, ConfigOwner, Error, ErrorCode, NewTopic, Record, Topic, partitioner};
+
+use crate::{CopyError, Job, Placement};
+
+/// The keys that a new topic takes from the source, so that it accepts and keeps the same records.
+const INHERITED_KEYS: [&str; 6] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.message.bytes",
+    "retention.bytes",
+    "retention.ms",
+];
+
+/// Returns the age of a record's own timestamp at which a topic deletes it. Returns None if it never does, or the client may not know.
+pub async fn retention_ms(client: &Client, topic: &str) -> Option<i64> {
+    let configs = client.configs(&ConfigOwner::Topic(topic.to_owned())).await.ok()?;
+    let value = |key| configs.iter().find(|entry| entry.name == key)?.value.as_deref();
+    let deletes = value("cleanup.policy")?.contains("delete")
+        && value("message.timestamp.type") != Some("LogAppendTime");
+    value("retention.ms")?.parse().ok().filter(|ms| deletes && *ms >= 0)
+}
+
+/// Returns the partition of a record's key among `count`. Records without a key stay together with those of their partition.
+pub(crate) fn partition_by_key(record: &Record, source_partition: i32, count: usize) -> i32 {
+    let index = match &record.key {
+        Some(key) => partitioner::of_key(key, count),
+        None => source_partition.unsigned_abs() as usize,
+    };
+    (index % count.max(1)) as i32
+}
+
+pub(crate) struct TargetTopic {
+    pub(crate) name: String,
+    pub(crate) placement: Placement,
+    pub(crate) resets_timestamps: bool,
+    pub(crate) exists: bool,
+    pub(crate) partitions: usize,
+    /// The retention, until a record has exceeded it.
+    pub(crate) retention_ms: Option<i64>,
+}
+
+impl TargetTopic {
+    /// Looks the topic up, and checks the placement. It changes nothing.
+    pub(crate) async fn find(
+        job: &Job,
+        source: &Topic,
+        (name, placement, resets_timestamps): (&str, Option<Placement>, bool),
+    ) -> Result<Self, CopyError> {
+        let existing = match job.target.topic(name, false).await {
+            Err(Error::NoTopic { .. }) => None,
+            found => Some(found?),
+        };
+        let partitions = existing.as_ref().unwrap_or(source).partitions.len();
+        let default =
+            if partitions == source.partitions.len() { Placement::Partition } else { Placement::Key };
+        let (name, placement) = (name.to_owned(), placement.unwrap_or(default));
+        let partition = job.range.partition.unwrap_or(source.partitions.len() as i32 - 1);
+        if placement == Placement::Partition && partition >= partitions as i32 {
+            return Err(CopyError::TooFewPartitions { topic: name, partition });
+        }
+        Ok(Self {
+            name,
+            placement,
+            resets_timestamps,
+            exists: existing.is_some(),
+            partitions,
+            retention_ms: None,
+        })
+    }
+
+    /// Creates the topic like the source. Returns false if the client may not read the source's configuration.
+    pub(crate) async fn create(&mut self, job: &Job) -> Result<bool, CopyError> {
+        let configs = match job.source.configs(&ConfigOwner::Topic(job.topic.clone())).await {
+            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => None,
+            configs => Some(configs?),
+        };
+        let inherited = configs
+            .iter()
+            .flatten()
+            .filter(|entry| entry.own && INHERITED_KEYS.contains(&entry.name.as_str()));
+        let new = NewTopic {
+            name: self.name.clone(),
+            partitions: Some(self.partitions as i32),
+            replicas: None,
+            configs: inherited.filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?))).collect(),
+        };
+        job.target.create_topic(&new).await?;
+        self.exists = true;
+        Ok(configs.is_some())
+    }
+
+    pub(crate) fn partition(&self, record: &Record, source_partition: i32) -> i32 {
+        match self.placement {
+            Placement::Partition => source_partition,
+            Placement::Key => partition_by_key(record, source_partition, self.partitions),
+        }
+    }
+}
