@@ -3,10 +3,13 @@
 
 mod access;
 mod acl_check;
+mod apply;
 mod browse;
 mod check;
+mod clients;
 mod cluster;
 mod configs;
+mod copy;
 mod cost;
 mod decoded;
 mod groups;
@@ -98,6 +101,9 @@ pub(crate) fn router() -> Router<AppState> {
         .routes(routes!(may_stop::check))
         .routes(routes!(overview::show))
         .routes(routes!(history::show_history))
+        .routes(routes!(clients::list_clients))
+        .routes(routes!(apply::apply_resources))
+        .routes(routes!(apply::export_resources))
         .routes(routes!(cost::show_cost))
         .routes(routes!(configs::show, configs::alter))
         .routes(routes!(configs::reload))
@@ -107,6 +113,8 @@ pub(crate) fn router() -> Router<AppState> {
         .routes(routes!(topic_settings::storage))
         .routes(routes!(topic_settings::classes))
         .routes(routes!(truncation::truncate))
+        .routes(routes!(copy::copy_records))
+        .routes(routes!(copy::redrive_records))
         .routes(routes!(topics::show, topics::alter, topics::delete))
         .routes(
             routes!(records::produce).layer(axum::extract::DefaultBodyLimit::max(records::BODY_BYTES_MAX)),

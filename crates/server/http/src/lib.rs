@@ -18,6 +18,7 @@
 
 mod api;
 mod caller;
+mod chores;
 mod console;
 pub mod cost;
 mod cross_site;
@@ -66,6 +67,7 @@ use tower::ServiceExt as _;
 pub use self::api::sql::Sql;
 pub use self::{
     api::topic_rates::TopicRates,
+    chores::ChoreSlots,
     console::{
         Console, ConsoleMode, PathPrefix,
         oidc::{IdentityProvider, LoginAttempt, SignOnError},
@@ -126,6 +128,10 @@ pub struct AppState {
     pub console: Arc<Console>,
     /// The earlier measurements from which the list of topics derives their rates.
     pub topic_rates: Arc<TopicRates>,
+    /// The slots of copies and applies.
+    pub chores: ChoreSlots,
+    /// The name by which the console calls the cluster. It may be empty.
+    pub cluster_name: Arc<str>,
     /// The schema registry that records are encoded and decoded with, if it is not the cluster's own.
     pub external_registry: Option<RegistryClient>,
     /// The SQL engine, unless SQL is disabled.

@@ -378,6 +378,7 @@ fn groups(out: &mut DescriptorEncoder<'_>, groups: &[GroupMetrics]) -> fmt::Resu
         group
             .offsets
             .iter()
+            .filter(|(_, _, offset, _)| *offset >= 0)
             .map(move |(topic, partition, offset, _)| (labels(group, topic, *partition), *offset))
     });
     gauges(out, "kafka_consumergroup_current_offset", "Committed offset of a group", offsets)?;
@@ -396,7 +397,7 @@ fn groups(out: &mut DescriptorEncoder<'_>, groups: &[GroupMetrics]) -> fmt::Resu
     });
     let offsets = by_topic
         .clone()
-        .map(|(labels, all)| (labels, all.iter().fold(0_i64, |sum, one| sum.saturating_add(one.2))));
+        .map(|(labels, all)| (labels, all.iter().fold(0_i64, |sum, one| sum.saturating_add(one.2.max(0)))));
     gauges(out, "kafka_consumergroup_current_offset_sum", "A group's offsets in a topic", offsets)?;
     // Emit the sum only if every partition's lag is known, because a partial sum would understate it.
     let lags = by_topic.filter_map(|(labels, all)| {

@@ -12,6 +12,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use axum::Json;
 use klamm_client::{At, Client, Filter, Isolation, Record, TopicPartition, json};
+use klamm_copy::TimeWindow;
 use klamm_schema::Side;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -52,6 +53,13 @@ pub(super) struct ScanQuery {
     /// Start at the first record with this timestamp or a later one, in milliseconds since 1970.
     #[param(minimum = 0)]
     time: Option<i64>,
+    /// Only records before this offset, in each partition.
+    #[param(minimum = 0)]
+    until_offset: Option<i64>,
+    /// Only records with this timestamp or a later one. Unlike `time`, it also leaves out later records with earlier timestamps.
+    since: Option<i64>,
+    /// Only records with an earlier timestamp than this.
+    until: Option<i64>,
     /// Only records that match this filter, such as `value.total > 100`. `key like` and `value like` also match the decoded text.
     r#where: Option<String>,
     /// The maximum number of records; 100 by default.
@@ -96,6 +104,9 @@ pub(super) async fn scan_records(
         backward,
         offset,
         time,
+        until_offset,
+        since,
+        until,
         r#where,
         limit,
         uncommitted,
@@ -110,6 +121,11 @@ pub(super) async fn scan_records(
     if offset.or(time).is_some_and(|start| start < 0) {
         return Err(Problem::bad_request("offset and time must not be negative"));
     }
+    if until_offset.is_some_and(|end| end < offset.unwrap_or(0))
+        || since.zip(until).is_some_and(|(since, until)| until < since)
+    {
+        return Err(Problem::bad_request("the range ends before it begins"));
+    }
     let (client, cursor) = (caller.client(), parse_cursor(cursor)?);
     let (isolation, filter, limit) = (isolation(uncommitted), parse_filter(r#where)?, validate_limit(limit)?);
     let partitions = client.partitions(&topic, partition).await?;
@@ -123,18 +139,22 @@ pub(super) async fn scan_records(
         }
         cursor
     } else {
-        let starts = match time {
+        let starts = match time.max(since.filter(|ms| *ms > 0)) {
             Some(ms) => client.offsets(&partitions, At::Time(ms), !uncommitted).await?,
-            None => partitions.into_iter().map(|of| (of, offset.unwrap_or(0))).collect(),
+            None => partitions.into_iter().map(|of| (of, 0)).collect(),
         };
         for (of, start) in starts {
-            stored.entry(of.partition).and_modify(|range| *range = clamp(&(start..i64::MAX), range));
+            let start = start.max(offset.unwrap_or(0));
+            let wanted = start..until_offset.unwrap_or(i64::MAX).max(start);
+            stored.entry(of.partition).and_modify(|range| *range = clamp(&wanted, range));
         }
         Cursor::new(stored)
     };
     let unread = before.remaining();
     let (filter, formatted_filter) = place_filter(filter, &caller, &topic, formats);
-    let scan = Scan { client: &client, topic: &topic, isolation, filter, formatted_filter, backward, limit };
+    let times = TimeWindow { since_ms: since, until_ms: until };
+    let scan =
+        Scan { client: &client, topic: &topic, isolation, filter, formatted_filter, times, backward, limit };
     let (records, after) = Box::pin(scan.step(before)).await?;
     let records = previews(&client, Formatter::new(&caller, &topic, formats), records).await;
     let remaining = after.remaining();
@@ -212,8 +232,16 @@ pub(super) async fn tail_records(
     let ends = new.unread.iter().map(|(partition, range)| (*partition, range.end..range.end));
     let (cursor, arrived) = (Cursor::new(ends.collect()).to_string(), new.remaining());
     let (filter, formatted_filter) = place_filter(filter, &caller, &topic, formats);
-    let scan =
-        Scan { client: &client, topic: &topic, isolation, filter, formatted_filter, backward: true, limit };
+    let scan = Scan {
+        client: &client,
+        topic: &topic,
+        isolation,
+        filter,
+        formatted_filter,
+        times: TimeWindow::default(),
+        backward: true,
+        limit,
+    };
     let (records, rest) = Box::pin(scan.step(new)).await?;
     let records = previews(&client, Formatter::new(&caller, &topic, formats), records).await;
     Ok(Json(TailStep { records, arrived, skipped: rest.remaining(), cursor }))
@@ -270,6 +298,7 @@ pub(super) async fn show_record(
         isolation: isolation(uncommitted),
         filter: None,
         formatted_filter: None,
+        times: TimeWindow::default(),
         backward: false,
         limit: 1,
     };

@@ -153,11 +153,11 @@ pub(super) struct GroupOffsets {
 struct Offset {
     topic: String,
     partition: i32,
-    /// The next offset that the group reads. For a share group, its start offset.
+    /// The next offset that the group reads, or -1 if it has not committed. For a share group, its start offset.
     committed: i64,
     /// The partition's end offset. Null if the partition no longer exists.
     end: Option<i64>,
-    /// The number of records between `committed` and `end`. For a share group, only those that it has not completed.
+    /// The number of records between `committed` and `end`, without deleted ones. For a share group, only those that it has not completed.
     lag: Option<i64>,
 }
 

@@ -44,6 +44,8 @@ pub(super) struct Session {
     read_only: bool,
     /// Whether the broker runs SQL.
     sql: bool,
+    /// The value of `http.console.name`, or else the cluster's id. Null before a required login.
+    cluster: Option<String>,
     /// The broker's version.
     version: &'static str,
 }
@@ -152,6 +154,10 @@ fn session_response(app: &AppState, identity: Option<&Identity>) -> impl IntoRes
         may_describe_cluster: may(Operation::Describe, Resource::Cluster),
         read_only: app.console.mode == ConsoleMode::ReadOnly,
         sql,
+        cluster: identity.and_then(|_| match &*app.cluster_name {
+            "" => broker.monitoring.cluster_id(),
+            name => Some(name.to_owned()),
+        }),
         version: env!("CARGO_PKG_VERSION"),
     };
     ([(header::CACHE_CONTROL, "no-store")], Json(session))

@@ -33,7 +33,7 @@ fn post_can_be_read_only(path: &str) -> bool {
     let segments: Vec<_> = path.split('/').skip(1).collect();
     matches!(
         segments[..],
-        ["api", "v1", "sql"]
+        ["api", "v1", "sql" | "apply"]
             | ["api", "v1", "acls", "check"]
             | ["api", "v1", "groups", _, "reset"]
             | ["api", "v1", "mirrors", _, "verification"]

@@ -13,6 +13,7 @@ use std::{
 
 use axum::http::StatusCode;
 use klamm_client::{Client, Error, ErrorCode, Fetcher, Filter, Isolation, Record, TopicPartition};
+use klamm_copy::TimeWindow;
 
 use super::{
     cursor::{BACKWARD_WINDOW_OFFSETS_MAX, Cursor},
@@ -40,6 +41,7 @@ pub(super) struct Scan<'a> {
     pub(super) filter: Option<Filter>,
     /// A filter that the scan applies itself.
     pub(super) formatted_filter: Option<FormattedFilter<'a>>,
+    pub(super) times: TimeWindow,
     pub(super) backward: bool,
     pub(super) limit: usize,
 }
@@ -80,7 +82,8 @@ impl Scan<'_> {
         let Cursor { mut window, unread } = cursor;
         let source = |(partition, unread)| (partition, PartitionScan { unread, found: VecDeque::new() });
         let mut sources: BTreeMap<i32, PartitionScan> = unread.into_iter().map(source).collect();
-        let is_search = self.filter.is_some() || self.formatted_filter.is_some();
+        let is_search =
+            self.filter.is_some() || self.formatted_filter.is_some() || self.times != TimeWindow::default();
         let time_limit = if is_search { FILTERED_STEP_TIME_MAX } else { UNFILTERED_STEP_TIME_MAX };
         let (started, mut records, mut has_progressed) = (self.now(), Vec::new(), false);
         while records.len() < self.limit && sources.values().any(PartitionScan::needs_reading) {
@@ -189,6 +192,7 @@ impl Scan<'_> {
             let mut is_idle = true;
             for mut fetched in polled {
                 let Some(window) = windows.get_mut(&fetched.of) else { continue };
+                fetched.records.retain(|record| self.times.contains(record));
                 if let Some(filter) = &self.formatted_filter {
                     fetched.records.retain(|record| window.range.contains(&record.offset));
                     filter.retain(&mut fetched, self.client, deadline).await?;

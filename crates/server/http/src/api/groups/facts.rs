@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_broker::{Operation, Resource};
-use klamm_client::{At, Client, GroupDetails, GroupType, StreamsTopology, TopicPartition};
+use klamm_client::{At, Client, GroupDetails, GroupOffset, GroupType, StreamsTopology, TopicPartition};
 use klamm_security::{ANY, Quota, QuotaOwner};
 
 use super::summaries::fetch_group_offsets;
@@ -49,10 +49,12 @@ pub(super) struct TopologyTopic {
 #[derive(Default)]
 pub(super) struct PartitionFacts {
     pub(super) is_assigned: bool,
+    /// Whether the partition counts toward the group's lag.
+    pub(super) is_read: bool,
     pub(super) committed: Option<i64>,
     /// The partition's log offsets, or `None` if it is offline.
     pub(super) log: Option<LogOffsets>,
-    /// The group's lag, or `None` without a committed offset.
+    /// The group's lag, or `None` if it does not read the partition.
     pub(super) lag: Option<i64>,
 }
 
@@ -85,9 +87,10 @@ pub(super) async fn gather_facts(
     let mut facts = GroupFacts { state: group.state, is_share, epoch: group.epoch, ..GroupFacts::default() };
     let mut used = BTreeMap::<TopicPartition, PartitionFacts>::new();
     for one in fetch_group_offsets(client, name, is_share).await? {
+        let committed = Some(one.offset).filter(|offset| *offset >= 0);
         used.insert(
             one.of,
-            PartitionFacts { committed: Some(one.offset), lag: one.lag, ..PartitionFacts::default() },
+            PartitionFacts { committed, lag: one.lag, is_read: true, ..PartitionFacts::default() },
         );
     }
     for member in group.members {
@@ -152,7 +155,8 @@ async fn add_partitions(
     for (of, position) in &mut facts.partitions {
         if let (Some(&start), Some(&stable), Some(&end)) = (starts.get(of), stables.get(of), ends.get(of)) {
             position.log = Some(LogOffsets { start, stable, end });
-            position.lag = position.lag.or(position.committed.map(|committed| (end - committed).max(0)));
+            let lag = GroupOffset::lag_in(position.committed.unwrap_or(start), &(start..end));
+            position.lag = position.lag.or(position.is_read.then_some(lag));
         }
     }
     Ok(())

@@ -47,6 +47,7 @@ enum Cause {
     OffsetOutOfRange,
     Quota,
     NotReady,
+    NoCommit,
 }
 
 /// An open transaction.
@@ -89,6 +90,7 @@ pub(super) fn from_facts(facts: &GroupFacts) -> Vec<Finding> {
             no_members_finding,
             unassigned_partition_finding,
             offset_out_of_range_finding,
+            no_commit_finding,
             quota_finding,
         ]
         .iter()
@@ -267,6 +269,16 @@ fn offset_out_of_range_finding(facts: &GroupFacts) -> Option<Finding> {
     )
 }
 
+fn no_commit_finding(facts: &GroupFacts) -> Option<Finding> {
+    let remedy = "If this lasts, look in the consumer's log for a failure on the partition's first record. A consumer with auto.offset.reset=latest skips these records, and may commit only when a new one arrives.";
+    let summary = "A partition with records has no committed offset";
+    let finding = partition_finding(facts, Cause::NoCommit, summary, remedy, |one| {
+        let lag = one.lag.filter(|lag| *lag > 0 && one.committed.is_none())?;
+        Some(format!("has {lag} records, and the group has committed none"))
+    })?;
+    Some(Finding { observed: false, ..finding })
+}
+
 fn quota_finding(facts: &GroupFacts) -> Option<Finding> {
     let is_behind =
         |one: &PartitionFacts| one.lag.map_or(one.log.is_some_and(|log| log.start < log.end), |lag| lag > 0);
@@ -309,7 +321,8 @@ fn quota_finding(facts: &GroupFacts) -> Option<Finding> {
         Some(format!("{subject} is limited to {limit}{condition}."))
     };
     let evidence: Vec<_> = limits.iter().filter_map(line).collect();
-    let remedy = "Throttling is possible, but was not observed: brokers report neither whom they throttle nor the users of members. If the consumer's metrics show throttle time, raise the quota.";
+    let remedy =
+        "The list of clients shows whether the group's members are throttled. If they are, raise the quota.";
     (!evidence.is_empty())
         .then(|| Finding::new(Cause::Quota, false, "A quota may slow the group down", evidence, remedy))
 }
@@ -322,7 +335,8 @@ mod tests {
     fn healthy() -> GroupFacts {
         let member = Member { id: "m".into(), client: "app".into(), host: "h".into(), epoch: None };
         let log = Some(LogOffsets { start: 2, stable: 9, end: 9 });
-        let position = PartitionFacts { is_assigned: true, committed: Some(5), log, lag: Some(4) };
+        let position =
+            PartitionFacts { is_assigned: true, is_read: true, committed: Some(5), log, lag: Some(4) };
         let partitions = [(TopicPartition::new("t", 0), position)].into();
         GroupFacts { state: "Stable".into(), members: vec![member], partitions, ..GroupFacts::default() }
     }
@@ -343,6 +357,7 @@ mod tests {
         assert_eq!(with(|one| one.is_assigned = false), [(Cause::UnassignedPartition, true)]);
         assert_eq!(with(|one| one.committed = Some(1)), [(Cause::OffsetOutOfRange, true)]);
         assert_eq!(with(|one| one.committed = Some(9)), []);
+        assert_eq!(with(|one| one.committed = None), [(Cause::NoCommit, false)]);
     }
 
     #[test]

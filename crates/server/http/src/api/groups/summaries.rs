@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::StatusCode;
 use klamm_broker::{Operation, Resource};
-use klamm_client::{At, Client, Error, ErrorCode, GroupType, ListedGroup, TopicPartition};
+use klamm_client::{Client, Error, ErrorCode, GroupOffset, GroupType, ListedGroup, TopicPartition};
 use tokio::task::JoinSet;
 
 use crate::{caller::Caller, problem::Problem};
@@ -18,7 +18,7 @@ const CONCURRENT_REQUESTS_MAX: usize = 64;
 /// A group's offset and lag in one partition.
 pub(super) struct PartitionProgress {
     pub(super) of: TopicPartition,
-    /// The committed offset or, for a share group, the start offset.
+    /// The committed offset, or -1 without one. For a share group, it is the start offset.
     pub(super) offset: i64,
     /// The lag, or `None` until the partition's end offset is known.
     pub(super) lag: Option<i64>,
@@ -133,12 +133,12 @@ impl<'a> GroupSummaries<'a> {
             Some(partitions[partitions.binary_search_by_key(&of.partition, |one| one.index).ok()?].leader)
         };
         unknown.retain(|of| leader(of).is_some_and(|leader| leader >= 0));
-        let ends = self.client.offsets(&unknown, At::Latest, false).await?;
+        let logs = self.client.log_ranges(&Vec::from_iter(unknown), false).await?;
         for group in self.groups.values_mut() {
             // A deleted partition has no lag.
             group.offsets.retain(|one| one.lag.is_some() || leader(&one.of).is_some());
             for one in &mut group.offsets {
-                one.lag = one.lag.or_else(|| Some((ends.get(&one.of)? - one.offset).max(0)));
+                one.lag = one.lag.or_else(|| Some(GroupOffset::lag_in(one.offset, logs.get(&one.of)?)));
             }
         }
         Ok(())
@@ -173,7 +173,7 @@ pub(super) async fn fetch_group_offsets(
                 .collect()
         })
     } else {
-        let all = Box::pin(client.committed(group, None)).await;
+        let all = Box::pin(client.group_positions(group)).await;
         all.map(|all| {
             all.into_iter().map(|(of, offset)| PartitionProgress { of, offset, lag: None }).collect()
         })
