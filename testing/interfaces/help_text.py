@@ -39,7 +39,8 @@ def add_command(snapshot: Snapshot, command: str, help_text: str) -> None:
         if placeholder.startswith("<"):
             snapshot.requirements[subject] = command
         add_values(snapshot, subject, entry)
-    for entry in entries(help_text, "Options"):
+    headings = re.findall(r"^(\w[\w ]*):\n {2,6}-", help_text, re.MULTILINE)
+    for entry in [entry for heading in headings for entry in entries(help_text, heading)]:
         short, long, values = OPTION.findall(entry)[0]
         subject, placeholders = f"{command} {long or short}", re.findall(PLACEHOLDER, values)
         counts = range(sum(each.startswith("<") for each in placeholders), len(placeholders) + 1)

@@ -1,12 +1,14 @@
 //! The command line. `klamm` without a command runs `klamm serve`. The other commands connect to a broker, either Klamm or Apache Kafka.
 //!
 //! Contract: an error is printed on standard error as `klamm: <what, where, what to do>`, and the exit code is 1. A denial by `klamm acl
-//! check` is a result, and has the exit code 2. Results go to standard output, and everything else goes to standard error. When the reader
+//! check` and a difference in `klamm diff` are results, and have the exit code 2. Results go to standard output, and everything else goes to standard error. When the reader
 //! closes standard output, the command exits quietly.
 
 mod acl;
+mod apply;
 mod backup;
 mod cert;
+mod client;
 mod client_file;
 mod cluster;
 mod config;
@@ -19,6 +21,7 @@ mod doctor;
 mod escape;
 mod format;
 mod group;
+mod help;
 mod iceberg;
 mod invalid_value;
 mod lines;
@@ -27,7 +30,9 @@ mod log;
 mod mirror;
 mod pages;
 mod produce;
+mod progress;
 mod quota;
+mod range;
 mod recovery;
 mod registry;
 mod remote;
@@ -42,6 +47,7 @@ mod spellings;
 mod sql;
 mod storage;
 mod suggest;
+mod target;
 mod team;
 mod text;
 mod tls_files;
@@ -82,10 +88,11 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a broker
+    #[command(after_help = serve::EXAMPLES)]
     Serve(ServeArgs),
     /// Run a broker in memory, for development and tests; nothing is persisted
     Dev(dev::DevArgs),
-    /// Create, list, describe, alter and delete topics
+    /// Create, list, describe, alter, copy and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
     /// Write records: lines, CSV rows or JSON objects of standard input or files
@@ -118,6 +125,15 @@ pub(crate) enum Command {
     /// Manage client quotas
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
+    /// Bring topics, ACLs, roles, teams, quotas and schemas to the state that YAML files describe
+    Apply(apply::ApplyArgs),
+    /// Show what apply would change; the exit code is 2 if there is something
+    Diff(apply::DiffArgs),
+    /// Write the cluster's topics, ACLs, roles, teams, quotas and schemas as YAML for apply
+    Export(apply::ExportArgs),
+    /// List the connected clients and their load
+    #[command(subcommand)]
+    Client(client::ClientCommand),
     /// Generate certificates for development
     #[command(subcommand)]
     Cert(cert::CertCommand),
@@ -143,7 +159,7 @@ pub(crate) enum Command {
     /// Show the Iceberg tables of topics
     #[command(subcommand)]
     Iceberg(iceberg::IcebergCommand),
-    /// Show the throughput of topics and the lag of consumer groups
+    /// Show the throughput of topics, the lag of groups and the busiest clients
     Top(top::TopArgs),
     /// Check this machine for running a broker: ports, disk, limits, certificates, stores
     Doctor(Box<doctor::DoctorArgs>),
@@ -167,7 +183,7 @@ Examples:
   echo hello | klamm produce orders
   klamm consume orders -e
 
-`klamm COMMAND --help` has examples of each; `klamm serve --help` lists every configuration key.";
+`klamm help COMMAND` has examples of each; `klamm help serve` lists every configuration key.";
 
 const NO_SQL_SUPPORT_MESSAGE: &str = "\
 this binary was built without SQL; get it in a clone of Klamm with
@@ -180,6 +196,13 @@ pub(crate) struct Invocation {
     pub(crate) command: Command,
     /// The connection settings, for commands that connect to a broker.
     pub(crate) remote: ConnectionArgs,
+    /// Whether the command can destroy something in the cluster of `remote`.
+    is_destructive: bool,
+}
+
+/// Returns the definition of the command line.
+fn definition() -> clap::Command {
+    help::complete(Cli::command())
 }
 
 fn parse_key_value(text: &str) -> Result<(String, String), InvalidValue> {
@@ -197,8 +220,8 @@ fn parse_config(text: &str) -> Result<(String, String), InvalidValue> {
 
 /// Parses the command line. The first argument is the program's name.
 pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, CliError> {
-    let keys = serve::keys_help();
-    let command = Cli::command().mut_subcommand("serve", |serve| serve.after_long_help(keys));
+    let keys = format!("{}\n\n{}", serve::EXAMPLES, serve::keys_help());
+    let command = definition().mut_subcommand("serve", |serve| serve.after_long_help(keys));
     let args: Vec<_> = args.into_iter().collect();
     let matches = spellings::parse(command.clone(), &args);
     let matches = matches.map_err(|error| match error.get(ContextKind::InvalidSubcommand) {
@@ -227,7 +250,7 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocati
         ));
     }
     let command = cli.command.unwrap_or(Command::Serve(cli.serve));
-    Ok(Invocation { command, remote: cli.remote })
+    Ok(Invocation { command, remote: cli.remote, is_destructive: target::is_destructive(&matches) })
 }
 
 /// Returns true if no command precedes the word `sql`. In `klamm topic sql`, one does.
@@ -254,7 +277,10 @@ fn suggest_json_flag(mut error: clap::Error, root: &clap::Command, args: &[OsStr
 }
 
 /// Runs the parsed command.
-pub(crate) async fn run(Invocation { command, remote }: Invocation) -> Result<(), CliError> {
+pub(crate) async fn run(Invocation { command, remote, is_destructive }: Invocation) -> Result<(), CliError> {
+    if is_destructive {
+        target::announce(&remote).await?;
+    }
     match run_command(command, &remote).await {
         Err(CliError::NoTopic { topic, message }) => {
             let suggestion = suggest::topic(&remote.client().await?, &topic).await;
@@ -281,6 +307,10 @@ async fn run_command(command: Command, remote: &ConnectionArgs) -> Result<(), Cl
         Command::Role(command) => role::run(command, remote).await,
         Command::Team(command) => team::run(command, remote).await,
         Command::Quota(command) => quota::run(command, remote).await,
+        Command::Apply(args) => Box::pin(apply::apply(args, remote)).await,
+        Command::Diff(args) => Box::pin(apply::diff(args, remote)).await,
+        Command::Export(args) => Box::pin(apply::export(args, remote)).await,
+        Command::Client(command) => client::run(command, remote).await,
         Command::Cert(command) => cert::run(&command).await,
         Command::Cluster(command) => cluster::run(command, remote).await,
         Command::Config(command) => config::run(command, remote).await,
@@ -292,8 +322,8 @@ async fn run_command(command: Command, remote: &ConnectionArgs) -> Result<(), Cl
         Command::Iceberg(command) => Box::pin(iceberg::run(command, remote)).await,
         Command::Top(args) => top::run(&args, remote).await,
         Command::Doctor(args) => doctor::run(&args, remote).await,
-        Command::Completion(args) => pages::print_completion_script(&args, Cli::command()),
-        Command::Man(args) => pages::write_man_pages(&args, Cli::command()).await,
+        Command::Completion(args) => pages::print_completion_script(&args, definition()),
+        Command::Man(args) => pages::write_man_pages(&args, definition()).await,
     }
 }
 
@@ -308,8 +338,8 @@ pub(crate) enum CliError {
     NoTopic { topic: String, message: String },
     /// The command has failed, and the reason is already in its output or in the log.
     Logged,
-    /// An access check has printed a denial.
-    Denied,
+    /// A check has printed a negative result: a denial, or a difference.
+    Negative,
     /// The reader has closed standard output. The command exits without a message, with the code 0.
     Quiet,
 }
@@ -329,7 +359,7 @@ impl CliError {
             },
             Self::Quiet => ExitCode::SUCCESS,
             Self::Logged => ExitCode::FAILURE,
-            Self::Denied => ExitCode::from(2),
+            Self::Negative => ExitCode::from(2),
             Self::Clap(_) | Self::Failed(_) | Self::NoTopic { .. } => {
                 say::print_stderr(self);
                 ExitCode::FAILURE
@@ -341,7 +371,7 @@ impl CliError {
 impl fmt::Display for CliError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Quiet | Self::Logged | Self::Denied => Ok(()),
+            Self::Quiet | Self::Logged | Self::Negative => Ok(()),
             Self::Failed(message) | Self::NoTopic { message, .. } => write!(f, "klamm: {message}"),
             Self::Clap(help) if help.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
                 write!(f, "klamm: a command is missing\n\n{}", help.to_string().trim_end())
@@ -365,6 +395,18 @@ impl From<klamm_client::Error> for CliError {
         match &error {
             klamm_client::Error::NoTopic { topic, .. } => {
                 Self::NoTopic { topic: topic.clone(), message: error.to_string() }
+            }
+            _ => Self::failed(error),
+        }
+    }
+}
+
+impl From<klamm_copy::CopyError> for CliError {
+    fn from(error: klamm_copy::CopyError) -> Self {
+        match error {
+            klamm_copy::CopyError::Client(error) => error.into(),
+            klamm_copy::CopyError::OutsideLog { .. } => {
+                Self::failed(format!("{error}; -p PARTITION reads one partition"))
             }
             _ => Self::failed(error),
         }

@@ -15,6 +15,10 @@ use super::{
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
     /// List ACLs
+    #[command(after_help = "\
+Examples:
+  klamm acl list
+  klamm acl list --user alice -o json")]
     List {
         /// Only the ACLs of this user, Group:NAME or Role:NAME
         #[arg(long)]
@@ -34,8 +38,14 @@ Operations: all, read, write, create, delete, alter, describe, clusteraction, de
 Resources: topic:NAME, group:NAME, transactionalid:NAME, cluster. NAME may be *.")]
     Allow(RuleArgs),
     /// Deny a user operations on a resource; overrides ACLs that allow them
+    #[command(after_help = "\
+Examples:
+  klamm acl deny bob read topic:sales-salaries")]
     Deny(RuleArgs),
     /// Remove the matching allow and deny ACLs
+    #[command(after_help = "\
+Examples:
+  klamm acl remove alice write topic:orders")]
     Remove(RuleArgs),
     /// Check whether a user may do something, and show the ACL that decides; the exit code is 2 if it is denied
     #[command(after_help = "\
@@ -188,7 +198,7 @@ async fn check_access(args: CheckArgs, access: &AccessClient) -> Result<(), CliE
         OutputFormat::Table => print(&format_decision(&decision))?,
         OutputFormat::Json => print_json(&json!(decision))?,
     }
-    if decision.allowed { Ok(()) } else { Err(CliError::Denied) }
+    if decision.allowed { Ok(()) } else { Err(CliError::Negative) }
 }
 
 fn format_decision(decision: &Decision) -> String {

@@ -206,7 +206,7 @@ pub(super) async fn run(command: BackupCommand, remote: &ConnectionArgs) -> Resu
     let (env, progress) = (Env::os(), Progress::default());
     match command {
         BackupCommand::Create(args) => {
-            let (options, token) = remote.settings().await?;
+            let (options, token) = remote.tested_settings().await?;
             // The archive contains salted passwords, so only its owner may read the files.
             Umask::PRIVATE.apply();
             let archive = args.location.open_or_create(&env).await?;
@@ -254,7 +254,7 @@ pub(super) async fn restore(args: RestoreArgs, remote: &ConnectionArgs) -> Resul
         args;
     let restore_options = RestoreOptions { backup, without_sql, no_retention, no_verify };
     let (env, progress) = (Env::os(), Progress::default());
-    let (options, token) = remote.settings().await?;
+    let (options, token) = remote.tested_settings().await?;
     let archive = args.location.open(&env).await?;
     let summary = if topics.is_empty() {
         let work =

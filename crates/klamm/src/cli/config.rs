@@ -35,6 +35,9 @@ Examples:
   klamm config check server.properties > klamm.toml    translate an Apache Kafka broker's file")]
     Check(CheckArgs),
     /// Show the configuration of running brokers
+    #[command(after_help = "\
+Examples:
+  klamm config show --broker 1")]
     Show {
         #[command(flatten)]
         whose: ResourceArgs,
@@ -56,6 +59,9 @@ Examples:
         whose: ResourceArgs,
     },
     /// Remove what was set with `klamm config set`
+    #[command(after_help = "\
+Examples:
+  klamm config unset num.partitions")]
     Unset {
         /// The keys
         #[arg(value_name = "KEY", required = true)]

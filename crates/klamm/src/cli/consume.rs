@@ -1,24 +1,25 @@
 //! `klamm consume`: writes records to standard output. It reads given partitions, or reads as a member of a group or a share group.
 
+mod bounds;
 mod frame_hint;
 mod group;
 mod local_filter;
 mod printer;
 mod share;
-mod start;
 
-use std::{collections::BTreeSet, num::NonZeroUsize, time::Duration};
+use std::{num::NonZeroUsize, time::Duration};
 
 use clap::{Args, ValueEnum};
-use klamm_client::{Client, Fetched, Fetcher, Filter, Isolation};
+use klamm_client::{Client, Fetcher, Filter, Isolation};
 use klamm_registry_client::{Decoder, RegistryClient};
 use tokio::time::timeout;
 
-use self::{frame_hint::FrameHint, local_filter::LocalFilter, printer::Printer, start::StartPosition};
+use self::{bounds::FixedEnds, frame_hint::FrameHint, local_filter::LocalFilter, printer::Printer};
 use super::{
     CliError, ConnectionArgs,
     escape::Delimiter,
     format::Format,
+    range::{BoundsArgs, StartPosition},
     registry::{RecordPartsArg, RegistryArgs},
     say::plural,
     signals::Signals,
@@ -33,6 +34,7 @@ Examples:
   klamm consume orders -o -10 -e                    the last 10 of each partition
   klamm consume orders -p 0 -o 1000 -c 5            five records from an offset
   klamm consume orders -o s@1790000000000 -e        from a timestamp (milliseconds; or s@2026-11-21T10:00)
+  klamm consume orders --since 2h --until 10min     by the age of the records
   klamm consume orders -f '%t[%p]@%o %T %k=%s\\n'    a format; see below
   klamm consume orders --json | jq .value
   klamm consume orders --where \"header.region = 'eu'\"  only matching records; see docs/use/filters.md
@@ -57,10 +59,12 @@ pub(crate) struct ConsumeArgs {
     /// The same as -o beginning; in a group, for partitions without a committed offset
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
+    #[command(flatten)]
+    bounds: BoundsArgs,
     /// Only records that match this condition, such as "header.region = 'eu' and value.total > 100"
     #[arg(short = 'w', long = "where", value_name = "CONDITION")]
     filter: Option<Filter>,
-    /// Exit when the end is reached
+    /// Exit at the end that the topic has now
     #[arg(short, long)]
     exit_eof: bool,
     /// Exit after this many records
@@ -82,7 +86,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(short = 'Z', long)]
     null: bool,
     /// Read as a member of this group
-    #[arg(short, long)]
+    #[arg(short, long, conflicts_with = "BoundsArgs")]
     group: Option<String>,
     /// The protocol to join the group by [default: classic]
     #[arg(long, value_enum, value_name = "PROTOCOL", requires = "group", conflicts_with_all = ["partition", "share_group"])]
@@ -110,7 +114,7 @@ pub(crate) struct ConsumeArgs {
 }
 
 /// The flags that do not apply to share groups.
-const NON_SHARE_GROUP_FLAGS: [&str; 4] = ["group", "partition", "filter", "read_uncommitted"];
+const NON_SHARE_GROUP_FLAGS: [&str; 5] = ["group", "partition", "filter", "read_uncommitted", "BoundsArgs"];
 
 /// The group protocol that `--group-protocol` selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -176,6 +180,7 @@ const LEAVE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Runs `klamm consume`.
 pub(super) async fn run(mut args: ConsumeArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
+    args.offset.into_iter().for_each(StartPosition::warn_if_in_seconds);
     let client = remote.client().await?;
     let mut printer = args.printer(&client, args.decoder(remote).await?)?;
     printer.set_local_filter(args.take_local_filter().await?);
@@ -198,21 +203,26 @@ async fn consume_without_group(
     if let Some(name) = &args.share_group {
         return Box::pin(share::run(&args, client, name, printer)).await;
     }
-    let start = args.offset.unwrap_or(StartPosition::Beginning);
-    let partitions = client.partitions(&args.topic, args.partition).await?;
-    let positions = start.positions(&client, &partitions, args.isolation()).await?;
-    let mut unfinished = UnfinishedPartitions::new(partitions);
-    let isolation = args.isolation();
+    let (range, isolation) = (args.bounds.range(args.partition, args.offset)?, args.isolation());
+    let window = range.window(client.env().clock.wall_ms())?;
+    let mut offsets = Box::pin(range.offsets(&client, &args.topic, window, isolation)).await?;
+    let has_end = args.exit_eof || args.bounds.has_end();
+    offsets.retain(|_, range| !has_end || !range.is_empty());
+    let positions = offsets.iter().map(|(of, range)| (of.clone(), range.start)).collect();
+    let mut ends = has_end.then(|| FixedEnds::new(offsets.into_iter().map(|(of, range)| (of, range.end))));
     let mut fetcher = Fetcher::new(client, isolation, positions).only(args.filter);
     let mut signals = Signals::new()?;
     let reading = async {
         loop {
-            if printer.is_done()? || args.exit_eof && unfinished.all_at_end() {
+            if printer.is_done()? || ends.as_ref().is_some_and(FixedEnds::are_reached) {
                 return Ok(());
             }
-            for fetched in &fetcher.poll().await? {
-                printer.print(fetched).await?;
-                unfinished.record_fetch(fetched);
+            for mut fetched in fetcher.poll().await? {
+                if ends.as_mut().is_some_and(|ends| ends.cut(&mut fetched) && ends.advance(&fetched)) {
+                    fetcher.pause([&fetched.of]);
+                }
+                fetched.records.retain(|record| window.contains(record));
+                printer.print(&fetched).await?;
             }
             printer.flush().await?;
         }
@@ -225,24 +235,5 @@ async fn consume_without_group(
     match timeout(FLUSH_GRACE_PERIOD, printer.flush()).await {
         Ok(flushed) => Ok(flushed?),
         Err(_) => Ok(()),
-    }
-}
-
-/// The partitions that have not yet been read to their end, for `--exit-eof`.
-struct UnfinishedPartitions(BTreeSet<klamm_client::TopicPartition>);
-
-impl UnfinishedPartitions {
-    fn new(partitions: impl IntoIterator<Item = klamm_client::TopicPartition>) -> Self {
-        Self(partitions.into_iter().collect())
-    }
-
-    fn record_fetch(&mut self, fetched: &Fetched) {
-        if fetched.at_end() {
-            self.0.remove(&fetched.of);
-        }
-    }
-
-    fn all_at_end(&self) -> bool {
-        self.0.is_empty()
     }
 }

@@ -11,6 +11,7 @@ use serde_json::json;
 use super::{
     CliError, ConnectionArgs,
     listing::{OutputArgs, OutputTable, print},
+    say::print_stderr,
     text,
 };
 
@@ -29,15 +30,27 @@ Examples:
         name: String,
     },
     /// Set the current context
+    #[command(after_help = "\
+Examples:
+  klamm context use staging")]
     Use {
         /// The context's name
         name: String,
     },
     /// Unset the current context
+    #[command(after_help = "\
+Examples:
+  klamm context leave")]
     Leave,
     /// List the contexts
+    #[command(after_help = "\
+Examples:
+  klamm context list")]
     List(OutputArgs),
     /// Delete a context
+    #[command(after_help = "\
+Examples:
+  klamm context delete staging")]
     Delete {
         /// The context's name
         name: String,
@@ -52,6 +65,7 @@ pub(super) struct Context {
     /// The SASL credentials, as `USER:PASSWORD`.
     #[serde(rename = "as")]
     pub(super) login: Option<String>,
+    pub(super) mechanism: Option<String>,
     pub(super) token_file: Option<PathBuf>,
     pub(super) kerberos: Option<String>,
     pub(super) tls: bool,
@@ -117,12 +131,14 @@ impl ContextsFile {
 }
 
 /// Returns the context with this name. Without a name, returns the current context, if one is set.
-pub(super) async fn find(env: &Env, name: Option<&str>) -> Result<Option<Context>, CliError> {
+pub(super) async fn find(env: &Env, name: Option<&str>) -> Result<Option<(String, Context)>, CliError> {
     if name.is_none() && path().is_err() {
         return Ok(None);
     }
     let saved = ContextsFile::read(env).await?;
-    name.or(saved.current.as_deref()).map(|name| saved.named(name).cloned()).transpose()
+    name.or(saved.current.as_deref())
+        .map(|name| Ok((name.to_owned(), saved.named(name)?.clone())))
+        .transpose()
 }
 
 /// Runs `klamm context`.
@@ -144,6 +160,7 @@ pub(super) async fn run(command: ContextCommand, remote: &ConnectionArgs) -> Res
                     json!(is_current),
                 ]);
             }
+            ConnectionArgs::overriding_variable(saved.current.as_deref()).into_iter().for_each(print_stderr);
             return listing.print(&args);
         }
         ContextCommand::Set { name } => {
@@ -152,25 +169,36 @@ pub(super) async fn run(command: ContextCommand, remote: &ConnectionArgs) -> Res
                 return Err(CliError::failed("specify the cluster's address: -b HOST:PORT"));
             }
             saved.contexts.insert(name.clone(), context);
-            saved.current = Some(name.clone());
-            format!("commands go to {name} from now on\n")
+            saved.current = Some(name);
+            None
         }
         ContextCommand::Use { name } => {
             saved.named(&name)?;
-            saved.current = Some(name.clone());
-            format!("commands go to {name} from now on\n")
+            saved.current = Some(name);
+            None
         }
         ContextCommand::Leave => {
             saved.current = None;
-            "commands go to 127.0.0.1:9092 from now on\n".to_owned()
+            None
         }
         ContextCommand::Delete { name } => {
             saved.named(&name)?;
             saved.contexts.remove(&name);
             saved.current.take_if(|current| *current == name);
-            format!("{name} is forgotten\n")
+            Some(format!("{name} is forgotten\n"))
         }
     };
     saved.write(&env).await?;
-    print(&message)
+    let current = saved.current.as_deref();
+    match (message, ConnectionArgs::overriding_variable(current)) {
+        (Some(message), _) => print(&message),
+        (None, None) => {
+            print(&format!("commands go to {} from now on\n", current.unwrap_or("127.0.0.1:9092")))
+        }
+        (None, Some(warning)) => {
+            let printed = print(&format!("the current context is {}\n", current.unwrap_or("unset")));
+            print_stderr(warning);
+            printed
+        }
+    }
 }

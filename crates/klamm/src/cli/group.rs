@@ -213,7 +213,11 @@ async fn delete_offsets(
 }
 
 fn format_lag(group: &str, offsets: &OutputTable) -> String {
-    if offsets.is_empty() { format!("group {group} has no committed offsets\n") } else { offsets.table() }
+    if offsets.is_empty() {
+        format!("group {group} has no committed offsets\n")
+    } else {
+        offsets.without_unset("committed").table()
+    }
 }
 
 async fn lag_table(client: &Client, group: &str, only_committed: bool) -> Result<OutputTable, CliError> {

@@ -35,6 +35,12 @@ pub(crate) enum InvalidValue {
     JsonAsStartOffset,
     #[error("expected s@ and milliseconds since 1970, or a time such as s@2026-11-21T10:00")]
     StartTime,
+    #[error(
+        "expected an age such as 30min, 2h or 7d, a time such as 2026-11-21T10:00, or milliseconds (not seconds) since 1970"
+    )]
+    Moment,
+    #[error("expected PARTITION:OFFSET, such as 0:17")]
+    Letter,
 
     #[error("expected NAME=SUBJECT:VERSION, such as shop.Address=address:1")]
     SchemaReference,

@@ -143,7 +143,16 @@ impl LineFormat {
     pub(super) fn read_json(&self, line: &[u8], now_ms: i64) -> Result<ParsedLine, EncodeError> {
         let (record, partition) = self.encoders.parse(line)?;
         let timestamp_ms = if record.timestamp_ms == -1 { now_ms } else { record.timestamp_ms };
-        Ok((Record { timestamp_ms, ..record }, partition))
+        // An offset shows that the partition is that of the topic from which the record was read.
+        #[derive(serde::Deserialize)]
+        struct Position {
+            offset: i64,
+        }
+        let position = partition.and_then(|_| serde_json::from_slice::<Position>(line).ok());
+        Ok((
+            Record { timestamp_ms, offset: position.map_or(-1, |position| position.offset), ..record },
+            partition,
+        ))
     }
 }
 

@@ -49,6 +49,14 @@ impl OutputTable {
         self.rows.is_empty()
     }
 
+    /// Returns the table with a column's -1, which JSON has for a missing offset, replaced by null.
+    pub(super) fn without_unset(&self, column: &str) -> Self {
+        let (mut table, index) = (self.clone(), self.columns.iter().position(|name| *name == column));
+        let cells = table.rows.iter_mut().filter_map(|row| row.get_mut(index?));
+        cells.filter(|cell| **cell == -1).for_each(|cell| *cell = Value::Null);
+        table
+    }
+
     pub(super) fn json(&self) -> Value {
         let object = |row: &Vec<Value>| {
             let cells = self.columns.iter().map(|name| (*name).to_owned()).zip(row.iter().cloned());

@@ -1,7 +1,6 @@
 //! `klamm mirror start|status|verify|promote|stop`. The brokers do the mirroring; these commands send them requests and wait for the
 //! results.
 
-pub(super) mod progress;
 mod report;
 mod settings;
 mod status;
@@ -15,10 +14,11 @@ use klamm_mirror_api::{
 };
 use serde_json::{Value, json};
 
-use self::{progress::ProgressPoller, report::printable};
+use self::report::printable;
 use super::{
     CliError, ConnectionArgs,
     listing::{OutputArgs, OutputFormat, print, print_json},
+    progress::ProgressPoller,
     say::{plural, print_stderr},
     units,
 };

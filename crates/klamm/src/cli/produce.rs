@@ -1,6 +1,7 @@
 //! `klamm produce`: sends the lines, CSV rows or JSON objects of standard input or of files as records.
 
 mod cells;
+mod checks;
 mod columns;
 mod encode;
 mod failures;
@@ -76,7 +77,7 @@ pub(crate) struct ProduceArgs {
     /// A header of every record; may be repeated
     #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<Header>,
-    /// The partition [default: by key, as Java does; without a key any]
+    /// The partition, or -1 for that of the key [default: a JSON record's own, else by key as Java does; without a key any]
     #[arg(short, long, allow_hyphen_values = true)]
     partition: Option<i32>,
     /// How batches are compressed: none, gzip, snappy, lz4, zstd
@@ -148,14 +149,18 @@ fn parse_header(text: &str) -> Result<Header, Infallible> {
     }
 }
 
-fn parse_codec(text: &str) -> Result<Codec, InvalidValue> {
+pub(super) fn parse_codec(text: &str) -> Result<Codec, InvalidValue> {
     text.parse().map_err(|()| InvalidValue::Codec)
 }
 
 /// Runs `klamm produce`.
 pub(super) async fn run(args: ProduceArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     args.check_format_flags()?;
+    for (name, _) in args.headers.iter().filter(|(name, value)| value.is_none() && name.contains(':')) {
+        print_stderr(format_args!("warning: the header {name:?} has no value; a header is KEY=VALUE"));
+    }
     let client = remote.client().await?;
+    checks::require_readable(client.env(), &args.files).await?;
     let has_keys = args.json || args.key_separator.is_some() || args.input.key_column.is_some();
     let needs_types = matches!(args.input.format, InputFormat::Csv | InputFormat::Tsv);
     let (encoders, types) = args.schemas.encoders(&args.topic, has_keys, needs_types, remote).await?;

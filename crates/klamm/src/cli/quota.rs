@@ -13,6 +13,9 @@ use super::{
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
     /// List the quotas
+    #[command(after_help = "\
+Examples:
+  klamm quota list")]
     List(OutputArgs),
     /// Set the per-broker quotas of a user, a client id or an IP address
     #[command(after_help = "\
@@ -43,6 +46,9 @@ Clients that exceed a quota are throttled.")]
         connections: Option<u64>,
     },
     /// Remove all quotas of a user, a client id or an IP address
+    #[command(after_help = "\
+Examples:
+  klamm quota delete --user alice")]
     Delete {
         #[command(flatten)]
         owner: QuotaEntityArgs,

@@ -10,7 +10,7 @@ use klamm_schema::Side;
 use super::{CliError, ConnectionArgs, text};
 
 /// The environment variable with the registry's URL. A broker reads it as `registry.url`.
-const URL_VARIABLE: &str = "KLAMM_REGISTRY_URL";
+pub(super) const URL_VARIABLE: &str = "KLAMM_REGISTRY_URL";
 /// The environment variable with the path of the CA certificates. A broker reads it as `registry.ca`.
 const CA_VARIABLE: &str = "KLAMM_REGISTRY_CA";
 

@@ -10,7 +10,7 @@ use std::{
 
 use clap::Args;
 use klamm::Env;
-use klamm_client::{Client, CredentialSource, Initiator, Login, Options, TokenSource};
+use klamm_client::{ApiKey, Client, CredentialSource, Initiator, Login, Options, TokenSource};
 use klamm_security::Mechanism;
 use klamm_tls::{Connector, Identity, KeyPair, Trust};
 
@@ -30,6 +30,7 @@ const CONTEXT_VARIABLE: &str = "KLAMM_CONTEXT";
 const USER_VARIABLE: &str = "KLAMM_USER";
 /// The environment variable with the path of the CA certificates.
 const TLS_CA_VARIABLE: &str = "KLAMM_TLS_CA";
+const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 
 /// The global flags that choose the broker, the credentials and the TLS settings.
 #[derive(Debug, Clone, Default, Args)]
@@ -48,6 +49,10 @@ pub(crate) struct ConnectionArgs {
     /// The SASL credentials; prefer KLAMM_USER, which is not visible in the process list
     #[arg(long = "as", value_name = "USER:PASSWORD", global = true)]
     login: Option<String>,
+    /// The SASL mechanism for the password [default: SCRAM-SHA-256, and then SCRAM-SHA-512]
+    #[arg(long, value_name = "NAME", global = true, ignore_case = true, value_parser = MECHANISMS)]
+    #[arg(conflicts_with_all = ["token_file", "kerberos", "command_config"])]
+    mechanism: Option<String>,
     /// Log in with the OAUTHBEARER token in this file, which is read again for each login
     #[arg(long, value_name = "FILE", global = true, conflicts_with = "login")]
     token_file: Option<PathBuf>,
@@ -66,13 +71,26 @@ pub(crate) struct ConnectionArgs {
     /// The private key of the client certificate (PEM)
     #[arg(long, value_name = "FILE", global = true, requires = "tls_cert")]
     tls_key: Option<PathBuf>,
+    /// Whether the variables for credentials and TLS belong to another cluster.
+    #[arg(skip)]
+    ignores_variables: bool,
     #[arg(skip)]
     cache: SettingsCache,
 }
 
+#[derive(Clone)]
+struct Settings {
+    options: Options,
+    /// The source of a token or a Kerberos ticket, which replaces the user and password.
+    token: Option<TokenSource>,
+    /// Whether the mechanism of the password is a guess.
+    guesses_mechanism: bool,
+    context: Option<String>,
+}
+
 /// The settings that all clients of a command share. Their files are read once, because a pipe such as `<(…)` is empty the second time.
 #[derive(Clone, Default)]
-struct SettingsCache(Arc<OnceLock<(Options, Option<TokenSource>)>>);
+struct SettingsCache(Arc<OnceLock<Settings>>);
 
 impl fmt::Debug for SettingsCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -81,12 +99,22 @@ impl fmt::Debug for SettingsCache {
 }
 
 impl ConnectionArgs {
+    /// Returns the settings of a second cluster, which one of these names.
+    pub(super) fn of_other_cluster(
+        context: Option<String>,
+        bootstrap: Option<String>,
+        command_config: Option<PathBuf>,
+    ) -> Self {
+        Self { context, bootstrap, command_config, ignores_variables: true, ..Self::default() }
+    }
+
     /// Creates a Kafka client. It does not connect yet.
     pub(super) async fn client(&self) -> Result<Client, CliError> {
-        let (options, token) = self.settings().await?;
+        let Settings { options, token, guesses_mechanism, .. } = self.resolved().await?.clone();
         let client = Client::new(Env::os(), options);
         Ok(match token {
             Some(token) => client.with_token(token),
+            None if guesses_mechanism => client.with_sha_512_fallback(),
             None => client,
         })
     }
@@ -96,19 +124,41 @@ impl ConnectionArgs {
         self.bootstrap.is_some() || self.context.is_some() || self.command_config.is_some()
     }
 
-    /// Resolves the client's options, and the token source for a token file or Kerberos, which replaces the user and password.
-    pub(super) async fn settings(&self) -> Result<(Options, Option<TokenSource>), CliError> {
-        if let Some(settings) = self.cache.0.get() {
-            return Ok(settings.clone());
-        }
-        let settings = Box::pin(self.read_settings()).await?;
-        Ok(self.cache.0.get_or_init(|| settings).clone())
+    /// Returns the cluster's addresses, after the name of its context if it has one.
+    pub(super) async fn cluster_name(&self) -> Result<String, CliError> {
+        let Settings { options, context, .. } = self.resolved().await?;
+        let addresses = options.bootstrap.join(",");
+        Ok(context.as_ref().map_or(addresses.clone(), |context| format!("{context} ({addresses})")))
     }
 
-    async fn read_settings(&self) -> Result<(Options, Option<TokenSource>), CliError> {
+    /// Returns the client's options, and the token source for a token file or Kerberos. It does not connect.
+    #[cfg(feature = "sql")]
+    pub(super) async fn settings(&self) -> Result<(Options, Option<TokenSource>), CliError> {
+        self.resolved().await.map(|settings| (settings.options.clone(), settings.token.clone()))
+    }
+
+    /// Returns the options and the token source for a client that is created elsewhere. If the mechanism is a guess, it logs in first.
+    pub(super) async fn tested_settings(&self) -> Result<(Options, Option<TokenSource>), CliError> {
+        let (client, settings) = (self.client().await?, self.resolved().await?);
+        if settings.guesses_mechanism {
+            client.serves(ApiKey::Metadata).await?;
+        }
+        Ok((client.effective_options().clone(), settings.token.clone()))
+    }
+
+    async fn resolved(&self) -> Result<&Settings, CliError> {
+        if let Some(settings) = self.cache.0.get() {
+            return Ok(settings);
+        }
+        let settings = Box::pin(self.read_settings()).await?;
+        Ok(self.cache.0.get_or_init(|| settings))
+    }
+
+    async fn read_settings(&self) -> Result<Settings, CliError> {
         let env = Env::os();
         if let Some(file) = &self.command_config {
-            return Box::pin(self.settings_from_file(&env, file)).await;
+            let (options, token) = Box::pin(self.settings_from_file(&env, file)).await?;
+            return Ok(Settings { options, token, guesses_mechanism: false, context: None });
         }
         let remote = self.merged_with_context(&env).await?;
         let options = Options {
@@ -120,7 +170,24 @@ impl ConnectionArgs {
         let kerberos = remote.kerberos.map(|service| {
             TokenSource::kerberos(Initiator::new(service, None, CredentialSource::DefaultCache))
         });
-        Ok((options, kerberos.or(remote.token_file.map(|file| file_token_source(env, file)))))
+        let token = kerberos.or(remote.token_file.map(|file| file_token_source(env, file)));
+        let guesses_mechanism = options.login.is_some() && remote.mechanism.is_none();
+        Ok(Settings { options, token, guesses_mechanism, context: remote.context })
+    }
+
+    /// Returns a warning if a variable takes precedence over the current context.
+    pub(super) fn overriding_variable(current: Option<&str>) -> Option<String> {
+        let (name, value) = [CONTEXT_VARIABLE, BOOTSTRAP_VARIABLE]
+            .into_iter()
+            .find_map(|name| Some((name, std::env::var(name).ok()?)))?;
+        let is_same = name == CONTEXT_VARIABLE && current == Some(&value);
+        (!is_same).then(|| {
+            format!("warning: {name} takes precedence: commands go to {value} until you run `unset {name}`")
+        })
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok().filter(|_| !self.ignores_variables)
     }
 
     fn has_token_source(&self) -> bool {
@@ -183,15 +250,20 @@ impl ConnectionArgs {
     /// Fills the unset flags from the context. A bootstrap address without a named context bypasses the current context entirely, so that
     /// its password is not sent to another broker.
     async fn merged_with_context(&self, env: &Env) -> Result<Self, CliError> {
-        let name = self.context.clone().or_else(|| std::env::var(CONTEXT_VARIABLE).ok());
+        let name = self.context.clone().or_else(|| self.variable(CONTEXT_VARIABLE));
         if name.is_none() && (self.bootstrap.is_some() || std::env::var_os(BOOTSTRAP_VARIABLE).is_some()) {
             return Ok(self.clone());
         }
-        let Some(context) = context::find(env, name.as_deref()).await? else { return Ok(self.clone()) };
+        let Some((name, context)) = context::find(env, name.as_deref()).await? else {
+            return Ok(self.clone());
+        };
         let has_own_login = self.login.is_some() || self.has_token_source();
         Ok(Self {
-            context: None,
+            // The context no longer names a cluster whose address a flag has replaced.
+            context: self.bootstrap.is_none().then_some(name),
             command_config: None,
+            ignores_variables: self.ignores_variables,
+            mechanism: self.mechanism.clone().or(context.mechanism),
             cache: SettingsCache::default(),
             bootstrap: self.bootstrap.clone().or(context.bootstrap),
             login: self.login.clone().or(context.login),
@@ -212,6 +284,7 @@ impl ConnectionArgs {
             ));
         }
         self.addresses()?;
+        self.login()?;
         let absolute = |file: &Option<PathBuf>| match file {
             Some(file) => std::path::absolute(file).map(Some).map_err(CliError::failed),
             None => Ok(None),
@@ -223,6 +296,7 @@ impl ConnectionArgs {
                 .clone()
                 .or_else(|| std::env::var(USER_VARIABLE).ok())
                 .filter(|_| !self.has_token_source()),
+            mechanism: self.mechanism.clone(),
             kerberos: self.kerberos.clone(),
             token_file: absolute(&self.token_file)?,
             tls: self.tls,
@@ -233,10 +307,13 @@ impl ConnectionArgs {
     }
 
     fn addresses(&self) -> Result<Vec<String>, CliError> {
-        let (text, source) = match (&self.bootstrap, std::env::var(BOOTSTRAP_VARIABLE)) {
+        let (text, source) = match (&self.bootstrap, self.variable(BOOTSTRAP_VARIABLE)) {
             (Some(text), _) => (text.clone(), "-b"),
-            (None, Ok(text)) => (text, BOOTSTRAP_VARIABLE),
-            (None, Err(_)) => return Ok(Options::default().bootstrap),
+            (None, Some(text)) => (text, BOOTSTRAP_VARIABLE),
+            (None, None) if self.ignores_variables => {
+                return Err(CliError::failed("the other cluster has no address"));
+            }
+            (None, None) => return Ok(Options::default().bootstrap),
         };
         addresses(&text).ok_or_else(|| {
             CliError::failed(format!("{source} is {text:?}; expected HOST:PORT, such as 127.0.0.1:9092"))
@@ -244,19 +321,38 @@ impl ConnectionArgs {
     }
 
     fn login(&self) -> Result<Option<Login>, CliError> {
-        let Some(text) = self.login.clone().or_else(|| std::env::var(USER_VARIABLE).ok()) else {
-            return Ok(None);
+        let Some(text) = self.login.clone().or_else(|| self.variable(USER_VARIABLE)) else {
+            return match self.mechanism {
+                Some(_) => Err(CliError::failed("--mechanism needs --as USER:PASSWORD")),
+                None => Ok(None),
+            };
         };
         let (user, password) = text.split_once(':').ok_or_else(|| {
             CliError::failed(format!("--as and {USER_VARIABLE} have the form USER:PASSWORD"))
         })?;
         let (user, password) = (user.to_owned(), password.to_owned());
-        Ok(Some(Login { user, password, mechanism: Some(Mechanism::Sha256) }))
+        let mechanism = match self.mechanism.as_deref().map(str::to_uppercase).as_deref() {
+            None => Some(Mechanism::Sha256),
+            Some("PLAIN") => None,
+            Some(name) => Some(Mechanism::named(name).ok_or_else(|| {
+                CliError::failed(format!(
+                    "the context has the mechanism {name}; expected {}",
+                    MECHANISMS.join(", ")
+                ))
+            })?),
+        };
+        Ok(Some(Login { user, password, mechanism }))
     }
 
     async fn connector(&self, env: &Env) -> Result<Option<Connector>, CliError> {
-        let ca = self.tls_ca.clone().or_else(|| std::env::var_os(TLS_CA_VARIABLE).map(Into::into));
-        if !self.tls && ca.is_none() && self.tls_cert.is_none() {
+        let ca = std::env::var_os(TLS_CA_VARIABLE).filter(|_| !self.ignores_variables).map(Into::into);
+        let (ca, address) = (
+            self.tls_ca.clone().or(ca),
+            self.bootstrap.clone().or_else(|| self.variable(BOOTSTRAP_VARIABLE)),
+        );
+        // Without TLS, a login would be sent in the clear to an address that says otherwise.
+        let names_tls = address.is_some_and(|address| address.to_uppercase().contains("SSL://"));
+        if !self.tls && !names_tls && ca.is_none() && self.tls_cert.is_none() {
             return Ok(None);
         }
         let roots = COMMAND_PASSWORDS.roots(env, ca.as_deref()).await?;
@@ -281,10 +377,19 @@ async fn read_token(env: Env, file: PathBuf) -> Result<String, String> {
     text::decode(&bytes).map_err(|cause| format!("{} {cause}", file.display()))
 }
 
-/// Parses comma-separated `HOST:PORT` addresses. The port defaults to 9092.
+/// Parses comma-separated `HOST:PORT` addresses. The port defaults to 9092. As in Kafka's clients, a listener's name may come first.
 pub(super) fn addresses(text: &str) -> Option<Vec<String>> {
     let address = |text: &str| {
-        let text = text.trim();
+        let is_listener = |name: &str| {
+            !name.is_empty()
+                && !["http", "https"].contains(&name)
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
+        };
+        let text = text
+            .trim()
+            .split_once("://")
+            .filter(|(name, _)| is_listener(name))
+            .map_or(text.trim(), |(_, rest)| rest);
         let (host, port) = match text.rsplit_once(':') {
             _ if text.parse::<Ipv6Addr>().is_ok() => (text, "9092"),
             Some(parts) => parts,
@@ -314,8 +419,9 @@ mod tests {
         check("a:1", "a:1");
         check("a, b:2", "a:9092 b:2");
         check("[::1]:3", "[::1]:3");
+        check("PLAINTEXT://a:1, SASL_SSL://[::1]:2", "a:1 [::1]:2");
         check("::1", "[::1]:9092");
-        for bad in ["", ":1", "a:0", "a:x", "a b:1", "a:1,", "PLAINTEXT://a:1", "a:1:2", "[a]:1", "1::2::3"] {
+        for bad in ["", ":1", "a:0", "a:x", "a b:1", "a:1,", "http://a:1", "a:1:2", "[a]:1", "1::2::3"] {
             check(bad, "");
         }
     }

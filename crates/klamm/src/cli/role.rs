@@ -14,6 +14,9 @@ use super::{
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoleCommand {
     /// List roles, with their members and their number of ACLs
+    #[command(after_help = "\
+Examples:
+  klamm role list")]
     List(OutputArgs),
     /// Add users and groups to a role; creates the role if needed
     #[command(after_help = "\
@@ -22,8 +25,14 @@ Examples:
   klamm acl allow Role:analysts read 'topic:*'   what the role may do")]
     Add(MembersArgs),
     /// Remove users and groups from a role
+    #[command(after_help = "\
+Examples:
+  klamm role remove analysts alice")]
     Remove(MembersArgs),
     /// Delete a role: its members, ACLs, quotas and caps
+    #[command(after_help = "\
+Examples:
+  klamm role delete analysts")]
     Delete {
         /// The role
         role: String,
@@ -65,17 +74,17 @@ pub(super) async fn run(command: RoleCommand, remote: &ConnectionArgs) -> Result
             let mut principals = members.principals();
             principals.sort();
             principals.dedup();
-            let named = principals.len();
-            let removed = access.remove_members(&members.role, principals).await?;
-            print(&format!("removed {} from role {}\n", format_member_count(removed), members.role))?;
-            // Fail if a name was not a member, so that a typo is not mistaken for a revocation.
-            match named - removed {
-                0 => Ok(()),
-                unknown => Err(CliError::failed(format!(
-                    "role {} did not have {unknown} of these; `klamm role list` lists its members",
+            // Fail if a name is not a member, so that a typo is not mistaken for a revocation.
+            let role =
+                access.roles().await?.into_iter().find(|role| role.name == members.role).unwrap_or_default();
+            if let Some(unknown) = principals.iter().find(|principal| !role.members.contains(principal)) {
+                return Err(CliError::failed(format!(
+                    "role {} does not have {unknown}, so no member was removed; `klamm role list` lists its members",
                     members.role
-                ))),
+                )));
             }
+            let removed = access.remove_members(&members.role, principals).await?;
+            print(&format!("removed {} from role {}\n", format_member_count(removed), members.role))
         }
         RoleCommand::Delete { role } => {
             access.delete_role(&role).await?;

@@ -1,6 +1,6 @@
 //! `klamm schema`: manages the subjects, schemas and settings of Klamm's schema registry, or of any other with Confluent's API.
 
-mod file;
+pub(super) mod file;
 mod import;
 mod infer;
 mod settings;

@@ -17,6 +17,10 @@ use super::{
 /// The time limit of a graceful shutdown. Without it, a write could wait for disk space forever.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  klamm serve --data /data -c num.partitions=6";
+
 /// The flags that configure a broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(crate) struct ServeArgs {

@@ -67,6 +67,13 @@ fn rejected_argument(error: &Error) -> &str {
     }
 }
 
+/// Turns `help topic create` and `topic help create` into `topic create --help`.
+fn help_as_flag(error: &Error, args: &[OsString]) -> Option<Vec<OsString>> {
+    let is_help = matches!(error.get(ContextKind::InvalidSubcommand), Some(ContextValue::String(name)) if name == "help");
+    let at = args.iter().skip(1).position(|word| word == "help").filter(|_| is_help)? + 1;
+    Some([&args[..at], &args[at + 1..], &["--help".into()]].concat())
+}
+
 /// Parses a command line.
 pub(super) fn parse(mut command: Command, args: &[OsString]) -> Result<ArgMatches, Error> {
     let (mut applied, mut invalid_value) = (Vec::new(), None);
@@ -75,6 +82,9 @@ pub(super) fn parse(mut command: Command, args: &[OsString]) -> Result<ArgMatche
             Ok(matches) => return Ok(matches),
             Err(error) => error,
         };
+        if let Some(args) = help_as_flag(&error, args) {
+            return parse(command, &args);
+        }
         let Some(relaxation) = Relaxation::for_error(&error, args).filter(|next| !applied.contains(next))
         else {
             // If the word after the flag is no positional argument either, it was meant as the flag's value.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use klamm_access_api::AccessClient;
+use klamm_client::Effect;
 use klamm_security::{
     ANY, Acl, AclFilter, Membership, Named, Operation, Pattern, Permission, Quota, QuotaOwner, ResourceType,
     role_principal,
@@ -42,6 +43,9 @@ Examples:
 A cap refuses more; it deletes nothing that the team has.")]
     Cap(caps::CapArgs),
     /// List teams, with their caps and their use
+    #[command(after_help = "\
+Examples:
+  klamm team list")]
     List(OutputArgs),
 }
 
@@ -104,17 +108,20 @@ async fn create(team: Team, remote: &ConnectionArgs) -> Result<(), CliError> {
     let owned = existing.iter().filter(|acl| acl.principal == role && acl.is_team_grant());
     let mut prefixes = BTreeSet::from_iter(owned.map(|acl| acl.name.as_str()));
     let adds_prefix = team.prefix.is_some() || prefixes.is_empty();
-    if let Some(other) = existing.iter().find(|acl| adds_prefix && is_overlapping_team(acl, &role, &prefix)) {
+    if let Some(other) = existing.iter().find(|acl| adds_prefix && acl.overlaps_team(&role, &prefix)) {
         return Err(CliError::failed(format!(
             "the prefix {prefix} overlaps {}, which {} owns; choose another one with --prefix",
             other.resource_text(),
             other.principal
         )));
     }
+    let owner = QuotaOwner { user: Some(Named::Exactly(role.clone())), ..QuotaOwner::default() };
+    if !rates.is_empty() {
+        client.change_quotas(&owner, &rates, Effect::Validate).await?;
+    }
     // The ACLs are added last, so a failed step never leaves a team with permissions but without its quota.
     access.add_members(&team.name, members).await?;
     if !rates.is_empty() {
-        let owner = QuotaOwner { user: Some(Named::Exactly(role.clone())), ..QuotaOwner::default() };
         client.alter_quotas(&owner, &rates).await?;
     }
     let acl = |resource| Acl {
@@ -135,11 +142,4 @@ async fn create(team: Team, remote: &ConnectionArgs) -> Result<(), CliError> {
         team.name,
         Vec::from_iter(prefixes).join(" or ")
     ))
-}
-
-/// Returns true if the ACL gives another role all permissions on a prefix that overlaps this one.
-fn is_overlapping_team(acl: &Acl, role: &str, prefix: &str) -> bool {
-    // Topic names that differ only in '.' and '_' collide.
-    let (own, other) = (prefix.replace('.', "_"), acl.name.replace('.', "_"));
-    acl.is_team_grant() && acl.principal != role && (other.starts_with(&own) || own.starts_with(&other))
 }

@@ -1,14 +1,15 @@
-//! `klamm top`: shows the current throughput of each topic and the lag of each group.
+//! `klamm top`: shows the current throughput of each topic, the lag of each group, and the busiest clients.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
-use klamm_client::{At, Client, GroupType, TopicPartition};
+use klamm_access_api::{AccessClient, ConnectionQuery, Error, Failure};
+use klamm_client::{Client, GroupOffset, GroupType, TopicPartition};
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::{
-    CliError, ConnectionArgs,
+    CliError, ConnectionArgs, client,
     listing::{OutputTable, print},
     signals::Signals,
 };
@@ -24,7 +25,7 @@ pub(crate) struct TopArgs {
     /// The refresh interval, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
     every: u64,
-    /// How many topics and groups to show
+    /// How many topics, groups and clients to show
     #[arg(long, default_value_t = 15)]
     rows: usize,
     /// Print one sample and exit
@@ -47,13 +48,14 @@ struct OffsetsSample {
 /// Runs `klamm top`.
 pub(super) async fn run(args: &TopArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     let client = remote.client().await?;
+    let access = AccessClient::of(&client);
     let mut signals = Signals::new()?;
     let sampling = async {
         let mut previous = OffsetsSample::take(&client).await?;
         loop {
             sleep(Duration::from_secs(args.every)).await;
             let now = OffsetsSample::take(&client).await?;
-            let text = now.text(&previous, args.rows);
+            let text = now.text(&previous, args.rows) + &clients_text(&access, args.rows).await;
             if args.once {
                 return print(&text);
             }
@@ -64,6 +66,22 @@ pub(super) async fn run(args: &TopArgs, remote: &ConnectionArgs) -> Result<(), C
     tokio::select! { biased;
         _ = signals.next() => Ok(()),
         done = sampling => done,
+    }
+}
+
+/// Returns the table of the busiest clients. It is empty for brokers that do not list them.
+async fn clients_text(access: &AccessClient, rows: usize) -> String {
+    match access
+        .connections(&ConnectionQuery { by_client: true, limit: rows, ..ConnectionQuery::default() })
+        .await
+    {
+        Ok(list) => {
+            let missing: String =
+                list.missing_brokers.iter().map(|reason| format!("without {reason}\n")).collect();
+            format!("\n{}{missing}", client::table(&list.rows, true).table())
+        }
+        Err(Error::NotServed | Error::Refused(Failure::Invalid(_))) => String::new(),
+        Err(error) => format!("\ncan't list the clients: {error}\n"),
     }
 }
 
@@ -78,7 +96,7 @@ impl OffsetsSample {
             led.map(|one| TopicPartition::new(&topic.name, one.index))
         });
         let partitions: Vec<_> = partitions.collect();
-        let ends = client.offsets(&partitions, At::Latest, false).await?;
+        let logs = client.log_ranges(&partitions, false).await?;
         let mut groups = BTreeMap::new();
         for group in client.groups().await? {
             // The group may have been deleted since it was listed, so errors skip it.
@@ -89,11 +107,13 @@ impl OffsetsSample {
                 groups.insert(group.id, (starts, lag));
                 continue;
             }
-            let Ok(committed) = client.committed(&group.id, None).await else { continue };
-            let behind = committed.iter().filter_map(|(of, offset)| Some((ends.get(of)? - offset).max(0)));
-            groups.insert(group.id, (committed.values().sum(), behind.sum()));
+            let Ok(committed) = client.group_positions(&group.id).await else { continue };
+            let behind =
+                committed.iter().filter_map(|(of, offset)| Some(GroupOffset::lag_in(*offset, logs.get(of)?)));
+            groups.insert(group.id, (committed.values().map(|offset| *offset.max(&0)).sum(), behind.sum()));
         }
-        let at = client.env().clock.monotonic();
+        let (at, ends) =
+            (client.env().clock.monotonic(), logs.into_iter().map(|(of, log)| (of, log.end)).collect());
         Ok(Self { at, ends, groups, brokers: metadata.brokers.len() })
     }
 

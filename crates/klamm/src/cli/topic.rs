@@ -1,11 +1,15 @@
-//! `klamm topic`: creates, lists, describes, alters and deletes topics. The submodules move and fork them.
+//! `klamm topic`: creates, lists, describes, alters and deletes topics. The submodules copy, move and fork them.
 
+mod copy;
 mod fork;
 mod relocate;
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 use klamm_client::{
-    ApiKey, At, Client, ConfigChange, ConfigEntry, ConfigOwner, Error, NewTopic, Topic, TopicPartition,
+    ApiKey, At, Client, ConfigChange, ConfigEntry, ConfigOwner, Effect, Error, NewTopic, Topic,
+    TopicPartition,
 };
 use serde_json::{Value, json};
 
@@ -69,6 +73,10 @@ Examples:
   klamm topic fork orders@1200 orders-test                 those before offset 1200 of each partition
   klamm topic fork orders@2026-11-21T10:00 orders-test     those before a time")]
     Fork(ForkArgs),
+    /// Copy a range of records to another topic or cluster
+    Copy(Box<copy::CopyArgs>),
+    /// Return dead letters to their topics
+    Redrive(Box<copy::RedriveArgs>),
     /// Delete topics and their records
     #[command(after_help = "\
 Examples:
@@ -78,6 +86,9 @@ Examples:
         /// The topics; also -t or --topic
         #[arg(id = "topic", required = true, value_name = "NAME")]
         names: Vec<String>,
+        /// Skip the topics that do not exist; without this, a missing one keeps all
+        #[arg(long)]
+        if_exists: bool,
     },
 }
 
@@ -168,7 +179,9 @@ pub(super) async fn run(command: TopicCommand, remote: &ConnectionArgs) -> Resul
         TopicCommand::Alter(args) => alter(&client, args).await,
         TopicCommand::Move(args) => relocate::run(&client, &args).await,
         TopicCommand::Fork(args) => fork::run(&client, args).await,
-        TopicCommand::Delete { names } => delete(&client, &names).await,
+        TopicCommand::Copy(args) => Box::pin(copy::copy(*args, remote)).await,
+        TopicCommand::Redrive(args) => Box::pin(copy::redrive(*args, remote)).await,
+        TopicCommand::Delete { names, if_exists } => delete(&client, names, if_exists).await,
     }
 }
 
@@ -296,6 +309,12 @@ async fn alter(client: &Client, args: AlterArgs) -> Result<(), CliError> {
     }
     let mut text = String::new();
     if let Some(count) = args.partitions {
+        if !changes.is_empty() {
+            client
+                .alter_topic_configs(&[(args.name.clone(), changes.clone())], Effect::Validate)
+                .await?
+                .remove(0)?;
+        }
         client.grow_topic(&args.name, count).await?;
         text = format!("topic {} has {} now\n", args.name, plural(count as usize, "partition"));
     }
@@ -312,12 +331,34 @@ async fn alter(client: &Client, args: AlterArgs) -> Result<(), CliError> {
     printed
 }
 
-async fn delete(client: &Client, names: &[String]) -> Result<(), CliError> {
-    let (mut text, mut failed) = (String::new(), Vec::new());
-    for (name, result) in client.delete_topics(names).await? {
+async fn delete(client: &Client, mut names: Vec<String>, if_exists: bool) -> Result<(), CliError> {
+    let (mut text, mut failed, mut seen) = (String::new(), Vec::new(), BTreeSet::new());
+    names.retain(|name| seen.insert(name.clone()));
+    let is_missing =
+        |error: &Error| error.code() == Some(klamm_client::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    if names.len() > 1 {
+        let metadata = client.refresh(Some(&names), false).await?;
+        for topic in names.iter().filter_map(|name| metadata.topics.get(name)) {
+            let error = Error::Refused {
+                what: format!("can't delete topic {}", topic.name),
+                code: topic.error,
+                message: None,
+            };
+            if is_missing(&error) && !if_exists {
+                let error = suggest::append(&error, &suggest::topic(client, &topic.name).await);
+                return Err(CliError::failed(format!(
+                    "{error}\nklamm: no topic was deleted; --if-exists skips missing ones"
+                )));
+            } else if topic.error.is_err() && !error.is_retriable() {
+                return Err(CliError::failed(format!("{error}\nklamm: no topic was deleted")));
+            }
+        }
+    }
+    for (name, result) in client.delete_topics(&names).await? {
         match result {
             Ok(()) => text += &format!("deleted topic {name}\n"),
-            Err(error) if error.code() == Some(klamm_client::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+            Err(error) if is_missing(&error) && if_exists => {}
+            Err(error) if is_missing(&error) => {
                 failed.push(suggest::append(&error, &suggest::topic(client, &name).await));
             }
             Err(error) => failed.push(error.to_string()),

@@ -17,6 +17,9 @@ use super::{
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
     /// List users
+    #[command(after_help = "\
+Examples:
+  klamm user list")]
     List(OutputArgs),
     /// Set a user's password; creates the user if needed
     #[command(after_help = "\
@@ -33,11 +36,17 @@ The user can authenticate with SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN. `klamm ac
         password: Option<String>,
     },
     /// Delete a user
+    #[command(after_help = "\
+Examples:
+  klamm user delete alice")]
     Delete {
         /// The user
         name: String,
     },
     /// End a user's connections and console logins, and remove its password, tokens and memberships
+    #[command(after_help = "\
+Examples:
+  klamm user revoke alice")]
     Revoke {
         /// The user
         name: String,

@@ -79,11 +79,15 @@ impl Broker {
         out
     }
 
-    /// Runs a command that must fail, and returns its standard error.
+    /// Runs a command that must fail, and returns its standard error without the line that names the cluster.
     fn run_err(&self, line: &str) -> String {
         let (_, err, succeeded) = self.run(line, b"");
+        let err = err
+            .strip_prefix("cluster: ")
+            .and_then(|rest| rest.split_once('\n'))
+            .map_or(&*err, |(_, rest)| rest);
         assert!(!succeeded && err.starts_with("klamm: "), "{line}: {err}");
-        err
+        err.to_owned()
     }
 }
 

@@ -12,6 +12,16 @@ fn the_command_line() {
 }
 
 #[test]
+fn copies_and_retries() {
+    check_page("use/copy.md");
+}
+
+#[test]
+fn resources_from_files() {
+    check_page("use/apply.md");
+}
+
+#[test]
 fn administration_by_http() {
     check_page("reference/http.md");
 }

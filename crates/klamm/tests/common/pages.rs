@@ -1,5 +1,6 @@
 //! Checks the examples in the documentation: runs each page's console blocks in order against a `klamm dev` of its own, and compares the
-//! output. Numbers and ids may differ, and a line `…` in the page matches any remaining output.
+//! output. Numbers and ids may differ, and a line `…` in the page matches any remaining output. A YAML block that begins with
+//! `# NAME.yaml` becomes that file.
 
 use std::time::Duration;
 
@@ -77,6 +78,11 @@ pub(crate) fn check_page(name: &str) {
     std::fs::create_dir(work_dir.file("demos"))
         .and_then(|()| std::fs::write(work_dir.file("demos/trips.sql"), trips))
         .expect("it is written");
+    for block in page.split("```yaml\n# ").skip(1) {
+        let (name, rest) = block.split_once('\n').expect("the block has lines");
+        let (text, _) = rest.split_once("```").expect("the block ends");
+        std::fs::write(work_dir.file(name), text).expect("it is written");
+    }
     let mut mismatches = Vec::new();
     for Example { line, output } in examples {
         if line == "klamm dev" || line.starts_with("klamm dev -c ") {

@@ -228,6 +228,14 @@ impl Api {
         Ok(none_if_not_found(self.get(&target).await)?.unwrap_or_default())
     }
 
+    /// Fetches the oldest version of a subject that is not deleted.
+    pub async fn first_version(&self, subject: &str) -> Result<Option<SubjectVersion>, Error> {
+        match self.version_numbers(subject, false).await?.first() {
+            Some(number) => self.version(subject, Some(*number), false).await,
+            None => Ok(None),
+        }
+    }
+
     /// Fetches all versions of a subject, oldest first. Soft-deleted versions are included if `include_deleted` is true.
     pub async fn versions(&self, subject: &str, include_deleted: bool) -> Result<Vec<SubjectVersion>, Error> {
         self.versions_reusing(subject, include_deleted, BTreeMap::new()).await
@@ -273,6 +281,14 @@ impl Api {
         }
         // The response has no version, so look it up. The registration has succeeded even if the caller may not do the lookup.
         Ok(self.post(&format!("/subjects/{subject}{query}"), json!(definition)).await.unwrap_or(registered))
+    }
+
+    /// Returns the version of `subject` that has this schema, if there is one.
+    pub async fn find(&self, subject: &str, definition: &Definition) -> Result<Option<i32>, Error> {
+        let found = self
+            .post::<Registered>(&format!("/subjects/{}", percent_encoded(subject)), json!(definition))
+            .await;
+        Ok(none_if_not_found(found)?.and_then(|found| found.version))
     }
 
     /// Imports a version from another registry, preserving its number, id and GUID. The subject must be in IMPORT mode.

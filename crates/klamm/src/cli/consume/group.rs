@@ -7,13 +7,13 @@
 use std::time::Duration;
 
 use klamm_client::{At, Client, Fetched, GroupConsumer, GroupEvent, GroupOptions, GroupProtocol};
+use klamm_copy::Start;
 use tokio::time::{Interval, interval, timeout};
 
 use super::{
-    ConsumeArgs, FLUSH_GRACE_PERIOD, GroupProtocolArg, LEAVE_WAIT_MAX, UnfinishedPartitions,
-    printer::Printer, start::StartPosition,
+    ConsumeArgs, FLUSH_GRACE_PERIOD, GroupProtocolArg, LEAVE_WAIT_MAX, bounds::FixedEnds, printer::Printer,
 };
-use crate::cli::{CliError, say::print_stderr, signals::Signals};
+use crate::cli::{CliError, range::StartPosition, say::print_stderr, signals::Signals};
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -38,13 +38,18 @@ pub(super) async fn run(
         None | Some(GroupProtocolArg::Classic) => GroupProtocol::Classic,
         Some(GroupProtocolArg::Consumer) => GroupProtocol::Consumer,
     };
+    let mut ends = None;
+    if args.exit_eof {
+        let partitions = client.partitions(&args.topic, None).await?;
+        ends = Some(FixedEnds::new(client.offsets(&partitions, At::Latest, !args.read_uncommitted).await?));
+    }
     let mut member = GroupConsumer::new(client, options).with_protocol(protocol);
     if let Some(id) = &args.instance_id {
         member = member.with_instance_id(id.as_str());
     }
     let (signals, commit_timer) = (Signals::new()?, interval(COMMIT_INTERVAL));
     let mut reader = GroupReader { member, printer, signals, commit_timer, stopped: false };
-    let result = reader.consume(group, protocol, args.exit_eof).await;
+    let result = reader.consume(group, protocol, ends).await;
     // Leave the group even after an error, so that the records that were read are committed.
     let leave_result = tokio::select! { biased;
         _ = reader.signals.next() => None,
@@ -72,9 +77,9 @@ impl GroupReader<'_> {
         &mut self,
         group: &str,
         protocol: GroupProtocol,
-        exit_eof: bool,
+        ends: Option<FixedEnds>,
     ) -> Result<(), CliError> {
-        let mut unfinished = None;
+        let mut unfinished = None::<FixedEnds>;
         while !self.stopped && !self.printer.is_done()? {
             let event = tokio::select! { biased;
                 _ = self.signals.next() => return Ok(()),
@@ -91,20 +96,21 @@ impl GroupReader<'_> {
                     print_stderr(format_args!("group {group}: this member reads {list}"));
                     // In the consumer protocol, a member may get its partitions after it has joined, so an empty assignment is not final.
                     let is_early = partitions.is_empty() && protocol == GroupProtocol::Consumer;
-                    unfinished = (!is_early).then(|| UnfinishedPartitions::new(partitions));
+                    unfinished = ends.as_ref().filter(|_| !is_early).map(|ends| ends.of(partitions));
                 }
                 GroupEvent::Fetched(fetches) => {
-                    for fetched in &fetches {
-                        if !self.deliver(fetched).await? {
+                    for mut fetched in fetches {
+                        if unfinished.as_ref().is_some_and(|ends| !ends.cut(&mut fetched)) {
+                            continue;
+                        }
+                        if !self.deliver(&fetched).await? {
                             break;
                         }
-                        unfinished.iter_mut().for_each(|unfinished: &mut UnfinishedPartitions| {
-                            unfinished.record_fetch(fetched)
-                        });
+                        unfinished.iter_mut().for_each(|ends| _ = ends.advance(&fetched));
                     }
                 }
             }
-            if exit_eof && unfinished.as_ref().is_some_and(UnfinishedPartitions::all_at_end) {
+            if unfinished.as_ref().is_some_and(FixedEnds::are_reached) {
                 return Ok(());
             }
         }
@@ -160,10 +166,10 @@ impl GroupReader<'_> {
 fn offset_reset(args: &ConsumeArgs, group: &str) -> Result<At, CliError> {
     Ok(match args.offset {
         _ if args.from_beginning => At::Earliest,
-        None | Some(StartPosition::Stored | StartPosition::End) => At::Latest,
-        Some(StartPosition::Beginning) => At::Earliest,
-        Some(StartPosition::Time(ms)) => At::Time(ms),
-        Some(StartPosition::Offset(_) | StartPosition::Back(_)) => {
+        None | Some(StartPosition::Stored | StartPosition::In(Start::End)) => At::Latest,
+        Some(StartPosition::In(Start::Beginning)) => At::Earliest,
+        Some(StartPosition::In(Start::Time(ms))) => At::Time(ms),
+        Some(StartPosition::In(Start::Offset(_) | Start::Last(_))) => {
             let hint = format!("`klamm group reset {group} --topic {} --to offset N` sets it", args.topic);
             return Err(CliError::failed(format!(
                 "a group resumes from its committed offsets, not from -o; {hint}"

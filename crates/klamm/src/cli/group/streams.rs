@@ -31,7 +31,7 @@ pub(super) fn describe(
     let sections = [
         (member_table(group), "no members\n"),
         (topology.map(subtopology_table).unwrap_or_default(), "the broker reports no topology\n"),
-        (offsets, "no committed offsets\n"),
+        (offsets.without_unset("committed"), "no committed offsets\n"),
     ];
     let sections =
         sections.map(|(rows, if_empty)| if rows.is_empty() { if_empty.to_owned() } else { rows.table() });

@@ -6,13 +6,11 @@ use klamm::Env;
 use klamm_mirror_api::{MirrorClient, MirrorState, MirrorStatus, TopicState};
 use serde_json::json;
 
-use super::{
-    progress::ProgressPoller,
-    report::{advice_after_stop, command_hint, count, labeled_lines, printable, table},
-};
+use super::report::{advice_after_stop, command_hint, count, labeled_lines, printable, table};
 use crate::cli::{
     CliError,
     listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
+    progress::ProgressPoller,
     say::{format_size, plural, print_stderr},
 };
 

@@ -18,6 +18,7 @@ use tokio::{
 
 use super::{
     ProduceArgs,
+    checks::RecordChecks,
     reader::Reader,
     source::{InputError, InputEvent, NumberedRecord, ReadSettings},
 };
@@ -36,8 +37,11 @@ pub(super) struct InputFeeder<'a> {
     producer: Producer,
     settings: &'a ReadSettings,
     topic: String,
-    has_looked_up_topic: bool,
+    /// The number of the topic's partitions, once it was looked up.
+    partition_count: Option<usize>,
+    /// The value of `-p`.
     partition: Option<i32>,
+    checks: RecordChecks<'a>,
     /// The index of the input that is being read.
     input: usize,
     /// The number of invalid lines, which were never passed to the producer's queue.
@@ -56,12 +60,13 @@ impl<'a> InputFeeder<'a> {
     ) -> Self {
         let started_at = client.env().clock.monotonic();
         Self {
+            checks: RecordChecks::new(client.clone(), &args.topic, &settings.reporter),
             client,
             producer,
             settings,
             topic: args.topic.clone(),
-            has_looked_up_topic: false,
-            partition: args.partition.filter(|partition| *partition != -1),
+            partition_count: None,
+            partition: args.partition,
             input: 0,
             invalid_lines: 0,
             started_at,
@@ -158,8 +163,9 @@ impl<'a> InputFeeder<'a> {
     async fn push(&mut self, reader: &mut Reader<'_>, event: InputEvent<'_>) -> Result<(), CliError> {
         reader.push(event);
         loop {
-            match reader.next(self.client.env().clock.wall_ms()) {
-                Ok(Some(record)) => self.send(record).await?,
+            let now_ms = self.client.env().clock.wall_ms();
+            match reader.next(now_ms) {
+                Ok(Some(record)) => self.send(record, now_ms).await?,
                 Ok(None) => break,
                 Err(InputError { line, problem }) => {
                     self.report_invalid(line, &problem);
@@ -171,21 +177,33 @@ impl<'a> InputFeeder<'a> {
         Ok(())
     }
 
-    async fn send(&mut self, (line, read): NumberedRecord) -> Result<(), CliError> {
+    async fn send(&mut self, (line, read): NumberedRecord, now_ms: i64) -> Result<(), CliError> {
         let (record, line_partition) = match read {
             Ok(parsed) => parsed,
             Err(error) => {
                 self.report_invalid(line, &error);
+                if self.settings.format.json && self.partition_count.is_none() && self.invalid_lines == 1 {
+                    self.settings.reporter.hint(
+                        "--json reads records with key and value; --format json makes a value of each object",
+                    );
+                }
                 return Ok(());
             }
         };
-        if !std::mem::replace(&mut self.has_looked_up_topic, true) {
-            Box::pin(self.create_missing_topic()).await?;
-        }
+        let count = match self.partition_count {
+            Some(count) => count,
+            None => Box::pin(self.create_missing_topic()).await?,
+        };
+        self.partition_count = Some(count);
+        self.checks.check(&record, now_ms).await;
+        let partition = match self.partition {
+            Some(flag) => (flag != -1).then_some(flag),
+            None => line_partition.map(|own| self.checks.partition(&record, own, count)),
+        };
         let origin = Origin { input: self.input, line };
-        match self.producer.send(&self.topic, line_partition.or(self.partition), &record, origin).await {
+        match self.producer.send(&self.topic, partition, &record, origin).await {
             // The partition came from the line and not from `-p`, so only this line fails.
-            Err(error @ Error::NoPartition { .. }) if line_partition.is_some() => {
+            Err(error @ Error::NoPartition { .. }) if self.partition.is_none() => {
                 self.report_invalid(line, &error)
             }
             sent => sent?,
@@ -193,12 +211,12 @@ impl<'a> InputFeeder<'a> {
         Ok(())
     }
 
-    /// Has the broker create the topic if it does not exist, and says so, because its name may be mistyped.
-    async fn create_missing_topic(&self) -> Result<(), CliError> {
+    /// Has the broker create the topic if it does not exist, and says so, because its name may be mistyped. Returns its partition count.
+    async fn create_missing_topic(&self) -> Result<usize, CliError> {
         let (client, name) = (&self.client, &self.topic);
         match client.topic(name, false).await {
             Err(Error::NoTopic { .. }) => {}
-            found => return Ok(found.map(drop)?),
+            found => return Ok(found?.partitions.len()),
         }
         let suggestion = suggest::topic(client, name).await;
         let mut creation = pin!(client.topic(name, true));
@@ -218,7 +236,7 @@ impl<'a> InputFeeder<'a> {
         })?;
         let partitions = plural(topic.partitions.len(), "partition");
         self.settings.reporter.hint(format_args!("created topic {name} with {partitions}{suggestion}"));
-        Ok(())
+        Ok(topic.partitions.len())
     }
 
     fn report_invalid(&mut self, line: u64, reason: &dyn Display) {

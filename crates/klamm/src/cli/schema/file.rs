@@ -18,7 +18,7 @@ const FILE_BYTES_MAX: usize = 8 << 20;
 
 /// The arguments that name a subject, and the file, type and references of its schema.
 #[derive(Debug, Args)]
-pub(super) struct SchemaFile {
+pub(in crate::cli) struct SchemaFile {
     /// The subject, such as TOPIC-value
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(super) subject: String,
@@ -45,6 +45,14 @@ fn parse_reference(text: &str) -> Result<Reference, InvalidValue> {
 }
 
 impl SchemaFile {
+    /// Reads the schema in a file, without references.
+    pub(in crate::cli) async fn read_path(
+        file: PathBuf,
+        kind: Option<SchemaType>,
+    ) -> Result<Definition, CliError> {
+        Self { subject: String::new(), file, kind, references: Vec::new() }.read().await
+    }
+
     /// Returns the input's name for messages: its path, or `standard input`.
     pub(super) fn name(&self) -> String {
         if self.file == Path::new("-") {

@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::cli::{
     CliError,
     listing::{OutputArgs, OutputFormat, print, print_json},
-    mirror::progress::ProgressPoller,
+    progress::ProgressPoller,
     registry,
     say::{plural, print_stderr},
     signals::Signals,

@@ -8,8 +8,7 @@ use std::{
 
 use klamm::Env;
 use klamm_env::Backoff;
-
-use super::report::printable;
+use klamm_text_files::printable;
 
 /// The delay between polls. It starts short, so that the command returns soon after short work.
 const POLL_BACKOFF: Backoff = Backoff::BROKER;
@@ -19,7 +18,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const ERASE_LINE: &str = "\r\x1b[K";
 
 /// The state of a polling wait. Dropping it erases its progress line from the terminal.
-pub(in crate::cli) struct ProgressPoller {
+pub(super) struct ProgressPoller {
     env: Env,
     deadline: Option<Duration>,
     polls: u32,
@@ -28,20 +27,27 @@ pub(in crate::cli) struct ProgressPoller {
 }
 
 impl ProgressPoller {
-    pub(in crate::cli) fn new(env: &Env, limit: Option<Duration>) -> Self {
+    pub(super) fn new(env: &Env, limit: Option<Duration>) -> Self {
         let now = env.clock.monotonic();
         let deadline = limit.map(|limit| now + limit);
         Self { env: env.clone(), deadline, polls: 0, logged_at: now, is_shown: false }
     }
 
     /// Shows the progress line, and sleeps until the next poll. Returns false immediately if the deadline has passed.
-    pub(in crate::cli) async fn wait_for_next_poll(&mut self, line: &str) -> bool {
+    pub(super) async fn wait_for_next_poll(&mut self, line: &str) -> bool {
         let now = self.env.clock.monotonic();
         let remaining = self.deadline.map_or(Duration::MAX, |deadline| deadline.saturating_sub(now));
         if remaining.is_zero() {
             return false;
         }
-        let mut stderr = std::io::stderr();
+        self.show(line);
+        self.polls = self.polls.saturating_add(1);
+        tokio::time::sleep(POLL_BACKOFF.delay(self.polls).min(remaining)).await;
+        true
+    }
+
+    pub(super) fn show(&mut self, line: &str) {
+        let (mut stderr, now) = (std::io::stderr(), self.env.clock.monotonic());
         if stderr.is_terminal() {
             // Turn line wrapping off, because a wrapped line could not be erased.
             let _ = write!(stderr, "{ERASE_LINE}\x1b[?7l{}\x1b[?7h", printable(line));
@@ -50,16 +56,18 @@ impl ProgressPoller {
             let _ = writeln!(stderr, "{}", printable(line));
             self.logged_at = now;
         }
-        self.polls = self.polls.saturating_add(1);
-        tokio::time::sleep(POLL_BACKOFF.delay(self.polls).min(remaining)).await;
-        true
+    }
+
+    /// Erases the progress line, so that a message can follow.
+    pub(super) fn erase(&mut self) {
+        if std::mem::take(&mut self.is_shown) {
+            let _ = write!(std::io::stderr(), "{ERASE_LINE}");
+        }
     }
 }
 
 impl Drop for ProgressPoller {
     fn drop(&mut self) {
-        if self.is_shown {
-            let _ = write!(std::io::stderr(), "{ERASE_LINE}");
-        }
+        self.erase();
     }
 }
