@@ -83,7 +83,8 @@ async fn apply(
     ledger.roles.insert(name.to_owned());
     ledger.save().await?;
     let role = Principal::Role(name);
-    let desired = PrincipalSettings::from_spec(&role.to_string(), &spec.acls, spec.quotas.as_ref(), &spec.members);
+    let desired =
+        PrincipalSettings::from_spec(&role.to_string(), &spec.acls, spec.quotas.as_ref(), &spec.members);
     for step in plan(&desired, &access.settings_of(role), PasswordAction::Keep) {
         execute_step(rest, role, &step, None).await?;
         let (reason, note) = step.describe();

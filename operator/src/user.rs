@@ -114,7 +114,12 @@ async fn apply(
         None => PasswordAction::Keep,
     };
     let user = Principal::User(name);
-    let desired = PrincipalSettings::from_spec(&user.to_string(), &resource.spec.acls, resource.spec.quotas.as_ref(), &[]);
+    let desired = PrincipalSettings::from_spec(
+        &user.to_string(),
+        &resource.spec.acls,
+        resource.spec.quotas.as_ref(),
+        &[],
+    );
     for step in plan(&desired, &access.settings_of(user), password_action) {
         execute_step(rest, user, &step, stored.as_ref().map(|stored| stored.password.as_str())).await?;
         let (reason, note) = step.describe();

@@ -26,6 +26,9 @@ use super::{
 /// The arguments of `klamm mirror`: the subcommand, and the mirror that it applies to.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+Examples:
+  klamm mirror start --from kafka:9092
+
 -b names the Klamm to copy to. To move there: start the mirror, wait for a lag of 0, verify,
 stop the source's clients, promote, and start the clients on Klamm.")]
 pub(crate) struct MirrorArgs {

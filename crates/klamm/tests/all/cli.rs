@@ -13,10 +13,14 @@ use klamm_testing::{Process, Serve, Signal, TempDir, command, servers::free_port
 
 use crate::{KLAMM, common::serve};
 
+mod apply;
+mod clients;
 mod compose;
 mod config_files;
+mod copy;
 mod folders;
 mod groups;
+mod guards;
 mod hints;
 mod image;
 mod kafka_logins;
@@ -254,7 +258,7 @@ fn reports_connection_and_produce_errors() {
             let expected = format!(
                 "klamm: can't connect to {address}: the server does not respond as a Kafka broker ({cause}); "
             );
-            assert!(message.starts_with(&expected), "{line}: {message}");
+            assert!(message.lines().last().unwrap().starts_with(&expected), "{line}: {message}");
         }
     }
     broker.run_ok("produce|t|-q", "a\n");

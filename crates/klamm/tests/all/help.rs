@@ -46,6 +46,7 @@ const PLACEHOLDERS: &[(&str, &str)] = &[
     ("/data", "\"$HOME/data\""),
     ("\"${fpath[1]}/_klamm\"", "_klamm"),
     ("1005", "$PRODUCER"),
+    ("events", "events"),
 ];
 
 /// Flags whose value must be a placeholder, whatever it looks like.
@@ -71,6 +72,10 @@ const FILES: &[(&str, &str)] = &[
     ("customers.csv", "id;name\n1;Ann\n"),
     ("customers.json", r#"[{"id": 2, "name": "Bob"}]"#),
     ("password", "wonderland\n"),
+    (
+        "kafka.yaml",
+        "{ apiVersion: klamm.io/v1alpha1, kind: KlammTopic, metadata: { name: orders }, spec: {} }\n",
+    ),
     ("log1", "one\n"),
     ("log2", "two\n"),
     ("report.sql", "SELECT count(*) FROM orders;\n"),
@@ -126,6 +131,7 @@ const ORDERS: Servers = Servers::Orders("");
 const FIXTURES: &[Fixture] = &[
     ("", "orders", EMPTY, ""),
     ("", "", Servers::Nothing, ""),
+    ("serve", "", Servers::Nothing, ""),
     ("dev", "", Servers::Nothing, ""),
     ("topic create", "-r 3", Servers::Cluster(3), ""),
     ("topic create", "", EMPTY, ""),
@@ -133,6 +139,13 @@ const FIXTURES: &[Fixture] = &[
     ("topic fork", "@1200", ORDERS, ""),
     ("topic fork", "@2026", ORDERS, ""),
     ("topic delete", "", ORDERS, "for name in one two three; do klamm topic create $name; done"),
+    (
+        "topic copy",
+        "staging",
+        Servers::Source,
+        "klamm context set staging -b $BROKER; klamm produce orders log1",
+    ),
+    ("topic redrive", "", EMPTY, DEAD_LETTERS),
     ("topic", "", ORDERS, ""),
     ("produce", "", EMPTY, SCHEMA),
     ("consume", "--decode", EMPTY, ENCODED),
@@ -156,6 +169,10 @@ const FIXTURES: &[Fixture] = &[
     ("role", "", ACLS, ""),
     ("team", "", ACLS, ""),
     ("quota", "", ACLS, ""),
+    ("apply", "", EMPTY, ""),
+    ("diff", "", ORDERS, ""),
+    ("export", "", ACLS, ""),
+    ("client", "", ORDERS, ""),
     ("cert", "", Servers::Nothing, ""),
     ("cluster init", "", Servers::Unformed, ""),
     ("cluster join", "", Servers::UnjoinedBroker, ""),
@@ -199,6 +216,8 @@ const SCHEMA: &str = "klamm schema register orders-value order.avsc";
 const ENCODED: &str = r#"klamm schema register orders-value order.avsc; echo '{"item":"lamp","price":40}' | klamm produce orders --encode"#;
 const GROUP: &str =
     "klamm topic alter orders -p 4; klamm group reset billing --topic orders --to earliest --execute";
+const DEAD_LETTERS: &str = "klamm topic create orders; \
+    seq 3 | klamm produce dlq.orders -H __connect.errors.topic=orders -H __connect.errors.partition=0 -H __connect.errors.offset=0";
 const MIRROR: &str =
     "klamm mirror start --from $SOURCE --sync-interval 100ms; klamm mirror status --wait 1min";
 /// Installs a fake `timedatectl`, so that `klamm doctor` does not query this machine's time service.
@@ -233,7 +252,12 @@ fn examples(path: &[&str]) -> Vec<Example> {
     let mut all: Vec<_> = section(&help, "Examples:").into_iter().map(example).collect();
     assert_eq!(all.is_empty(), !help.contains("Examples:"), "{path:?}: {help}");
     for subcommand in section(&help, "Commands:") {
-        all.extend(examples(&[path, &[subcommand]].concat()));
+        let inner = examples(&[path, &[subcommand]].concat());
+        // A page repeats examples of its subcommands.
+        all.retain(|own| {
+            own.page != path.join(" ") || path.is_empty() || inner.iter().all(|one| one.line != own.line)
+        });
+        all.extend(inner);
     }
     all
 }
@@ -516,7 +540,7 @@ impl Sandbox {
                 })
             }
             // Some of these examples show only new records, so keep producing.
-            Some("consume") if !has("-e") && !has("-c") => start().keeps_running(|job| {
+            Some("consume") if !has("-e") && !has("-c") && !has("--until") => start().keeps_running(|job| {
                 self.run(&produce_orders(1))?;
                 Ok(!job.read("stdout").is_empty())
             }),

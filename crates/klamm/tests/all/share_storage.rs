@@ -298,6 +298,31 @@ async fn deliveries_survive_a_new_replication_factor_and_a_failover() {
 }
 
 #[tokio::test]
+async fn a_released_record_waits_through_a_failover_without_blocking_new_ones() {
+    let (folder, list) = (TempDir::new(), [(); 3].map(|()| free_address()).join(","));
+    let launched = [1, 2, 3].map(|id| {
+        launch(&format!("--cluster {list} -c node.id={id} --data {}/{id}", folder.path().display()))
+    });
+    let mut brokers = Vec::from(launched.map(Launched::ready));
+    let set_backoff = |broker: &Broker, time| {
+        broker.run(&format!("klamm group config set {GROUP} klamm.share.retry.backoff.ms={time}"))
+    };
+    set_backoff(&brokers[0], "1h");
+    // Each broker has the setting once it has the topic, which is created later.
+    let worker = worker_holding_one_record(&brokers[0], "").await;
+    await_replicas(&brokers[0], 3);
+    drop(worker); // releases the record 2
+
+    let position = leader(&brokers[0]) - 1;
+    drop(brokers.remove(position)); // kills the leader
+    let mut worker = Worker::new(&brokers[0], TOPIC);
+    produce(&brokers[0], TOPIC, 4, 4);
+    worker.consume_exactly(&[4], &[2]).await;
+    set_backoff(&brokers[0], "1ms");
+    assert_eq!(worker.consume_exactly(&[2], &[]).await, [(2, 2)].into());
+}
+
+#[tokio::test]
 async fn the_offsets_topic_is_refused_with_a_reason() {
     let folder = TempDir::new();
     let broker = start_on_disk(&folder);

@@ -1,0 +1,125 @@
+//! Tests of `klamm apply`, `diff` and `export`. The suite `mirror` runs them against Kafka.
+
+use super::{Broker, utf16};
+
+const ACLS: &[&str] = &["-c", "authorization=acls", "-c", "super.users=User:ANONYMOUS"];
+
+fn resource(kind: &str, name: &str, spec: &str) -> String {
+    format!(
+        "---\napiVersion: klamm.io/v1alpha1\nkind: Klamm{kind}\nmetadata: {{ name: {name} }}\nspec: {{ {spec} }}\n"
+    )
+}
+
+fn all_kinds() -> String {
+    let acls = "acls: [{ resource: Topic, name: orders, operations: [Read, Write] }]";
+    let order = r#"schema: '{"type":"record","name":"Order","fields":[{"name":"id","type":"Id"}]}'"#;
+    [
+        resource(
+            "Topic",
+            "orders",
+            "partitions: 2, config: { retention.ms: 1000000 }, deletionPolicy: Delete",
+        ),
+        resource(
+            "User",
+            "shop",
+            &format!("authentication: External, quotas: {{ producerByteRate: 5000 }}, {acls}"),
+        ),
+        resource("Role", "readers", &format!("members: ['User:ann', 'Group:finance'], {acls}")),
+        resource("Team", "billing", "members: ['User:bob'], caps: { partitions: 10 }"),
+        resource("Acl", "everyone", &format!("principal: 'User:*', {acls}")),
+        resource("Quota", "batch", "clientId: batch, quotas: { consumerByteRate: 7000 }"),
+        resource(
+            "Schema",
+            "a-order",
+            &format!("{order}, references: [{{ name: Id, subject: z-id }}], deletionPolicy: Delete"),
+        ),
+        resource(
+            "Schema",
+            "z-id",
+            r#"schema: '{"type":"fixed","name":"Id","size":4}', compatibility: FULL, deletionPolicy: Delete"#,
+        ),
+    ]
+    .concat()
+}
+
+/// Returns the standard error of an apply that must fail and change nothing.
+fn refusal(broker: &Broker, flags: &str, yaml: &str) -> String {
+    let before = broker.run_ok("export", "");
+    let (_, err, succeeded) = broker.run(&format!("apply|-|{flags}"), yaml.as_bytes());
+    assert!(!succeeded, "{yaml}");
+    assert_eq!(broker.run_ok("export", ""), before, "{err}");
+    err
+}
+
+#[test]
+fn all_kinds_are_applied_exported_and_pruned() {
+    let (broker, other) = (Broker::with(ACLS), Broker::with(ACLS));
+    let empty = broker.run_ok("export", "");
+    assert!(broker.shell("klamm diff - > /dev/null; [ $? = 2 ]", all_kinds().as_bytes()).2);
+    assert!(broker.run_ok("apply|-|--set|s", all_kinds()).ends_with("8 changes made\n"));
+    assert_eq!(
+        broker.run_ok("apply|-|--set|s", utf16(&all_kinds().replace('\n', "\r\n"))),
+        "0 changes made\n"
+    );
+    broker.run_ok("acl|check|ann|write|topic:orders", "");
+    broker.run_ok("acl|check|bob|write|topic:billing.bills", "");
+    assert!(broker.run_ok("quota|list", "").contains("7000"));
+
+    let exported = broker.run_ok("export", "");
+    assert!(other.run_ok("apply|-", &exported).ends_with("8 changes made\n"));
+    assert_eq!(other.run_ok("export", ""), exported);
+    assert_eq!(other.run_ok("diff|-", all_kinds()), "0 changes to make\n");
+
+    assert!(refusal(&broker, "--set|s|--prune", "").contains("--allow-data-loss"));
+    broker.run_ok("apply|-|--set|s|--prune|--allow-data-loss", "");
+    assert_eq!(broker.run_ok("export", ""), empty);
+}
+
+#[test]
+fn pruning_spares_what_the_set_has_not_created() {
+    let broker = Broker::start();
+    let topic = |name| resource("Topic", name, "deletionPolicy: Delete");
+    broker.run_ok("topic|create|adopted", "");
+    broker.run_ok("apply|-|--set|other", topic("foreign"));
+    broker.run_ok(
+        "apply|-|--set|s",
+        ["adopted", "own", "replaced"].map(topic).concat() + &resource("Topic", "retained", ""),
+    );
+    broker.run_ok("topic|delete|replaced", "");
+    broker.run_ok("topic|create|replaced", "");
+    assert_eq!(broker.run_ok("apply|-|--set|s", topic("adopted")), "0 changes made\n");
+    let pruned = broker.run_ok("apply|-|--set|s|--prune|--allow-data-loss", "");
+    assert!(pruned.starts_with("- topic own\n") && pruned.ends_with("1 change made\n"), "{pruned}");
+}
+
+#[test]
+fn a_bad_or_dangerous_resource_stops_all_changes() {
+    let broker = Broker::with(ACLS);
+    broker.run_ok("apply|-", all_kinds());
+    for (second, message) in [
+        (resource("Topic", "orders", "partitions: 3"), "--allow-key-remap"),
+        (resource("Topic", "orders", "config: { retention.ms: 5 }"), "--allow-data-loss"),
+        (resource("Topic", "orders", "partitions: 1"), "line 10"),
+        (resource("Topic", "new", "config: { retention.mss: 5 }"), "line 10"),
+        (resource("Topic", "new", "replicas: 3"), "line 10"),
+        (resource("Schema", "new", "schema: '{'"), "line"),
+        (resource("Schema", "z-id", r#"schema: '"string"'"#), "compatible"),
+    ] {
+        let err = refusal(&broker, "", &(resource("Topic", "first", "") + &second));
+        assert!(err.contains(message), "{second}: {err}");
+    }
+}
+
+#[test]
+fn a_caller_does_not_lock_itself_out_by_accident() {
+    let broker = Broker::with(&["-c", "authorization=acls", "-c", "allow.everyone.if.no.acl.found=true"]);
+    let admin = |name| {
+        resource("User", name, "authentication: External, acls: [{ resource: Cluster, operations: [All] }]")
+    };
+    assert!(refusal(&broker, "", &admin("ann")).contains("--allow-lockout"));
+    broker.run_ok("apply|-", admin("ann") + &admin("ANONYMOUS"));
+    let resignation = resource("User", "ANONYMOUS", "authentication: External");
+    assert!(refusal(&broker, "", &resignation).contains("--allow-lockout"));
+    broker.run_ok("apply|-|--allow-lockout", &resignation);
+    broker.run_err("acl|list");
+}

@@ -1,0 +1,101 @@
+//! Tests of `klamm topic copy`, `klamm topic redrive` and the ranges of `klamm consume`. The suite `mirror` kills copies, and uses Kafka.
+
+use super::Broker;
+
+fn sorted(broker: &Broker, topic: &str, format: &str) -> Vec<String> {
+    let mut lines = Vec::from_iter(
+        broker.run_ok(&format!("consume|{topic}|-e|-f|{format}\\n"), "").lines().map(str::to_owned),
+    );
+    lines.sort();
+    lines
+}
+
+#[test]
+fn records_are_placed_by_key_or_keep_their_partitions() {
+    let (broker, input) =
+        (Broker::start(), String::from_iter((0..60).map(|number| format!("key{number}:{number}\n"))));
+    for (topic, partitions) in [("three", 3), ("two", 2), ("expected", 2), ("wide", 5)] {
+        broker.run_ok(&format!("topic|create|{topic}|-p|{partitions}"), "");
+    }
+    for topic in ["three", "expected"] {
+        broker.run_ok(&format!("produce|{topic}|-K|:|-H|a=b"), &input);
+    }
+    assert!(broker.run_err("topic|copy|three|two|--keep-partitions").contains("has no partition 2"));
+    broker.run_ok("topic|copy|three|two", "");
+    assert_eq!(sorted(&broker, "two", "%p %k %s %h"), sorted(&broker, "expected", "%p %k %s %h"));
+    broker.run_ok("topic|copy|three|wide|--keep-partitions", "");
+    assert_eq!(sorted(&broker, "wide", "%p %o %T %k %s %h"), sorted(&broker, "three", "%p %o %T %k %s %h"));
+}
+
+#[test]
+fn consume_and_copy_select_the_same_ranges() {
+    let (broker, times) = (Broker::start(), [1, 4, 2, 5, 3]);
+    broker.run_ok("topic|create|t|-c|retention.ms=-1", "");
+    let line = |day: i64| format!("{{\"value\":\"{day}\",\"timestamp\":{}}}\n", day * 86_400_000);
+    broker.run_ok("produce|t|--json", times.map(line).concat());
+    let ranges = [
+        ("--since|1970-01-04", "4\n5\n3\n"),
+        ("--since|1970-01-03|--until|1970-01-05", "2\n3\n"),
+        ("-o|1|--until-offset|3", "4\n2\n"),
+        ("-o|-3|--where|value != '5'", "2\n3\n"),
+        ("--since|2h", ""),
+    ];
+    for (index, (range, expected)) in ranges.into_iter().enumerate() {
+        assert_eq!(broker.run_ok(&format!("consume|t|-e|{range}"), ""), expected, "{range}");
+        broker.run_ok(&format!("topic|copy|t|t{index}|{range}"), "");
+        assert_eq!(broker.run_ok(&format!("consume|t{index}|-e"), ""), expected, "{range}");
+    }
+    for range in ["-o|9", "-o|3|--until-offset|1", "--since|1h|--until|2h", "-p|1"] {
+        broker.run_err(&format!("topic|copy|t|never|{range}"));
+    }
+    broker.run_ok("topic|copy|t|never|--dry-run", "");
+    assert!(!broker.run_ok("topic|list", "").contains("never"));
+}
+
+#[test]
+fn a_rerun_adds_only_new_records_while_both_topics_last() {
+    let broker = Broker::start();
+    let copy = |flags: &str| {
+        broker.run_ok(&format!("topic|copy|a|b|{flags}"), "");
+        broker.run_ok("consume|b|-e", "").replace('\n', "")
+    };
+    broker.run_ok("produce|a", "1\n2\n");
+    assert_eq!([copy(""), copy("")], ["12", "12"]);
+    broker.run_ok("produce|a", "3\n");
+    assert_eq!([copy(""), copy("--again"), copy("")], ["123", "123123", "123123"]);
+    broker.run_ok("topic|delete|b", "");
+    assert_eq!(copy(""), "123");
+    broker.run_ok("topic|delete|a", "");
+    broker.run_ok("produce|a", "4\n");
+    assert_eq!(copy(""), "1234");
+}
+
+#[test]
+fn a_refused_record_fails_the_copy_until_the_target_takes_it() {
+    let broker = Broker::start();
+    broker.run_ok("topic|create|small|-c|max.message.bytes=1000", "");
+    let input = format!("first\n{}\nlast\n", "x".repeat(5000));
+    broker.run_ok("produce|t", &input);
+    assert!(broker.run_err("topic|copy|t|small|-z|none").contains("offset 1 of t[0]"));
+    broker.run_ok("topic|alter|small|--delete-config|max.message.bytes", "");
+    broker.run_ok("topic|copy|t|small|-z|none", "");
+    assert_eq!(broker.run_ok("consume|small|-e", ""), input);
+}
+
+#[test]
+fn a_dead_letter_returns_as_its_original_record() {
+    let broker = Broker::start();
+    broker.run_ok("topic|create|jobs|-p|3", "");
+    broker.run_ok("topic|create|dlq.jobs|-c|errors.deadletterqueue.group.enable=true", "");
+    broker.run_ok(
+        "group|config|set|g|errors.deadletterqueue.topic.name=dlq.jobs|share.auto.offset.reset=earliest",
+        "",
+    );
+    broker.run_ok("produce|jobs|-K|:|-p|2|-H|trace=7", "a:gone\nb:kept\n");
+    broker.run_err("consume|jobs|--share-group|g|--decode|-e");
+    broker.run_ok("produce|dlq.jobs", "no origin\n");
+    let (out, err, succeeded) = broker.run("topic|redrive|dlq.jobs|-o|1", b"");
+    assert!(!succeeded && out == "returned 1 record to jobs\n" && err.contains("offset 2"), "{out}{err}");
+    assert_eq!(broker.run_ok("consume|jobs|-p|2|-o|2|-e|-f|%k %s %h", ""), "b kept trace=7");
+    assert_eq!(broker.run_ok("topic|redrive|dlq.jobs|--to|jobs", ""), "returned 2 records to jobs\n");
+}
