@@ -60,5 +60,18 @@ def test_kafka_follows_the_files(kafka, name, tmp_path):
 
     assert apply(("Topic", {"partitions": 3, "deletionPolicy": "Delete"}), quota, flags=["--allow-key-remap"]) == "1 change made"
     assert (kafka.partitions(name), kafka.topic_configs(name, "segment.ms")) == (3, ["604800000"])
-    assert apply(flags=["--prune", "--allow-data-loss"]) == "2 changes made"
+    assert apply(flags=["--prune", "--allow-empty", "--allow-data-loss"]) == "2 changes made"
     assert kafka.partitions(name) == 0
+
+
+def test_a_copy_warns_of_an_open_transaction_and_resumes_behind_a_deleted_start(kafka, name):
+    kafka.create(name)
+    kafka.produce(name, numbered(3))
+    producer = kafka.transactional(name)
+    producer.begin_transaction()
+    send(producer, name, [b"late"])
+    arguments = ["topic", "copy", name, f"{name}-copy", "-o", 1]
+    assert "a transaction is open" in klamm(kafka, *arguments).stderr
+    producer.commit_transaction()
+    kafka.delete_records(name, 2)
+    eventually(lambda: succeed(kafka, *arguments) and kafka.values(f"{name}-copy"), [*numbered(3)[1:], b"late"])

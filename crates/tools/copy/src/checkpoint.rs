@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
+use klamm_client::Record;
 use serde::{Deserialize, Serialize};
 
 use crate::{CopyError, TimeWindow};
@@ -21,6 +22,10 @@ pub(crate) struct Checkpoint {
     pub(crate) window: TimeWindow,
     /// For each partition, the next offset and the end of this run.
     pub(crate) unread: BTreeMap<i32, (i64, i64)>,
+    /// For each partition, the first record that was too young for an end that is an age. The next run begins there.
+    pub(crate) deferred: BTreeMap<i32, i64>,
+    /// What the previous run has copied behind its deferred records: the end of its window, and its end in those partitions.
+    pub(crate) passed: (i64, BTreeMap<i32, i64>),
     /// The number of records that all runs have written.
     pub(crate) records: u64,
     /// Whether this run also writes what earlier ones have written.
@@ -69,6 +74,12 @@ impl Checkpoint {
         self.unread.values().map(|(next, end)| end.saturating_sub(*next).max(0).unsigned_abs()).sum()
     }
 
+    /// Returns whether the previous run has copied a record that this one reads again.
+    pub(crate) fn has_passed(&self, partition: i32, record: &Record) -> bool {
+        let (until_ms, ends) = &self.passed;
+        record.timestamp_ms < *until_ms && ends.get(&partition).is_some_and(|end| record.offset < *end)
+    }
+
     pub(crate) fn encode(&self) -> Result<Vec<String>, CopyError> {
         let json = serde_json::to_vec(self).expect("a checkpoint is JSON");
         // The text is ASCII.
@@ -113,7 +124,7 @@ mod tests {
 
     #[test]
     fn the_format_stays() {
-        let note = r#"1:{"topics":"a","selection":"b","window":{"since_ms":5,"until_ms":null},"unread":{"0":[3,9]},"records":3,"repeats":false,"returned":{"0":{"1":2}}}"#;
+        let note = r#"1:{"topics":"a","selection":"b","window":{"since_ms":5,"until_ms":null},"unread":{"0":[3,9]},"deferred":{"0":2},"passed":[4,{"0":3}],"records":3,"repeats":false,"returned":{"0":{"1":2}}}"#;
         assert_eq!(Checkpoint::decode(&[note.to_owned()]).unwrap().encode().unwrap(), [note]);
     }
 }

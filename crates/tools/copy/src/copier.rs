@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use klamm_client::{Isolation, Record, Topic, TopicPartition};
+use klamm_client::{Record, Topic, TopicPartition};
 use serde_json::json;
 
 use crate::{
-    CopyError, Destination, Job, Placement, Start,
+    CopyError, Destination, Job, Moment, Placement, RecordRange,
     checkpoint::Checkpoint,
+    extent::{Extent, resume},
     job::fingerprint,
     reader::{ReadEvent, Reader},
     redrive::{Redrive, Redriven},
@@ -63,28 +64,6 @@ fn topic_ids(job: &Job) -> String {
     fingerprint(&json!([id(&job.source, job.topic.as_str()), id(&job.target, job.anchor())]))
 }
 
-/// Returns the checkpoint with which a run begins. An unfinished run of the same job keeps its end. Otherwise `fresh` has the new ends, and
-/// the run leaves out what earlier ones have written.
-fn resume(job: &Job, mut fresh: Checkpoint, old: Checkpoint) -> Checkpoint {
-    let is_same_job = old.selection == fresh.selection && (old.repeats || !job.repeats);
-    if is_same_job && old.offsets_left() > 0 {
-        return old;
-    }
-    let is_redrive = matches!(job.destination, Destination::Origin { .. });
-    let leaves_no_gap =
-        job.range.since.is_none() && matches!(job.range.start, Start::Beginning | Start::Offset(_));
-    for (partition, (next, end)) in fresh.unread.iter_mut().filter(|_| !job.repeats) {
-        let written = match old.unread.get(partition) {
-            _ if is_redrive => old.returned.get(partition).and_then(|returned| returned.end_of(*next)),
-            Some((written, _)) if leaves_no_gap => Some(*written),
-            written => written.map(|(written, _)| *written.max(next)),
-        };
-        *next = written.unwrap_or(*next);
-        *end = (*end).max(*next);
-    }
-    Checkpoint { records: if job.repeats { 0 } else { old.records }, returned: old.returned, ..fresh }
-}
-
 impl Copier {
     /// Checks the job, fixes its end, and finds the progress of earlier runs. It creates a missing target last.
     ///
@@ -93,41 +72,41 @@ impl Copier {
     pub async fn open(job: Job) -> Result<Self, CopyError> {
         let source = job.source.topic(&job.topic, false).await?;
         let window = job.range.window(job.source.env().clock.wall_ms())?;
-        let offsets =
-            Box::pin(job.range.offsets(&job.source, &job.topic, window, Isolation::ReadCommitted)).await?;
-        let mut unread: BTreeMap<_, _> =
-            offsets.iter().map(|(of, range)| (of.partition, (range.start, range.end))).collect();
+        let mut extent = Box::pin(Extent::find(&job, window)).await?;
         let mut route = match &job.destination {
-            Destination::Topic { name, placement, resets_timestamps } => Route::Topic(
-                Box::pin(TargetTopic::find(&job, &source, (name, *placement, *resets_timestamps))).await?,
-            ),
-            Destination::Origin { topic, letters } => {
-                let mut chosen = BTreeMap::new();
-                for &(partition, offset) in letters {
-                    let (start, end) = unread.get(&partition).copied().unwrap_or_default();
-                    if !(start..end).contains(&offset) {
-                        return Err(CopyError::OutsideLog {
-                            of: TopicPartition::new(&job.topic, partition),
-                            offset,
-                            start,
-                            end,
-                        });
-                    }
-                    chosen.entry(partition).or_insert((offset, offset)).1 = offset + 1;
+            Destination::Topic { name, placement, resets_timestamps } => {
+                let target =
+                    Box::pin(TargetTopic::find(&job, &source, (name, *placement, *resets_timestamps)))
+                        .await?;
+                let takes_all = job.range == RecordRange::default() && job.filter.is_none();
+                if *name == job.topic && job.is_within_cluster() && takes_all && !job.repeats {
+                    return Err(CopyError::OntoItself(name.clone()));
                 }
-                unread = if letters.is_empty() { unread } else { chosen };
+                Route::Topic(target)
+            }
+            Destination::Origin { topic, letters } => {
+                if !letters.is_empty() {
+                    extent.narrow(&job.topic, letters)?;
+                }
                 Route::Origin(Box::new(Redrive::new(&job.target, topic.clone()).await?))
             }
         };
-        let (mut writer, mut warnings, mut has_created_topic) =
-            (Box::pin(Writer::start(&job)).await?, Vec::new(), false);
+        let mut writer = Box::pin(Writer::start(&job)).await?;
+        let (is_copy, is_missing) =
+            (matches!(route, Route::Topic(_)), matches!(&route, Route::Topic(target) if !target.exists));
+        let old = if is_missing { None } else { Box::pin(writer.load()).await? };
+        let old = old.filter(|old| old.topics == topic_ids(&job));
+        if is_copy && !job.repeats && old.as_ref().is_some_and(|old| old.selection != job.selection()) {
+            return Err(CopyError::OtherJob(writer.name().to_owned()));
+        }
+        if let Some(error) = extent.deleted_start.filter(|_| old.is_none() || job.repeats || !is_copy) {
+            return Err(error);
+        }
+        let (mut warnings, has_created_topic) =
+            (Vec::from_iter(extent.warning), is_missing && !job.is_dry_run);
         if let Route::Topic(target) = &mut route {
-            has_created_topic = !target.exists && !job.is_dry_run;
-            if has_created_topic && !Box::pin(target.create(&job)).await? {
-                warnings.push(format!(
-                    "topic {} has the default configuration: that of {} needs DescribeConfigs",
-                    target.name, job.topic
-                ));
+            if has_created_topic {
+                warnings.extend(Box::pin(target.create(&job)).await?);
             }
             target.retention_ms =
                 retention_ms(&job.target, &target.name).await.filter(|_| !target.resets_timestamps);
@@ -136,24 +115,25 @@ impl Copier {
             topics: topic_ids(&job),
             selection: job.selection(),
             window,
-            unread,
+            unread: extent.offsets,
             repeats: job.repeats,
             ..Checkpoint::default()
         };
-        if !matches!(&route, Route::Topic(target) if !target.exists)
-            && let Some(old) = Box::pin(writer.load()).await?.filter(|old| old.topics == checkpoint.topics)
-        {
-            if matches!(route, Route::Topic(_)) && old.selection != checkpoint.selection && !job.repeats {
-                return Err(CopyError::OtherJob(writer.name().to_owned()));
-            }
+        if let Some(old) = old {
             checkpoint = resume(&job, checkpoint, old);
-        }
-        if !checkpoint.returned.is_empty() {
-            for (of, log) in job.source.log_ranges(&Vec::from_iter(offsets.into_keys()), false).await? {
-                checkpoint
-                    .returned
-                    .entry(of.partition)
-                    .and_modify(|returned| returned.forget_before(log.start));
+            if !checkpoint.returned.is_empty() {
+                for (of, log) in
+                    job.source.log_ranges(&job.source.partitions(&job.topic, None).await?, false).await?
+                {
+                    checkpoint
+                        .returned
+                        .entry(of.partition)
+                        .and_modify(|returned| returned.forget_before(log.start));
+                }
+            }
+            // A run without steps renews the progress too.
+            if checkpoint.offsets_left() == 0 {
+                Box::pin(writer.commit(&checkpoint)).await?;
             }
         }
         let progress = Progress {
@@ -245,7 +225,21 @@ impl Copier {
                 }
                 Some(ReadEvent::Record(partition, record)) => {
                     let next = record.offset + 1;
-                    if self.checkpoint.window.contains(&record) {
+                    let is_too_young = self
+                        .checkpoint
+                        .window
+                        .until_ms
+                        .is_some_and(|until_ms| until_ms <= record.timestamp_ms);
+                    if is_too_young
+                        && matches!(
+                            (&self.route, self.job.range.until),
+                            (Route::Topic(_), Some(Moment::Ago(_)))
+                        )
+                    {
+                        self.checkpoint.deferred.entry(partition).or_insert(record.offset);
+                    } else if self.checkpoint.window.contains(&record)
+                        && !self.checkpoint.has_passed(partition, &record)
+                    {
                         bytes += record.bytes_max();
                         self.write(partition, record, now_ms).await?;
                         // A letter can take a fetch of its own.

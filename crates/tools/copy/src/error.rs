@@ -1,6 +1,6 @@
 //! The errors of a copy.
 
-use klamm_client::TopicPartition;
+use klamm_client::{ErrorCode, TopicPartition};
 
 /// The reason why a copy can't start or continue.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +23,11 @@ pub enum CopyError {
     /// The bounds of the range are swapped.
     #[error("the range ends before it begins")]
     EmptyRange,
+    /// A copy without bounds has its source as its target.
+    #[error(
+        "this would write all records of {0} to it once more; choose a range or another target, or ask for a repetition"
+    )]
+    OntoItself(String),
     /// The target can't keep the partitions of the source.
     #[error("topic {topic} has no partition {partition}; add partitions to it, or place the records by key")]
     TooFewPartitions {
@@ -53,7 +58,7 @@ pub enum CopyError {
     #[error("the same copy was started elsewhere, or a step took more than a minute")]
     Fenced,
     /// The target has refused a record.
-    #[error("the record at offset {offset} of {of} was not written: {error}")]
+    #[error("the record at offset {offset} of {of} was not written: {error}{}", remedy(error))]
     Refused {
         /// The record's partition in the source.
         of: TopicPartition,
@@ -68,4 +73,11 @@ pub enum CopyError {
     /// The source returns nothing.
     #[error("{0} has returned no records for two minutes; it may be offline")]
     Stalled(TopicPartition),
+}
+
+fn remedy(error: &klamm_client::Error) -> &'static str {
+    match error.code() {
+        Some(ErrorCode::MESSAGE_TOO_LARGE) => "; raise the target's max.message.bytes, or compress with zstd",
+        _ => "",
+    }
 }

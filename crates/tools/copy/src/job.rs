@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::RecordRange;
 
 /// The rule that gives a copied record its partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Placement {
     /// The partition of its key, as in Java's producer. Records without a key keep their order.
     Key,
@@ -26,8 +26,10 @@ pub enum Destination {
         /// The topic's name.
         name: String,
         /// Without it, the records keep their partitions if both topics have equally many, and are placed by key otherwise.
+        #[serde(skip)]
         placement: Option<Placement>,
         /// Whether the records get the time of the copy as their timestamp.
+        #[serde(skip)]
         resets_timestamps: bool,
     },
     /// The records are dead letters, and return to the topics and partitions that their headers name.
@@ -65,16 +67,25 @@ pub struct Job {
 }
 
 /// Returns a hash that is equal in all releases.
+pub(crate) fn hash(bytes: &[u8]) -> u64 {
+    checksum(CrcAlgorithm::Crc64Nvme, bytes)
+}
+
 pub(crate) fn fingerprint(value: &Value) -> String {
-    format!("{:016x}", checksum(CrcAlgorithm::Crc64Nvme, value.to_string().as_bytes()))
+    format!("{:016x}", hash(value.to_string().as_bytes()))
 }
 
 impl Job {
-    /// Returns the fingerprint of all that decides which records go where.
+    /// Returns the fingerprint of all that decides which records go to which topic.
     pub(crate) fn selection(&self) -> String {
         let (cluster, filter) =
             (self.source.known().cluster_id.clone(), self.filter.as_ref().map(Filter::to_string));
         fingerprint(&json!([cluster, self.topic, self.range, filter, self.destination]))
+    }
+
+    /// Returns whether the source and the target are one cluster. Both must have been contacted.
+    pub fn is_within_cluster(&self) -> bool {
+        self.source.known().cluster_id == self.target.known().cluster_id
     }
 
     /// Returns the topic to whose first partition the progress is attached.

@@ -4,28 +4,32 @@ use klamm_client::Record;
 
 /// The headers that one kind of writer adds to its dead letters.
 struct Convention {
-    /// The start of all of their names.
-    prefix: &'static str,
+    /// The starts of all of their names.
+    prefixes: &'static [&'static str],
     /// The start of those that end with `topic`, `partition` and `offset`.
     origin: &'static str,
     /// Whether the numbers are big-endian bytes instead of text.
     is_binary: bool,
 }
 
-const SHARE_GROUP: Convention =
-    Convention { prefix: "__dlq.errors.", origin: "__dlq.errors.", is_binary: false };
-/// Share groups, Kafka Connect, Kafka Streams and Spring.
-const CONVENTIONS: [Convention; 4] = [
-    SHARE_GROUP,
-    Convention { prefix: "__connect.errors.", origin: "__connect.errors.", is_binary: false },
-    Convention { prefix: "__streams.errors.", origin: "__streams.errors.", is_binary: false },
-    Convention { prefix: "kafka_dlt-", origin: "kafka_dlt-original-", is_binary: true },
+const SHARE_GROUP: &str = "__dlq.errors.";
+const SPRING: &[&str] =
+    &["kafka_dlt-", "kafka_original-", "kafka_exception-", "kafka_key-exception-", "retry_topic-"];
+/// Share groups, Kafka Connect, Kafka Streams, Spring's retry topics and Spring's recoverer.
+const CONVENTIONS: [Convention; 5] = [
+    Convention { prefixes: &[SHARE_GROUP], origin: SHARE_GROUP, is_binary: false },
+    Convention { prefixes: &["__connect.errors."], origin: "__connect.errors.", is_binary: false },
+    Convention { prefixes: &["__streams.errors."], origin: "__streams.errors.", is_binary: false },
+    Convention { prefixes: SPRING, origin: "kafka_original-", is_binary: true },
+    Convention { prefixes: SPRING, origin: "kafka_dlt-original-", is_binary: true },
 ];
 
 /// The place from which a dead letter came.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LetterOrigin {
     pub(crate) topic: String,
+    /// Only Klamm's share groups name it.
+    pub(crate) topic_id: Option<String>,
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     /// Whether the letter lacks the record's headers, and perhaps its key and value.
@@ -50,17 +54,19 @@ impl Convention {
         };
         Some(LetterOrigin {
             topic: std::str::from_utf8(header("topic")?).ok()?.to_owned(),
+            topic_id: header("klamm.topic.id").map(|id| String::from_utf8_lossy(id).into_owned()),
             partition: number("partition")?.try_into().ok()?,
             offset: number("offset")?,
-            is_incomplete: self.prefix == SHARE_GROUP.prefix,
+            is_incomplete: self.origin == SHARE_GROUP,
         })
     }
 }
 
 /// Returns a letter's origin, and removes the headers that describe its failure.
 pub(crate) fn open(letter: &mut Record) -> Option<LetterOrigin> {
-    let (prefix, origin) = CONVENTIONS.iter().find_map(|one| Some((one.prefix, one.origin_of(letter)?)))?;
-    letter.headers.retain(|(name, _)| !name.starts_with(prefix));
+    let (prefixes, origin) =
+        CONVENTIONS.iter().find_map(|one| Some((one.prefixes, one.origin_of(letter)?)))?;
+    letter.headers.retain(|(name, _)| !prefixes.iter().any(|prefix| name.starts_with(prefix)));
     Some(origin)
 }
 
@@ -77,9 +83,20 @@ fn finds_the_origin_in_text_and_in_bytes() {
         .header("kafka_dlt-original-offset", 70_i64.to_be_bytes().to_vec())
         .header("kafka_dlt-original-topic", "orders-retry")
         .header("kafka_dlt-exception-message", "no");
-    for letter in [connect, spring] {
+    let retried = Record::new("x")
+        .header("kafka_original-topic", "orders")
+        .header("kafka_original-partition", 3_i32.to_be_bytes().to_vec())
+        .header("kafka_original-offset", 70_i64.to_be_bytes().to_vec())
+        .header("retry_topic-attempts", 4_i32.to_be_bytes().to_vec());
+    for letter in [connect, spring, retried] {
         let mut letter = letter.header("trace", "1");
-        let origin = LetterOrigin { topic: "orders".into(), partition: 3, offset: 70, is_incomplete: false };
+        let origin = LetterOrigin {
+            topic: "orders".into(),
+            topic_id: None,
+            partition: 3,
+            offset: 70,
+            is_incomplete: false,
+        };
         assert_eq!((open(&mut letter), letter), (Some(origin), Record::new("x").header("trace", "1")));
     }
     assert_eq!(open(&mut Record::new("x").header("__dlq.errors.topic", "orders")), None);

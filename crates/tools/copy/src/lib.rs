@@ -7,6 +7,7 @@
 mod checkpoint;
 mod copier;
 mod error;
+mod extent;
 mod job;
 mod letters;
 mod range;

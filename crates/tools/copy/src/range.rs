@@ -50,7 +50,7 @@ impl TimeWindow {
 }
 
 /// Selects records of a topic. All of its bounds apply.
-#[derive(Debug, Clone, Copy, Default, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct RecordRange {
     /// The only partition.
     pub partition: Option<i32>,

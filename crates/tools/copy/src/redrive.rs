@@ -6,6 +6,7 @@ use klamm_client::{Client, Error, Fetcher, Isolation, Record, TopicPartition};
 
 use crate::{
     CopyError,
+    job::hash,
     letters::{self, LetterOrigin},
     target::partition_by_key,
 };
@@ -25,6 +26,10 @@ pub(crate) enum Undeliverable {
     NoTopic(String),
     #[error("has no key and value, and {0} no longer has its record at offset {1}")]
     RecordGone(TopicPartition, i64),
+    #[error(
+        "has no key and value, and the record at offset {1} of {0} seems to be another one, of a later topic with that name"
+    )]
+    OtherRecord(TopicPartition, i64),
 }
 
 pub(crate) enum Redriven {
@@ -41,7 +46,8 @@ pub(crate) struct Redrive {
     topic: Option<String>,
     /// The partitions of the existing topics that letters have named.
     partition_counts: BTreeMap<String, usize>,
-    recent: BTreeSet<LetterOrigin>,
+    /// The origins of returned letters, with the hashes of their keys and values.
+    recent: BTreeSet<(LetterOrigin, [Option<u64>; 2])>,
     /// The last records that were read from an origin.
     originals: Option<(TopicPartition, Vec<Record>)>,
 }
@@ -69,21 +75,19 @@ impl Redrive {
             return Ok(Redriven::Stays(Undeliverable::NoTopic(topic)));
         };
         if let Some(origin) = origin.as_ref().filter(|origin| origin.is_incomplete) {
-            let has_contents = letter.key.is_some() || letter.value.is_some();
-            let is_same = |original: &Record| match has_contents {
-                true => (&original.key, &original.value) == (&letter.key, &letter.value),
-                false => original.timestamp_ms <= letter.timestamp_ms.saturating_add(CLOCK_SKEW_MS_MAX),
-            };
             let of = TopicPartition::new(&origin.topic, origin.partition);
-            match Box::pin(self.original(&of, origin.offset)).await?.filter(is_same) {
-                Some(original) => letter = original,
-                None if has_contents => {}
+            let has_contents = letter.key.is_some() || letter.value.is_some();
+            match Box::pin(self.original(&of, origin.offset)).await? {
+                Some(original) if self.is_about(&letter, origin, &original) => letter = original,
+                _ if has_contents => {}
+                Some(_) => return Ok(Redriven::Stays(Undeliverable::OtherRecord(of, origin.offset))),
                 None => return Ok(Redriven::Stays(Undeliverable::RecordGone(of, origin.offset))),
             }
             if self.recent.len() == RECENT_ORIGINS_MAX {
                 self.recent.pop_first();
             }
-            if !self.recent.insert(origin.clone()) {
+            let contents = [&letter.key, &letter.value].map(|part| part.as_deref().map(hash));
+            if !self.recent.insert((origin.clone(), contents)) {
                 return Ok(Redriven::Duplicate);
             }
         }
@@ -93,6 +97,19 @@ impl Redrive {
         let partition =
             old.map_or_else(|| partition_by_key(&letter, partition, count), |origin| origin.partition);
         Ok(Redriven::To(TopicPartition { topic, partition }, Record { timestamp_ms: -1, ..letter }))
+    }
+
+    /// Returns whether a letter is about the record that its origin has now. The topic may have been replaced.
+    fn is_about(&self, letter: &Record, origin: &LetterOrigin, record: &Record) -> bool {
+        match &origin.topic_id {
+            _ if letter.key.is_some() || letter.value.is_some() => {
+                (&record.key, &record.value) == (&letter.key, &letter.value)
+            }
+            Some(id) => {
+                self.client.known().topics.get(&origin.topic).is_some_and(|topic| topic.id.to_string() == *id)
+            }
+            None => record.timestamp_ms <= letter.timestamp_ms.saturating_add(CLOCK_SKEW_MS_MAX),
+        }
     }
 
     async fn partition_count(&mut self, name: &str) -> Result<Option<usize>, CopyError> {

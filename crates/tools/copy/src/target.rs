@@ -1,18 +1,38 @@
 //! The topic that a copy writes to: its creation, the placement of records, and its retention.
 
-use klamm_client::{Client, ConfigOwner, Error, ErrorCode, NewTopic, Record, Topic, partitioner};
+use klamm_client::{
+    Client, ConfigEntry, ConfigOwner, Error, ErrorCode, NewTopic, Record, Topic, partitioner,
+};
 
 use crate::{CopyError, Job, Placement};
 
-/// The keys that a new topic takes from the source, so that it accepts and keeps the same records.
-const INHERITED_KEYS: [&str; 6] = [
+/// The keys that decide which records a topic accepts and keeps. In another cluster, their defaults may differ.
+const KEEPING_KEYS: [&str; 6] = [
     "cleanup.policy",
-    "compression.type",
     "delete.retention.ms",
     "max.message.bytes",
+    "min.compaction.lag.ms",
     "retention.bytes",
     "retention.ms",
 ];
+/// The starts of the keys that would change or refuse the copied records, or that name things of the source.
+const UNINHERITED_PREFIXES: [&str; 7] = [
+    "message.timestamp.",
+    "klamm.key.",
+    "klamm.value.",
+    "klamm.iceberg.",
+    "klamm.fork",
+    "leader.replication.",
+    "follower.replication.",
+];
+
+/// Returns whether a new topic takes a value of its source.
+fn is_inherited(ConfigEntry { name, own, .. }: &ConfigEntry, is_same_cluster: bool) -> bool {
+    match is_same_cluster {
+        true => *own && !UNINHERITED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)),
+        false => KEEPING_KEYS.contains(&name.as_str()) || *own && name == "compression.type",
+    }
+}
 
 /// Returns the age of a record's own timestamp at which a topic deletes it. Returns None if it never does, or the client may not know.
 pub async fn retention_ms(client: &Client, topic: &str) -> Option<i64> {
@@ -71,25 +91,36 @@ impl TargetTopic {
         })
     }
 
-    /// Creates the topic like the source. Returns false if the client may not read the source's configuration.
-    pub(crate) async fn create(&mut self, job: &Job) -> Result<bool, CopyError> {
+    /// Creates the topic like the source. Returns a warning about the configuration that it lacks.
+    pub(crate) async fn create(&mut self, job: &Job) -> Result<Option<String>, CopyError> {
         let configs = match job.source.configs(&ConfigOwner::Topic(job.topic.clone())).await {
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => None,
             configs => Some(configs?),
         };
-        let inherited = configs
-            .iter()
-            .flatten()
-            .filter(|entry| entry.own && INHERITED_KEYS.contains(&entry.name.as_str()));
+        let (inherited, others): (Vec<_>, Vec<_>) =
+            configs.iter().flatten().partition(|entry| is_inherited(entry, job.is_within_cluster()));
         let new = NewTopic {
             name: self.name.clone(),
             partitions: Some(self.partitions as i32),
             replicas: None,
-            configs: inherited.filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?))).collect(),
+            configs: inherited
+                .iter()
+                .filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?)))
+                .collect(),
         };
         job.target.create_topic(&new).await?;
         self.exists = true;
-        Ok(configs.is_some())
+        let (name, source) = (&self.name, &job.topic);
+        let missing =
+            Vec::from_iter(others.iter().filter(|entry| entry.own).map(|entry| entry.name.as_str()))
+                .join(", ");
+        Ok(match configs {
+            None => Some(format!(
+                "topic {name} has the default configuration: that of {source} needs DescribeConfigs"
+            )),
+            Some(_) => (!missing.is_empty())
+                .then(|| format!("topic {name} does not get these keys of {source}: {missing}")),
+        })
     }
 
     pub(crate) fn partition(&self, record: &Record, source_partition: i32) -> i32 {

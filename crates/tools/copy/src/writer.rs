@@ -18,8 +18,6 @@ pub(crate) struct Writer {
     /// None in a dry run.
     producer: Option<Producer>,
     first_failure: Arc<Mutex<Option<(Origin, Error)>>>,
-    /// The committed notes.
-    notes: Vec<String>,
 }
 
 /// Adds the cause or the remedy to the errors of a job's transactions.
@@ -58,7 +56,7 @@ impl Writer {
             producer = Some(started.await.map_err(|error| explain(&name, error))?);
         }
         let (source, anchor) = (job.topic.clone(), TopicPartition::new(job.anchor(), 0));
-        Ok(Self { client, name, source, anchor, producer, first_failure, notes: Vec::new() })
+        Ok(Self { client, name, source, anchor, producer, first_failure })
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -66,18 +64,18 @@ impl Writer {
     }
 
     /// Reads the checkpoint of the last run, if there was one.
-    pub(crate) async fn load(&mut self) -> Result<Option<Checkpoint>, CopyError> {
-        let mut count = 1;
-        while self.notes.len() < count {
-            let group = group_of_note(&self.name, self.notes.len());
+    pub(crate) async fn load(&self) -> Result<Option<Checkpoint>, CopyError> {
+        let (mut notes, mut count) = (Vec::new(), 1);
+        while notes.len() < count {
+            let group = group_of_note(&self.name, notes.len());
             let note = self.client.committed_note(&group, &self.anchor, self.producer.is_some()).await;
-            self.notes.push(note.map_err(|error| explain(&group, error))?);
-            if self.notes[0].is_empty() && self.client.committed(&group, None).await?.is_empty() {
+            notes.push(note.map_err(|error| explain(&group, error))?);
+            if notes[0].is_empty() && self.client.committed(&group, None).await?.is_empty() {
                 return Ok(None);
             }
-            count = note_count(&self.notes[0]).unwrap_or(0);
+            count = note_count(&notes[0]).unwrap_or(0);
         }
-        Checkpoint::decode(&self.notes).map(Some).ok_or_else(|| CopyError::OtherJob(self.name.clone()))
+        Checkpoint::decode(&notes).map(Some).ok_or_else(|| CopyError::OtherJob(self.name.clone()))
     }
 
     /// Adds a record to the transaction. `from` is its partition and offset in the source.
@@ -103,19 +101,12 @@ impl Writer {
                 explained => explained,
             });
         }
-        // Unchanged notes are written too, so that all of them expire together.
-        if notes != self.notes {
-            for (index, note) in notes.iter().enumerate() {
-                let group = group_of_note(&self.name, index);
-                producer
-                    .send_note(&group, &self.anchor, note.clone())
-                    .await
-                    .map_err(|error| explain(&group, error))?;
-            }
+        // Unchanged notes are written too, so that they do not expire.
+        for (index, note) in notes.into_iter().enumerate() {
+            let group = group_of_note(&self.name, index);
+            producer.send_note(&group, &self.anchor, note).await.map_err(|error| explain(&group, error))?;
         }
-        producer.commit().await.map_err(|error| explain(&self.name, error))?;
-        self.notes = notes;
-        Ok(())
+        producer.commit().await.map_err(|error| explain(&self.name, error))
     }
 
     /// Aborts the open transaction, so that consumers need not wait for its timeout. Later records are not written.

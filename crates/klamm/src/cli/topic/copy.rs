@@ -138,16 +138,19 @@ pub(super) async fn copy(args: CopyArgs, remote: &ConnectionArgs) -> Result<(), 
         args.by_key.then_some(Placement::Key).or(args.keep_partitions.then_some(Placement::Partition));
     let destination =
         Destination::Topic { name: args.target.clone(), placement, resets_timestamps: args.new_timestamps };
-    let job = args.job.job((source.clone(), args.source.clone()), target.clone(), destination)?;
+    let job = args.job.job((source.clone(), args.source.clone()), target, destination)?;
     target::announce(written).await?;
-    let copier = Box::pin(Copier::open(job.clone())).await?;
+    let copier = Box::pin(Copier::open(job.clone())).await.map_err(|error| match error {
+        CopyError::OntoItself(_) => CliError::failed(format!("{error} with --again")),
+        error => error.into(),
+    })?;
     if let Some(count) = copier.created_partitions() {
         print_stderr(format_args!("created topic {} with {}", args.target, plural(count, "partition")));
     }
     if placement.is_none() && copier.placement() == Some(Placement::Key) {
         print_stderr("the partition counts differ, so the records are placed by key");
     }
-    if source.known().cluster_id != target.known().cluster_id && has_schema(source, &args.source).await {
+    if !job.is_within_cluster() && has_schema(source, &args.source).await {
         print_stderr(
             "warning: the records keep their schema ids, so the target's registry needs the same; `klamm schema import` copies them",
         );

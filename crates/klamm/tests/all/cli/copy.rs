@@ -99,3 +99,59 @@ fn a_dead_letter_returns_as_its_original_record() {
     assert_eq!(broker.run_ok("consume|jobs|-p|2|-o|2|-e|-f|%k %s %h", ""), "b kept trace=7");
     assert_eq!(broker.run_ok("topic|redrive|dlq.jobs|--to|jobs", ""), "returned 2 records to jobs\n");
 }
+
+#[test]
+fn a_letter_is_not_mistaken_for_a_record_of_a_later_topic() {
+    for (copies, expected) in [(false, "second\nsecond\n"), (true, "second\nfirst\nsecond\n")] {
+        let broker = Broker::start();
+        broker.run_ok("topic|create|dlq.t|-c|errors.deadletterqueue.group.enable=true", "");
+        let keys = format!(
+            "errors.deadletterqueue.topic.name=dlq.t|errors.deadletterqueue.copy.record.enable={copies}"
+        );
+        broker.run_ok(&format!("group|config|set|g|share.auto.offset.reset=earliest|{keys}"), "");
+        for value in ["first", "second"] {
+            broker.run_ok("topic|delete|t|--if-exists", "");
+            broker.run_ok("topic|create|t|-c|retention.ms=-1", "");
+            broker.run_ok("produce|t|--json", format!(r#"{{"value":"{value}","timestamp":1000}}"#));
+            broker.run_err("consume|t|--share-group|g|--decode|-e");
+        }
+        assert_eq!(broker.run("topic|redrive|dlq.t", b"").2, copies);
+        assert_eq!(broker.run_ok("consume|t|-e", ""), expected);
+    }
+}
+
+#[test]
+fn a_rerun_copies_the_records_that_have_become_old_enough() {
+    let broker = Broker::start();
+    let now_ms = || klamm::Env::os().clock.wall_ms();
+    let line = |(value, ms)| format!("{{\"value\":\"{value}\",\"timestamp\":{ms}}}\n");
+    let (old_ms, young_ms) = (now_ms() - 7_200_000, now_ms() - 3_597_000);
+    broker.run_ok(
+        "produce|t|--json",
+        [("a", old_ms), ("b", young_ms), ("c", old_ms), ("d", now_ms())].map(line).concat(),
+    );
+    let copy = || {
+        broker.run_ok("topic|copy|t|archive|--until|1h", "");
+        sorted(&broker, "archive", "%s").concat()
+    };
+    assert!(["ac", "abc"].contains(&&*copy()));
+    klamm_testing::wait_until("b is an hour old", || now_ms() > young_ms + 3_600_000);
+    assert_eq!([copy(), copy()], ["abc", "abc"]);
+}
+
+#[test]
+fn a_new_target_keeps_what_the_source_keeps() {
+    let (broker, other) = (Broker::with(&["-c", "log.retention.ms=-1"]), Broker::start());
+    broker.run_ok(
+        "topic|create|t|-c|min.compaction.lag.ms=77|-c|segment.ms=88|-c|message.timestamp.type=LogAppendTime",
+        "",
+    );
+    assert!(broker.run_err("topic|copy|t|t").contains("--again"));
+    assert!(broker.run("topic|copy|t|near", b"").1.contains("keys of t: message.timestamp.type\n"));
+    assert!(
+        broker.run_ok("topic|describe|near", "").ends_with("\nmin.compaction.lag.ms=77\nsegment.ms=88\n")
+    );
+    broker.run_ok(&format!("topic|copy|t|far|--to-bootstrap|{}", other.address), "");
+    let far = other.run_ok("topic|describe|far", "");
+    assert!(far.contains("\nretention.ms=-1\n") && far.contains("lag.ms=77\n"), "{far}");
+}

@@ -235,7 +235,12 @@ async fn append_dead_letters(
         log: &log,
         batch: log.batch_builder(wall_ms).map_err(|_| ErrorCode::INVALID_CONFIG)?,
         is_full: false,
-        origin: [source.name.to_string(), id.index.to_string(), group.to_string()],
+        origin: [
+            source.name.to_string(),
+            id.index.to_string(),
+            group.to_string(),
+            Uuid(id.topic.0).to_string(),
+        ],
         wall_ms,
     };
     let mut archived = Vec::new();
@@ -275,8 +280,8 @@ struct DeadLetterBatch<'a> {
     batch: BatchBuilder,
     /// True once a dead letter did not fit.
     is_full: bool,
-    /// The source topic, the source partition and the group id, for the headers.
-    origin: [String; 3],
+    /// The source topic, the source partition, the group id and the topic's id, for the headers.
+    origin: [String; 4],
     wall_ms: i64,
 }
 
@@ -365,14 +370,14 @@ impl DeadLetterBatch<'_> {
         offsets.find(|offset| !self.try_add(*offset, (None, None), pending)).unwrap_or(offsets.end)
     }
 
-    /// Adds one dead letter, with the same headers as in Kafka. Returns false if the batch is full. The first letter always fits.
+    /// Adds one dead letter, with Kafka's headers and the topic's id. Returns false if the batch is full. The first letter always fits.
     fn try_add(
         &mut self,
         offset: Offset,
         (key, value): (Option<&[u8]>, Option<&[u8]>),
         pending: &DeadLetterRange,
     ) -> bool {
-        let [topic, partition, group] = &self.origin;
+        let [topic, partition, group, topic_id] = &self.origin;
         let (offset, deliveries) = (offset.to_string(), pending.deliveries.to_string());
         let message = match pending.cause {
             DeadLetterCause::Rejected => "Offset rejected by client.",
@@ -385,6 +390,7 @@ impl DeadLetterBatch<'_> {
             ("__dlq.errors.group", group),
             ("__dlq.errors.delivery.count", &deliveries),
             ("__dlq.errors.message", message),
+            ("__dlq.errors.klamm.topic.id", topic_id),
         ];
         let header_bytes: usize = headers.iter().map(|(name, text)| name.len() + text.len()).sum();
         let content_bytes = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);

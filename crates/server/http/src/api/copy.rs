@@ -124,9 +124,10 @@ impl From<CopyError> for Problem {
     fn from(error: CopyError) -> Self {
         let status = match error {
             CopyError::Client(error) => return error.into(),
-            CopyError::OutsideLog { .. } | CopyError::EmptyRange | CopyError::TooFewPartitions { .. } => {
-                StatusCode::BAD_REQUEST
-            }
+            CopyError::OutsideLog { .. }
+            | CopyError::EmptyRange
+            | CopyError::OntoItself(_)
+            | CopyError::TooFewPartitions { .. } => StatusCode::BAD_REQUEST,
             CopyError::ProgressDenied { .. } => StatusCode::FORBIDDEN,
             CopyError::Refused { error: ref cause, .. } => Self::from((**cause).clone()).into_parts().0,
             CopyError::Stalled(_) => StatusCode::SERVICE_UNAVAILABLE,

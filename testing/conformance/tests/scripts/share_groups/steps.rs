@@ -145,7 +145,9 @@ impl Case {
             ]
             .map(|(name, value)| (format!("__dlq.errors.{name}"), Some(value.as_bytes().to_vec())));
             let copied = (key != "-").then(|| key.as_bytes().to_vec());
-            assert_eq!(letter.record.headers, headers, "{expected}");
+            let standard =
+                letter.record.headers.iter().filter(|(name, _)| name != "__dlq.errors.klamm.topic.id");
+            assert_eq!(Vec::from_iter(standard.cloned()), headers, "{expected}");
             assert_eq!((&letter.record.key, &letter.record.value), (&copied, &copied), "{expected}");
             assert!(letter.record.timestamp_ms > self.timestamp_ms, "it has the time of its own append");
         }
