@@ -32,6 +32,9 @@ struct PlanArgs {
     /// Delete what the set has created and no longer has
     #[arg(long, requires = "set")]
     prune: bool,
+    /// Prune the whole set if the files have no resources
+    #[arg(long, requires = "prune")]
+    allow_empty: bool,
     #[command(flatten)]
     list: OutputArgs,
     #[command(flatten)]
@@ -100,6 +103,9 @@ impl From<ApplyError> for CliError {
                 Vec::from_iter(problems.iter().map(|problem| printable(&problem.to_string())))
                     .join("\nklamm: "),
             ),
+            ApplyError::NoResources => {
+                Self::failed(format!("{error}; only --prune --allow-empty takes that"))
+            }
             _ => Self::failed(error),
         }
     }
@@ -126,7 +132,8 @@ impl PlanArgs {
         let resources = files::read(&[&self.paths[..], &self.filenames].concat()).await?;
         let cluster = cluster(&self.registry, remote).await?;
         target::announce(remote).await?;
-        let options = Options { set: self.set.clone(), prunes: self.prune };
+        self.registry.announce(&cluster.registry);
+        let options = Options { set: self.set.clone(), prunes: self.prune, allows_empty: self.allow_empty };
         let mut plan = Box::pin(Plan::new(&cluster, &resources, &options)).await?;
         Box::pin(plan.validate(&cluster, is_preview)).await?;
         plan.notes().iter().for_each(|note| print_stderr(format_args!("note: {}", printable(note))));

@@ -52,7 +52,11 @@ const HEADINGS: &[(&[&str], &str, &[&str])] = &[
     (&["consume"], "Schemas", &["decode", "schema-context"]),
     (&["produce", "consume", "apply", "diff", "export"], "Schemas", &["registry-url", "registry-ca"]),
     (&["topic copy"], "Another cluster", &["to-context", "to-bootstrap", "to-command-config"]),
-    (&["apply"], "Dangerous changes", &["allow-data-loss", "allow-key-remap", "allow-lockout"]),
+    (
+        &["apply"],
+        "Dangerous changes",
+        &["allow-data-loss", "allow-key-remap", "allow-lockout", "allow-empty"],
+    ),
     (&["restore"], "Contents", &["backup", "topic", "until", "without-sql"]),
     (&["mirror start"], "Contents", &["topics", "exclude-topics", "skip", "registry", "registry-ca"]),
     (

@@ -16,8 +16,8 @@ use crate::{
     ledger::{Entry, Key},
     resources::{Described, PrincipalResource},
     rules::{
-        Rates, USER_PREFIX, acl_of, describe_rate_changes, quota_owner, quotas_of, rate_changes, rates_of,
-        rule_of,
+        Rates, USER_PREFIX, acl_of, describe_rate_changes, quota_owner, quotas_of, rate_changes, rate_label,
+        rates_of, rule_of,
     },
 };
 
@@ -71,10 +71,7 @@ impl Observed<'_> {
         let caps = caps
             .filter(|caps| **caps != self.rules.caps.get(principal).cloned().unwrap_or_default())
             .cloned();
-        let rule = |verb: &str, rule: &AclRule| {
-            let from = if rule.host == ANY { String::new() } else { format!(" from {}", rule.host) };
-            format!("{verb} {} {} {}{from}", rule.permission, rule.operation, rule.resource)
-        };
+        let rule = |verb: &str, rule: &AclRule| format!("{verb} {}", rule_label(rule));
         let mut details = Vec::new();
         for step in &steps {
             match step {
@@ -94,6 +91,11 @@ impl Observed<'_> {
         let work = PrincipalWork { principal: principal.to_owned(), steps, rate_changes, caps };
         (!details.is_empty()).then(|| (Change::new(action, label(principal), details), work))
     }
+}
+
+fn rule_label(rule: &AclRule) -> String {
+    let from = if rule.host == ANY { String::new() } else { format!(" from {}", rule.host) };
+    format!("{} {} {}{from}", rule.permission, rule.operation, rule.resource)
 }
 
 fn label(principal: &str) -> String {
@@ -182,7 +184,10 @@ pub(crate) fn plan_principals(
     for (principal, (resource, document)) in resources {
         let (key, exists) = (Key::Principal(principal.clone()), observed.exists(principal));
         let created = !exists || draft.stored.get(&key).is_some_and(|entry| entry.created);
-        draft.entries.insert(key.clone(), Entry { created, ..Entry::default() });
+        let PrincipalSettings { rules, limits, members } = &resource.settings;
+        let mut keys = Vec::from_iter(rules.iter().map(rule_label).chain(members.iter().cloned()));
+        keys.extend(rates_of(*limits).iter().map(rate_label));
+        draft.entries.insert(key.clone(), Entry { created, keys, ..Entry::default() });
         let user = principal.strip_prefix(USER_PREFIX).filter(|_| resource.needs_password);
         without_password
             .extend(user.filter(|user| observed.users.as_ref().is_some_and(|users| !users.contains(*user))));
@@ -203,12 +208,18 @@ pub(crate) fn plan_principals(
     };
     for (principal, key, entry) in draft.abandoned(existing) {
         if draft.decide_prune(&label(&principal), &key, &entry, None) {
-            let removal = observed.change(
-                Action::Delete,
-                &principal,
-                &PrincipalSettings::default(),
-                Some(&CapsSpec::default()),
-            );
+            let (applied, mut rest, mut rates) =
+                (BTreeSet::from_iter(&entry.keys), observed.settings(&principal), observed.rates(&principal));
+            rest.rules.retain(|rule| !applied.contains(&rule_label(rule)));
+            rest.members.retain(|member| !applied.contains(member));
+            rates.retain(|quota, rate| !applied.contains(&rate_label((quota, rate))));
+            rest.limits = (&quotas_of(&rates)).into();
+            let has_rest = !(rest.rules.is_empty() && rest.members.is_empty() && rates.is_empty());
+            draft.note_rest(&label(&principal), has_rest);
+            let removal = match has_rest {
+                true => observed.change(Action::Update, &principal, &rest, None),
+                false => observed.change(Action::Delete, &principal, &rest, Some(&CapsSpec::default())),
+            };
             items.extend(removal.map(|(change, work)| Item { key, change, work, document: None }));
         }
     }

@@ -1,5 +1,7 @@
 //! A plan in the making, to which the planner of each kind of resource adds.
 
+use std::collections::BTreeMap;
+
 use crate::{
     Change, Problem,
     error::Document,
@@ -21,6 +23,8 @@ pub(crate) struct Draft {
     /// The entries after it.
     pub(crate) entries: Entries,
     pub(crate) prunes: bool,
+    /// The resources of other sets, each with the name of such a set.
+    pub(crate) claims: BTreeMap<Key, String>,
     pub(crate) notes: Vec<String>,
     pub(crate) problems: Vec<Problem>,
 }
@@ -32,6 +36,14 @@ impl Draft {
         unclaimed.filter_map(|(key, entry)| Some((name(key)?, key.clone(), entry.clone()))).collect()
     }
 
+    /// Notes that pruning leaves parts of a resource.
+    pub(crate) fn note_rest(&mut self, resource: &str, has_rest: bool) {
+        self.notes.extend(
+            has_rest
+                .then(|| format!("{resource} has left the files, and keeps what the set has not applied")),
+        );
+    }
+
     /// Decides about an existing resource that has left the files. Returns true if it is to be deleted.
     pub(crate) fn decide_prune(
         &mut self,
@@ -40,7 +52,10 @@ impl Draft {
         entry: &Entry,
         id: Option<&str>,
     ) -> bool {
-        let reason = if !entry.created || entry.id.as_deref() != id {
+        let claim = self.claims.get(key).map(|set| format!("the set {set} has it too"));
+        let reason = if let Some(claim) = &claim {
+            claim
+        } else if !entry.created || entry.id.as_deref() != id {
             "the set has not created it"
         } else if entry.retains {
             "its deletionPolicy was Retain"

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use klamm_client::{Client, Error, Fetcher, Isolation, NewTopic, Origin, Producer, ProducerOptions, Record};
+use klamm_client::{
+    Client, Error, ErrorCode, Fetcher, Isolation, NewTopic, Origin, Producer, ProducerOptions, Record,
+};
 use klamm_model::TopicName;
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +34,7 @@ pub(crate) struct Entry {
     pub(crate) created: bool,
     /// The id of a topic, or the id of a subject's first schema. It tells the resource from a later one of the same name.
     pub(crate) id: Option<String>,
-    /// The configuration keys that the resource has set.
+    /// What the resource has set: the configuration keys of a topic, or else rules, members and quotas, as changes name them.
     pub(crate) keys: Vec<String>,
     /// Whether the resource's `deletionPolicy` was `Retain`.
     pub(crate) retains: bool,
@@ -96,6 +98,24 @@ impl Ledger {
             }
         }
         Ok(Self { topic, exists: true, entries })
+    }
+
+    /// Returns the resources of all other sets that the client may read, each with the name of such a set.
+    pub(crate) async fn claims_of_others(
+        &self,
+        client: &Client,
+    ) -> Result<BTreeMap<Key, String>, ApplyError> {
+        let mut claims = BTreeMap::new();
+        for topic in client.topics().await?.iter().filter(|topic| topic.name != self.topic) {
+            let Some(set) = topic.name.strip_suffix(TOPIC_SUFFIX) else { continue };
+            match Self::load(client, set).await {
+                Err(ApplyError::Client(error))
+                    if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {}
+                Err(ApplyError::ForeignRecord { .. } | ApplyError::SetName(_)) => {}
+                other => claims.extend(other?.entries.into_keys().map(|key| (key, set.to_owned()))),
+            }
+        }
+        Ok(claims)
     }
 
     /// Creates the topic, if it is missing.

@@ -4,6 +4,7 @@
 //! Contract: a [`Plan`] is validated as a whole before its first change. Only a resource that the same set has created is ever pruned.
 
 mod access;
+mod caps;
 mod change;
 mod cluster;
 mod draft;

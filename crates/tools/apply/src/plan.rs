@@ -8,6 +8,7 @@ use klamm_client::{Effect, ErrorCode};
 use crate::{
     Action, ApplyError, Change, Cluster, Resources, RiskKind,
     access::{Observed, PrincipalWork, plan_principals},
+    caps,
     draft::{Draft, Item},
     error::{Document, require_none},
     ledger::{Entries, Key, Ledger},
@@ -28,6 +29,8 @@ pub struct Options {
     pub set: Option<String>,
     /// Whether resources that have left the set are deleted.
     pub prunes: bool,
+    /// Whether files without resources may prune the whole set.
+    pub allows_empty: bool,
 }
 
 /// The changes that bring a cluster to the state of some resources.
@@ -64,7 +67,9 @@ impl Plan {
         let client = &cluster.client;
         let ledger = match &options.set {
             None if options.prunes => return Err(ApplyError::PruneWithoutSet),
-            _ if resources.count() == 0 && !options.prunes => return Err(ApplyError::NoResources),
+            _ if resources.count() == 0 && !(options.prunes && options.allows_empty) => {
+                return Err(ApplyError::NoResources);
+            }
             None => None,
             Some(set) => Some(Box::pin(Ledger::load(client, set)).await?),
         };
@@ -74,7 +79,12 @@ impl Plan {
         let has_quotas =
             !resources.quotas.is_empty() || stored.keys().any(|key| matches!(key, Key::Quota(_)));
         let (notes, prunes) = (resources.notes.clone(), options.prunes);
-        let mut draft = Draft { stored, entries: Entries::new(), prunes, notes, problems: Vec::new() };
+        let claims = match ledger.as_ref().filter(|_| prunes) {
+            Some(ledger) => Box::pin(ledger.claims_of_others(client)).await?,
+            None => BTreeMap::new(),
+        };
+        let mut draft =
+            Draft { stored, entries: Entries::new(), prunes, claims, notes, problems: Vec::new() };
         let topics = Box::pin(plan_topics(client, &resources.topics, &mut draft)).await?;
         let subjects = Box::pin(plan_subjects(&cluster.registry, &resources.subjects, &mut draft)).await?;
         let rates = if has_principals || has_quotas { cluster.quotas().await? } else { BTreeMap::new() };
@@ -90,6 +100,7 @@ impl Plan {
             );
             Box::pin(lockout::mark(client, &rules, &mut principals)).await?;
         }
+        draft.problems.extend(caps::check(resources, &client.known(), &topics));
         let Draft { entries, notes, problems, .. } = draft;
         require_none(problems)?;
         Ok(Self { options: options.clone(), ledger, entries, notes, principals, quotas, topics, subjects })

@@ -9,7 +9,7 @@ use crate::{
     draft::{Draft, Item},
     ledger::{Entry, Key},
     resources::Described,
-    rules::{Rates, describe_rate_changes, rate_changes},
+    rules::{Rates, describe_rate_changes, rate_changes, rate_label},
 };
 
 pub(crate) struct QuotaWork {
@@ -54,13 +54,18 @@ pub(crate) fn plan_quotas(
     for (owner, (rates, document)) in resources {
         let (key, exists) = (Key::Quota(names(owner)), actual.contains_key(owner));
         let created = !exists || draft.stored.get(&key).is_some_and(|entry| entry.created);
-        draft.entries.insert(key, Entry { created, ..Entry::default() });
+        draft
+            .entries
+            .insert(key, Entry { created, keys: rates.iter().map(rate_label).collect(), ..Entry::default() });
         add(if exists { Action::Update } else { Action::Create }, owner, rates, Some(document.clone()));
     }
     let owners = BTreeMap::from_iter(actual.keys().map(|owner| (Key::Quota(names(owner)), owner)));
     for (owner, key, entry) in draft.abandoned(|key| owners.get(key).copied()) {
         if draft.decide_prune(&label(owner), &key, &entry, None) {
-            add(Action::Delete, owner, &none, None);
+            let mut rest = actual[owner].clone();
+            rest.retain(|quota, rate| !entry.keys.contains(&rate_label((quota, rate))));
+            draft.note_rest(&label(owner), !rest.is_empty());
+            add(if rest.is_empty() { Action::Delete } else { Action::Update }, owner, &rest, None);
         }
     }
     items

@@ -126,6 +126,11 @@ pub(crate) fn rate_changes(desired: &Rates, actual: &Rates) -> Vec<(Quota, Optio
     differing.map(|quota| (quota, desired.get(&quota).copied())).collect()
 }
 
+/// Returns the text by which a set remembers a quota.
+pub(crate) fn rate_label((quota, rate): (&Quota, &f64)) -> String {
+    format!("{}={rate}", quota.name())
+}
+
 pub(crate) fn describe_rate_changes(changes: &[(Quota, Option<f64>)]) -> Vec<String> {
     let describe = |(quota, rate): &(Quota, Option<f64>)| match rate {
         Some(rate) => format!("set {}={rate}", quota.name()),

@@ -15,7 +15,14 @@ use crate::{
 
 const DELETIONS_PER_REQUEST_MAX: usize = 250;
 /// The keys whose lower value deletes records. A negative value means no limit.
-const LIMIT_KEYS: [&str; 3] = ["retention.ms", "retention.bytes", "delete.retention.ms"];
+const LIMIT_KEYS: [&str; 6] = [
+    "retention.ms",
+    "retention.bytes",
+    "delete.retention.ms",
+    "min.compaction.lag.ms",
+    "klamm.iceberg.retention.wait.ms",
+    "klamm.iceberg.snapshot.retention.ms",
+];
 
 pub(crate) enum TopicWork {
     Create(NewTopic),
@@ -54,6 +61,12 @@ fn data_loss(key: &str, old: &str, new: Option<&str>) -> Option<String> {
         }
         Some(new) if key == STORAGE_CLASS_KEY && new.trim() == "memory" => {
             Some("a restart loses the records in memory".to_owned())
+        }
+        _ if key == "klamm.iceberg.generation" && new.unwrap_or("0") != old => {
+            Some("the new table has only the records that the topic still has".to_owned())
+        }
+        _ if key == "remote.storage.enable" && old == "true" => {
+            Some("the records in remote storage may be deleted".to_owned())
         }
         _ => None,
     }
@@ -265,6 +278,8 @@ fn only_changes_that_keep_less_lose_data() {
         ("cleanup.policy", "delete", Some("compact"), true),
         ("cleanup.policy", "compact,delete", Some("compact"), false),
         ("klamm.storage.class", "disk", Some("memory"), true),
+        ("min.compaction.lag.ms", "100", None, true),
+        ("klamm.iceberg.generation", "0", Some("1"), true),
         ("segment.ms", "100", Some("1"), false),
     ] {
         assert_eq!(data_loss(key, old, new).is_some(), is_loss, "{key}: {old} to {new:?}");

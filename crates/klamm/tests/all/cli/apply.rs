@@ -70,8 +70,9 @@ fn all_kinds_are_applied_exported_and_pruned() {
     assert_eq!(other.run_ok("export", ""), exported);
     assert_eq!(other.run_ok("diff|-", all_kinds()), "0 changes to make\n");
 
-    assert!(refusal(&broker, "--set|s|--prune", "").contains("--allow-data-loss"));
-    broker.run_ok("apply|-|--set|s|--prune|--allow-data-loss", "");
+    assert!(refusal(&broker, "--set|s|--prune|--allow-data-loss", "").contains("--allow-empty"));
+    assert!(refusal(&broker, "--set|s|--prune|--allow-empty", "").contains("--allow-data-loss"));
+    broker.run_ok("apply|-|--set|s|--prune|--allow-empty|--allow-data-loss", "");
     assert_eq!(broker.run_ok("export", ""), empty);
 }
 
@@ -80,16 +81,31 @@ fn pruning_spares_what_the_set_has_not_created() {
     let broker = Broker::start();
     let topic = |name| resource("Topic", name, "deletionPolicy: Delete");
     broker.run_ok("topic|create|adopted", "");
-    broker.run_ok("apply|-|--set|other", topic("foreign"));
     broker.run_ok(
         "apply|-|--set|s",
-        ["adopted", "own", "replaced"].map(topic).concat() + &resource("Topic", "retained", ""),
+        ["adopted", "moved", "own", "replaced"].map(topic).concat() + &resource("Topic", "retained", ""),
     );
+    broker.run_ok("apply|-|--set|other", ["foreign", "moved"].map(topic).concat());
     broker.run_ok("topic|delete|replaced", "");
     broker.run_ok("topic|create|replaced", "");
     assert_eq!(broker.run_ok("apply|-|--set|s", topic("adopted")), "0 changes made\n");
-    let pruned = broker.run_ok("apply|-|--set|s|--prune|--allow-data-loss", "");
+    let pruned = broker.run_ok("apply|-|--set|s|--prune|--allow-empty|--allow-data-loss", "");
     assert!(pruned.starts_with("- topic own\n") && pruned.ends_with("1 change made\n"), "{pruned}");
+}
+
+#[test]
+fn pruning_spares_the_rules_and_quotas_of_others() {
+    let broker = Broker::with(ACLS);
+    broker.run_ok("apply|-|--set|s", all_kinds());
+    for line in
+        ["acl|allow|shop|read|topic:theirs", "role|add|readers|cat", "quota|set|--client|batch|--fetch|9000"]
+    {
+        broker.run_ok(line, "");
+    }
+    broker.run_ok("apply|-|--set|s|--prune|--allow-empty|--allow-data-loss", "");
+    let rest = broker.run_ok("export", "");
+    assert!(["theirs", "User:cat", "9000"].iter().all(|word| rest.contains(word)), "{rest}");
+    assert!(["orders", "User:ann", "5000"].iter().all(|word| !rest.contains(word)), "{rest}");
 }
 
 #[test]
@@ -102,6 +118,10 @@ fn a_bad_or_dangerous_resource_stops_all_changes() {
         (resource("Topic", "orders", "partitions: 1"), "line 10"),
         (resource("Topic", "new", "config: { retention.mss: 5 }"), "line 10"),
         (resource("Topic", "new", "replicas: 3"), "line 10"),
+        (
+            resource("Team", "t", "caps: { partitions: 1 }") + &resource("Topic", "t.a", "partitions: 2"),
+            "line 15",
+        ),
         (resource("Schema", "new", "schema: '{'"), "line"),
         (resource("Schema", "z-id", r#"schema: '"string"'"#), "compatible"),
     ] {

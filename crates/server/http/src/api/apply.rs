@@ -135,7 +135,9 @@ pub(super) async fn apply_resources(
     let (permit, cluster, files) =
         (caller.app.chores.admit().await?, cluster(&caller), [("yaml".to_owned(), yaml)]);
     let resources = offload(|| Resources::parse(&files)).await?;
-    let mut plan = Box::pin(Plan::new(&cluster, &resources, &Options { set, prunes: prune })).await?;
+    let mut plan =
+        Box::pin(Plan::new(&cluster, &resources, &Options { set, prunes: prune, allows_empty: false }))
+            .await?;
     Box::pin(plan.validate(&cluster, !execute)).await?;
     let applied = Applied {
         executed: execute,
