@@ -19,7 +19,7 @@ groups:
         for: 10m
         annotations: { summary: "{{ $value }} partitions have too few copies: a broker is away" }
       - alert: KlammGroupFallsBehind
-        expr: sum by (consumergroup, topic) (clamp_min(max by (topic, partition) (kafka_topic_partition_current_offset) - on (topic, partition) group_right max by (consumergroup, topic, partition) (kafka_consumergroup_current_offset), 0)) > 100000 and deriv(sum by (consumergroup, topic) (clamp_min(max by (topic, partition) (kafka_topic_partition_current_offset) - on (topic, partition) group_right max by (consumergroup, topic, partition) (kafka_consumergroup_current_offset), 0))[10m:1m]) > 0
+        expr: sum by (consumergroup, topic) (clamp_min(max by (topic, partition) (kafka_topic_partition_current_offset) - on (topic, partition) group_right max by (consumergroup, topic, partition) (kafka_consumergroup_current_offset), 0) - clamp_min(max by (topic, partition) (kafka_topic_partition_oldest_offset) - on (topic, partition) group_right max by (consumergroup, topic, partition) (kafka_consumergroup_current_offset), 0)) > 100000 and deriv(sum by (consumergroup, topic) (clamp_min(max by (topic, partition) (kafka_topic_partition_current_offset) - on (topic, partition) group_right max by (consumergroup, topic, partition) (kafka_consumergroup_current_offset), 0) - clamp_min(max by (topic, partition) (kafka_topic_partition_oldest_offset) - on (topic, partition) group_right max by (consumergroup, topic, partition) (kafka_consumergroup_current_offset), 0))[10m:1m]) > 0
         for: 10m
         annotations: { summary: "{{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}" }
       - alert: KlammTransactionHoldsReadersBack

@@ -78,7 +78,7 @@ pub struct Connection {
     pub broker: i32,
     /// That broker's listener.
     pub listener: String,
-    /// The number of connections in this row.
+    /// The number of open connections in this row. Closed ones stay listed while they count for the rates.
     pub connections: u64,
     /// The time since the oldest of them was opened.
     pub age_ms: u64,
@@ -100,7 +100,7 @@ pub struct Connection {
 pub struct Connections {
     /// The rows, in the requested order.
     pub rows: Vec<Connection>,
-    /// The number of selected connections, including those beyond the limit.
+    /// The number of selected open connections, including those beyond the limit.
     pub total: u64,
     /// For each broker whose connections are missing, its id and the reason.
     pub missing_brokers: Vec<String>,

@@ -118,7 +118,14 @@ pub(super) fn table(rows: &[Connection], by_client: bool) -> OutputTable {
         cells.extend(if by_client {
             vec![json!(row.connections)]
         } else {
-            vec![json!(row.address), json!(row.broker)]
+            vec![
+                json!(if row.connections == 0 {
+                    format!("{} (closed)", row.address)
+                } else {
+                    row.address.clone()
+                }),
+                json!(row.broker),
+            ]
         });
         let rates = row.rates;
         cells

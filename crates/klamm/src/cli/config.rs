@@ -176,8 +176,29 @@ async fn alter(
     changes: Vec<ConfigChange>,
 ) -> Result<(), CliError> {
     let (owner, resource) = resource.owner();
-    remote.client().await?.alter_configs(&owner, &changes).await?;
+    let client = remote.client().await?;
+    warn_of_unset_keys(&changes, client.configs(&owner)).await;
+    client.alter_configs(&owner, &changes).await?;
     print(&format!("{resource}: {} changed\n", plural(changes.len(), "configuration")))
+}
+
+/// Warns of each removed key that is not set, and so may be mistyped. It reads `current` only if a key is removed.
+pub(super) async fn warn_of_unset_keys(
+    changes: &[ConfigChange],
+    current: impl Future<Output = Result<Vec<klamm_client::ConfigEntry>, klamm_client::Error>>,
+) {
+    let removed = Vec::from_iter(
+        changes.iter().filter_map(|one| if let ConfigChange::Delete(key) = one { Some(key) } else { None }),
+    );
+    if !removed.is_empty()
+        && let Ok(current) = current.await
+    {
+        for key in
+            removed.into_iter().filter(|key| !current.iter().any(|entry| entry.own && entry.name == **key))
+        {
+            print_stderr(format_args!("warning: {key} was not set"));
+        }
+    }
 }
 
 async fn load(args: &ServeArgs) -> Result<Config, CliError> {

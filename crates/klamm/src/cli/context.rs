@@ -190,6 +190,11 @@ pub(super) async fn run(command: ContextCommand, remote: &ConnectionArgs) -> Res
     };
     saved.write(&env).await?;
     let current = saved.current.as_deref();
+    if message.is_none() && std::env::var_os("KLAMM_REGISTRY_URL").is_some_and(|url| !url.is_empty()) {
+        print_stderr(
+            "warning: schemas stay in the registry of KLAMM_REGISTRY_URL, whatever the context, until you unset that",
+        );
+    }
     match (message, ConnectionArgs::overriding_variable(current)) {
         (Some(message), _) => print(&message),
         (None, None) => {

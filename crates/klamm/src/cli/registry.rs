@@ -7,12 +7,16 @@ use klamm::Env;
 use klamm_registry_client::{Error, RegistryClient};
 use klamm_schema::Side;
 
-use super::{CliError, ConnectionArgs, text};
+use super::{CliError, ConnectionArgs, say::print_stderr, text};
 
 /// The environment variable with the registry's URL. A broker reads it as `registry.url`.
 pub(super) const URL_VARIABLE: &str = "KLAMM_REGISTRY_URL";
 /// The environment variable with the path of the CA certificates. A broker reads it as `registry.ca`.
 const CA_VARIABLE: &str = "KLAMM_REGISTRY_CA";
+
+pub(super) fn is_named_by_variable() -> bool {
+    env::var_os(URL_VARIABLE).is_some_and(|value| !value.is_empty())
+}
 
 /// The flags that choose an external schema registry.
 #[derive(Debug, Clone, Default, Args)]
@@ -29,6 +33,13 @@ impl RegistryArgs {
     /// Returns true if either flag was given.
     pub(super) fn is_given(&self) -> bool {
         self.registry_url.is_some() || self.registry_ca.is_some()
+    }
+
+    /// Names `registry` before a change, unless it is the cluster's own.
+    pub(super) fn announce(&self, registry: &RegistryClient) {
+        if self.registry_url.is_some() || is_named_by_variable() {
+            print_stderr(format_args!("registry: {}", registry.api()));
+        }
     }
 
     /// Returns a client of the registry that the flag or the variable names, if any. It does not connect yet.

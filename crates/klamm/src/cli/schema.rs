@@ -98,6 +98,9 @@ Examples:
 /// Runs `klamm schema`.
 pub(super) async fn run(args: SchemaArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     let registry = args.registry.client(remote).await?;
+    if matches!(args.command, SchemaCommand::Delete { .. }) {
+        args.registry.announce(&registry);
+    }
     let api = registry.api();
     match args.command {
         SchemaCommand::List(args) => show::list(args, api).await,

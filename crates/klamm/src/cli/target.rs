@@ -39,7 +39,7 @@ pub(super) fn is_destructive(mut matches: &ArgMatches) -> bool {
     let flag = |id| matches.try_get_one::<bool>(id).ok().flatten().copied();
     let is_dry_run = flag("execute") == Some(false) || flag("dry_run") == Some(true);
     let has_other_registry = path.first() == Some(&"schema")
-        && (matches.contains_id("registry_url") || std::env::var_os(super::registry::URL_VARIABLE).is_some());
+        && (matches.contains_id("registry_url") || super::registry::is_named_by_variable());
     DESTRUCTIVE_COMMANDS.contains(&path.join(" ").as_str())
         && !is_dry_run
         && !has_other_registry

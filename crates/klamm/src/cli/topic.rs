@@ -353,6 +353,20 @@ async fn delete(client: &Client, mut names: Vec<String>, if_exists: bool) -> Res
                 return Err(CliError::failed(format!("{error}\nklamm: no topic was deleted")));
             }
         }
+        // Delete on the cluster covers all topics, but Metadata does not show that. So a user who seems to lack all rights just tries.
+        let mut refused = client.undeletable_topics(&names).await?;
+        let existing = Vec::from_iter(
+            names.iter().filter_map(|name| metadata.topics.get(name)).filter(|topic| topic.error.is_ok()),
+        );
+        if refused.len() == existing.len() {
+            refused.clear();
+        }
+        refused.extend(existing.iter().filter(|topic| topic.internal).map(|topic| topic.name.clone()));
+        if let Some(name) = refused.first() {
+            return Err(CliError::failed(format!(
+                "no topic was deleted: {name} is internal, or this user may not delete it"
+            )));
+        }
     }
     for (name, result) in client.delete_topics(&names).await? {
         match result {

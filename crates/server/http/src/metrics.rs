@@ -378,7 +378,6 @@ fn groups(out: &mut DescriptorEncoder<'_>, groups: &[GroupMetrics]) -> fmt::Resu
         group
             .offsets
             .iter()
-            .filter(|(_, _, offset, _)| *offset >= 0)
             .map(move |(topic, partition, offset, _)| (labels(group, topic, *partition), *offset))
     });
     gauges(out, "kafka_consumergroup_current_offset", "Committed offset of a group", offsets)?;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use klamm_protocol::{
-    DeleteTopicsRequest, ErrorCode, Message as _, Request, delete_topics::DeleteTopicState,
+    DeleteTopicsRequest, ErrorCode, Message as _, MetadataRequest, Request, delete_topics::DeleteTopicState,
+    metadata::MetadataRequestTopic,
 };
 
 use crate::{Client, Effect, Error, Result, backoff::Backoff, connection::Answer};
@@ -82,6 +83,28 @@ impl Client {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Returns the topics among `names` that exist, and that the client is known to lack the right to delete.
+    #[doc(hidden)]
+    pub async fn undeletable_topics(&self, names: &[String]) -> Result<Vec<String>> {
+        const DELETE: i32 = 1 << 6;
+        let topic =
+            |name: &String| MetadataRequestTopic { name: Some(name.clone().into()), ..Default::default() };
+        let request = MetadataRequest {
+            topics: Some(names.iter().map(topic).collect()),
+            allow_auto_topic_creation: false,
+            include_cluster_authorized_operations: false,
+            include_topic_authorized_operations: true,
+            ..Default::default()
+        };
+        let response = self.send_to_any(&request).await?;
+        let topics = response.get()?.topics;
+        // A negative set of operations is unknown.
+        let denied = topics.iter().filter(|one| {
+            one.error_code.is_ok() && one.topic_authorized_operations & (DELETE | i32::MIN) == 0
+        });
+        Ok(denied.filter_map(|one| Some(one.name.as_ref()?.to_string())).collect())
     }
 
     /// Deletes topics, and returns the result for each. Deletions that a quota throttles are retried until the timeout (KIP-599).

@@ -63,6 +63,7 @@ pub(super) async fn run(client: &Client, command: GroupConfigCommand) -> Result<
             (group, keys.into_iter().map(ConfigChange::Delete).collect())
         }
     };
+    crate::cli::config::warn_of_unset_keys(&changes, client.group_configs(&group)).await;
     client.alter_group_configs(&group, &changes).await?;
     for change in &changes {
         if let ConfigChange::Set(key, topic) = change

@@ -33,17 +33,27 @@ fn a_team_sees_only_its_own_connections_on_all_brokers() {
             serde_json::from_str(&run(user, &format!("klamm client list -o json {flags}"))).unwrap();
         Value::from_iter(BTreeSet::from_iter(rows.iter().map(|row| row[field].to_string().replace('"', ""))))
     };
-    for topic in ["a.t", "b.t"] {
-        eventually(|| match values("admin", &format!("--topic {topic}"), "broker") {
+    for flags in ["--user amy --topic a.t", "--user bob --topic b.t"] {
+        eventually(|| match values("admin", flags, "broker") {
             found if found.as_array().unwrap().len() > 1 => Ok(()),
             found => Err(found),
         });
     }
-    assert_eq!(values("admin", "--topic b.t", "user"), json!(["User:bob"]));
+    assert_eq!(values("admin", "--topic b.t --user amy", "user"), json!([]));
     assert_eq!(values("ann", "", "user"), json!(["User:amy", "User:ann"]));
     assert_eq!(values("ann", "--user amy --by-client", "fetches"), json!(["[a.t]"]));
     assert_eq!(values("ann", "--user bob", "user"), json!([]));
     let rest = run("bob", "curl -s --noproxy '*' -u bob:pw $HTTP/api/v1/clients");
     assert!(rest.contains("User:bob") && !rest.contains("User:amy"), "{rest}");
+    run(
+        "admin",
+        "klamm topic alter a.t -c max.message.bytes=100 2>&1; klamm acl allow ann describe topic:b.t",
+    );
+    // The refusal closes the connection.
+    wait_for_text("MESSAGE_TOO_LARGE", || {
+        run("ann", "seq -s, 99 | klamm produce a.t --acks 0; klamm client list --user ann")
+    });
+    wait_for_text("b.t", || run("ann", "klamm topic list"));
+    assert!(run("ann", "klamm topic delete a.t b.t 2>&1 || true").contains("no topic was deleted"));
     assert!(run("admin", "klamm top --once").contains("amy"));
 }

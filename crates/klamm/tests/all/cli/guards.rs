@@ -22,6 +22,10 @@ fn lag_includes_uncommitted_partitions_and_no_deleted_records() {
         json!([[1, 1], [-1, 2]])
     );
     assert!(curl("/api/v1/groups/g/offsets").starts_with(r#"{"lag":3,"#));
+    assert!(
+        curl("/metrics")
+            .contains(r#"kafka_consumergroup_current_offset{consumergroup="g",topic="t",partition="1"} -1"#)
+    );
     assert!(curl("/metrics").contains(r#"kafka_consumergroup_lag_sum{consumergroup="g",topic="t"} 3"#));
 }
 
@@ -33,6 +37,7 @@ fn one_wrong_argument_stops_the_whole_command() {
     let before = broker.run_ok("export", "");
     for line in [
         "topic|delete|t|missing",
+        "topic|delete|t|__consumer_offsets",
         "topic|alter|t|-p|3|-c|no.such.key=1",
         "topic|alter|t|-p|0|-c|retention.ms=1",
         "role|remove|r|ann|nobody",
@@ -58,6 +63,15 @@ fn commands_name_the_cluster_that_they_reach() {
     assert!(named.starts_with(&format!("cluster: {}\n", production.address)), "{named}");
     let named = shell("unset KLAMM_BOOTSTRAP; klamm topic delete t");
     assert!(named.contains(&staging.address) && named.contains("staging"), "{named}");
+    let registry = format!("http://{}", klamm_testing::free_address());
+    let named = shell(&format!(
+        "export KLAMM_REGISTRY_URL={registry}; klamm context use staging; klamm schema delete s --context staging"
+    ));
+    assert!(
+        named.contains("KLAMM_REGISTRY_URL")
+            && named.contains(&format!("registry: the schema registry at {registry}\n")),
+        "{named}"
+    );
     assert_eq!(production.run_ok("help|topic|copy", ""), production.run_ok("topic|copy|--help", ""));
 }
 

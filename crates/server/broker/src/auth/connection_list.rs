@@ -46,31 +46,32 @@ impl AccessService {
             };
             topics.iter().filter_map(|id| name(id).map(str::to_owned)).collect()
         };
-        let rows = self.local_shards.connections().list().into_iter().filter_map(|(login, activity)| {
-            let user = login.last_principal();
-            if !sees_all && !user.as_ref().is_some_and(is_visible) {
-                return None;
-            }
-            let ((state, rates), (software, version)) = (activity.read(now), login.software());
-            Some(Connection {
-                user: user.map(|user| user.as_str().to_owned()),
-                client_id: cut(&state.client_id),
-                software: cut(&software),
-                software_version: cut(&version),
-                address: activity.peer.to_string(),
-                broker: self.config.id,
-                listener: activity.listener.name.clone(),
-                connections: 1,
-                age_ms: now.saturating_sub(activity.opened_at).as_millis() as u64,
-                produces: names(&state.produced),
-                fetches: names(&state.fetched),
-                rates,
-                errors: state.errors,
-                last_error: state.last_error.map(|error| error.name().to_owned()),
-            })
-        });
+        let rows =
+            self.local_shards.connections().list().into_iter().filter_map(|(login, activity, is_open)| {
+                if !sees_all && !login.last_principal().as_ref().is_some_and(is_visible) {
+                    return None;
+                }
+                let (state, rates) = activity.read(now, is_open);
+                let (user, (software, version)) = (login.last_principal(), login.software());
+                (is_open || rates.requests > 0.0).then(|| Connection {
+                    user: user.map(|user| user.as_str().to_owned()),
+                    client_id: cut(&state.client_id),
+                    software: cut(&software),
+                    software_version: cut(&version),
+                    address: activity.peer.to_string(),
+                    broker: self.config.id,
+                    listener: activity.listener.name.clone(),
+                    connections: is_open.into(),
+                    age_ms: now.saturating_sub(activity.opened_at).as_millis() as u64,
+                    produces: names(&state.produced),
+                    fetches: names(&state.fetched),
+                    rates,
+                    errors: state.errors,
+                    last_error: state.last_error.map(|error| error.name().to_owned()),
+                })
+            });
         let mut total = 0;
-        let rows = query.rank(rows.filter(|row| query.matches(row)).inspect(|_| total += 1));
+        let rows = query.rank(rows.filter(|row| query.matches(row)).inspect(|row| total += row.connections));
         Connections { rows, total, missing_brokers: Vec::new() }
     }
 }

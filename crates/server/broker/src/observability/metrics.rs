@@ -18,9 +18,9 @@ use klamm_shard::{ShardProgress, ShardState};
 
 use crate::{MonitoringService, request::apis::served};
 
-/// The error count and the latency histogram of one API.
 const NO_OFFSET: i64 = -1;
 
+/// The error count and the latency histogram of one API.
 #[derive(Debug, Default)]
 struct ApiCounters {
     errors: AtomicU64,

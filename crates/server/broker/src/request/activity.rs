@@ -119,11 +119,21 @@ impl Activity {
         remember(&mut self.state.lock().fetched, topic);
     }
 
-    pub(crate) fn read(&self, now: Duration) -> (ActivityState, Rates) {
+    /// Returns whether the connection has had records or errors.
+    pub(crate) fn is_notable(&self) -> bool {
+        let state = self.state.lock();
+        state.errors > 0 || !state.produced.is_empty() || !state.fetched.is_empty()
+    }
+
+    /// The rates of a closed connection cover both intervals, so that those of a client's successive connections add up.
+    pub(crate) fn read(&self, now: Duration, is_open: bool) -> (ActivityState, Rates) {
         let mut state = self.state.lock().clone();
         state.advance(now);
         let start = state.interval_start().saturating_sub(Duration::from_secs(INTERVAL_SECONDS));
-        let seconds = now.saturating_sub(start.max(self.opened_at)).max(AVERAGING_TIME_MIN).as_secs_f64();
+        let seconds = now
+            .saturating_sub(if is_open { start.max(self.opened_at) } else { start })
+            .max(AVERAGING_TIME_MIN)
+            .as_secs_f64();
         let rate =
             |count: fn(&Counts) -> u64| (count(&state.previous) + count(&state.current)) as f64 / seconds;
         let throttled = (state.previous.throttled + state.current.throttled)
@@ -146,11 +156,11 @@ fn rates_follow_the_load_and_end_with_it() {
     let activity = Activity::new(peer, Arc::default(), at(1000));
     (1000..1020).for_each(|second| activity.count_request(at(second), 10, 30, ErrorCode::NONE));
     let steady = Rates { requests: 1.0, bytes_in: 10.0, bytes_out: 30.0, ..Rates::default() };
-    assert_eq!(activity.read(at(1020)).1, steady);
+    assert_eq!(activity.read(at(1020), true).1, steady);
     activity.count_throttle(at(1020), at(60));
     activity.count_throttle(at(1021), at(1));
-    assert_eq!(activity.read(at(1052)).1, Rates { throttled_ms: 1000.0, ..Rates::default() });
-    assert_eq!(activity.read(at(1090)).1, Rates::default());
+    assert_eq!(activity.read(at(1052), true).1, Rates { throttled_ms: 1000.0, ..Rates::default() });
+    assert_eq!(activity.read(at(1090), true).1, Rates::default());
     (0..100_u128).for_each(|topic| activity.note_fetched(TopicId(topic.to_be_bytes())));
-    assert_eq!(activity.read(at(1090)).0.fetched.len(), CONNECTION_TOPICS_MAX);
+    assert_eq!(activity.read(at(1090), true).0.fetched.len(), CONNECTION_TOPICS_MAX);
 }

@@ -1,7 +1,7 @@
 //! The clients' open connections, so that the broker can list them, and close one that is idle or waits for a response.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::Arc,
     task::{Context, Poll},
 };
@@ -13,6 +13,9 @@ use tokio::sync::oneshot;
 use super::activity::Activity;
 use crate::auth::sasl::Login;
 
+/// The most closed connections that are remembered.
+const CLOSED_MAX: usize = 512;
+
 #[derive(Default)]
 pub(crate) struct Connections(Mutex<Registry>);
 
@@ -20,6 +23,8 @@ pub(crate) struct Connections(Mutex<Registry>);
 struct Registry {
     last_id: u64,
     open: BTreeMap<u64, OpenConnection>,
+    /// The last closed connections that had records or errors. Some clients connect anew for each request.
+    closed: VecDeque<(Arc<Login>, Arc<Activity>)>,
 }
 
 struct OpenConnection {
@@ -51,13 +56,15 @@ impl Connections {
         closed.into_iter().for_each(|(_, open)| _ = open.close.send(reason));
     }
 
-    pub(crate) fn list(&self) -> Vec<(Arc<Login>, Arc<Activity>)> {
-        self.0
-            .lock()
-            .open
-            .values()
-            .map(|open| (Arc::clone(&open.login), Arc::clone(&open.activity)))
-            .collect()
+    /// Returns each connection's login, its activity, and whether it is open.
+    pub(crate) fn list(&self) -> Vec<(Arc<Login>, Arc<Activity>, bool)> {
+        let registry = self.0.lock();
+        let open =
+            registry.open.values().map(|open| (Arc::clone(&open.login), Arc::clone(&open.activity), true));
+        open.chain(
+            registry.closed.iter().map(|(login, activity)| (Arc::clone(login), Arc::clone(activity), false)),
+        )
+        .collect()
     }
 }
 
@@ -69,6 +76,12 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.connections.0.lock().open.remove(&self.id);
+        let mut registry = self.connections.0.lock();
+        if let Some(open) = registry.open.remove(&self.id).filter(|open| open.activity.is_notable()) {
+            if registry.closed.len() == CLOSED_MAX {
+                registry.closed.pop_front();
+            }
+            registry.closed.push_back((open.login, open.activity));
+        }
     }
 }

@@ -13,7 +13,7 @@ use crate::{caller::AnyCaller, problem::Problem};
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ClientSelection {
-    /// Only the connections of this principal, such as `User:alice`.
+    /// Only the connections of this user, such as `alice` or `User:alice`.
     user: Option<String>,
     /// Only those that have written or read records of this topic.
     topic: Option<String>,
@@ -38,7 +38,7 @@ pub(super) async fn list_clients(
 ) -> Result<Json<Connections>, Problem> {
     let ClientSelection { user, topic, search, by_client, sort, limit } = selection;
     let query = ConnectionQuery {
-        user,
+        user: user.map(|user| if user.starts_with("User:") { user } else { format!("User:{user}") }),
         search,
         topic,
         by_client,
