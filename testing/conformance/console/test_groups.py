@@ -140,6 +140,37 @@ def test_offsets_are_reset_with_a_preview_and_deleted(broker, visit):
     assert broker.request("GET", f"/api/v1/groups/{segment(group)}")[0] == 404
 
 
+def test_a_partition_without_a_commit_shows_none_and_all_its_lag(broker, visit, consumer):
+    fill(broker, "gn-orders", [5, 3])
+    member = consumer(broker, "gn-billing", "gn-orders")
+    wait_for_assignment(member)
+    console = visit(broker, "groups/gn-billing")
+    eventually(lambda: [row[3:] for row in console.rows("Partitions")], [["none", "5", "5"], ["none", "3", "3"]])
+    expect(console.page.get_by_role("button", name="Delete offsets")).to_have_count(0)
+
+    member.commit(offsets=[TopicPartition("gn-orders", 0, 4)], asynchronous=False)
+    member.close()
+    eventually(lambda: [row[2:] for row in console.rows("Partitions")], [["no member", "4", "5", "1"], ["no member", "none", "3", "3"]])
+    expect(console.page.locator(".stats dd").first).to_have_text("4")
+    console.audit("group-no-commit")
+    console.click("Reset offsets")
+    eventually(lambda: console.rows("Preview"), [["0", "4", "0", "Reads 4 again"], ["1", "–", "0", "First offset"]])
+    console.click("Cancel")
+
+    console.open("groups/gn-billing/diagnosis")
+    console.sees("gn-orders[1] has 3 records, and the group has committed none")
+    console.click("Reset this offset")
+    console.confirm("gn-billing", "Reset")
+    eventually(lambda: committed(broker, "gn-billing"), [4, 0])
+    broker.call("DELETE", "/api/v1/groups/gn-billing/offsets/gn-orders?partition=1")
+    assert committed(broker, "gn-billing") == [4, -1]
+    console.open("groups/gn-billing")
+    console.click("Delete offsets")
+    console.confirm("gn-billing", "Delete")
+    expect(console.dialog).to_have_count(0)
+    assert broker.request("GET", "/api/v1/groups/gn-billing/offsets")[1].get("offsets", []) == []
+
+
 def test_an_open_transaction_is_named_and_aborted(broker, visit, consumer):
     fill(broker, "gt-payments", [2])
     reset(broker, "gt-ledger", "gt-payments", "latest")
@@ -197,7 +228,7 @@ def test_a_quota_and_a_partition_without_a_member_are_named(broker, visit, consu
     console.page.get_by_role("link", name="Why is this consumer stuck?").click()
     console.sees("gq-refunds[0] has a lag of 7 and no member.")
     console.sees(f"Client {client} is limited to fetching 1000 bytes a second")
-    console.sees("Throttling is possible, but was not observed")
+    expect(console.page.get_by_role("link", name="Show clients")).to_have_attribute("href", "#/clients?sort=throttled")
     expect(console.page.get_by_role("link", name="Show quotas")).to_have_attribute("href", "#/access/quotas")
     console.screenshot("group-findings")
     broker.call("PUT", "/api/v1/quotas", {"client": client})

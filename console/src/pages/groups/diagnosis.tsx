@@ -20,7 +20,10 @@ interface Props {
 
 function Remedy({ finding: { cause, topic, partition, transaction }, name, onChange }: Props & { finding: Finding }): VNode | null {
   const { may_describe_cluster } = useSession();
-  if (cause === "quota") return may_describe_cluster ? <a class="button" href={href(["access", "quotas"])}>Show quotas</a> : null;
+  if (cause === "quota") {
+    const quotas = may_describe_cluster && <a class="button" href={href(["access", "quotas"])}>Show quotas</a>;
+    return <span class="row"><a class="button" href={href(["clients"], { sort: "throttled" })}>Show clients</a>{quotas}</span>;
+  }
   if (cause === "rebalance") return <a class="button" href={href(["groups", name, "members"])}>Show members</a>;
   if (cause === "not_ready") return <a class="button" href={href(["groups", name, "topology"])}>Show topology</a>;
   if (cause === "offline_partition") return may_describe_cluster ? <a class="button" href={href(["brokers"])}>Show brokers</a> : null;
@@ -28,7 +31,7 @@ function Remedy({ finding: { cause, topic, partition, transaction }, name, onCha
   if (transaction) {
     return <ChangeButton kind="danger" onClick={() => onChange({ kind: "abort", topic, partition, transaction })}>Abort transaction</ChangeButton>;
   }
-  if (cause === "offset_out_of_range") {
+  if (cause === "offset_out_of_range" || cause === "no_commit") {
     return <ChangeButton onClick={() => onChange({ kind: "reset", topic, partition })}>Reset this offset</ChangeButton>;
   }
   return <ChangeButton onClick={() => onChange({ kind: "delete offsets", topic })}>Delete offsets</ChangeButton>;
@@ -61,7 +64,7 @@ export function DiagnosisTab(props: Props): VNode {
         <>
           {findings.length === 0 && (
             <Notice tone={unchecked.length ? "info" : "good"} title="No cause was found on the broker's side">
-              It looks for open transactions, a rebalance, quotas, partitions that are offline or have no member, and offsets outside the log.
+              It looks for open transactions, a rebalance, quotas, partitions that are offline or have no member or commit, and offsets outside the log.
               If the lag does not fall, the consumer may be slow, paused, or not committing.
             </Notice>
           )}

@@ -9,7 +9,7 @@ import { Select } from "../../ui/fields";
 import { Notice } from "../../ui/layout";
 import { toast } from "../../ui/toast";
 import type { Group, Transaction } from "./api";
-import { topicsOf } from "./model";
+import { committedTopics } from "./model";
 import { ResetDialog } from "./reset";
 
 interface Abort {
@@ -44,7 +44,7 @@ function DeleteGroup({ name, group, onClose }: Props): VNode {
 }
 
 function DeleteOffsets({ name, group, onClose, topic: first }: Props & { topic?: string }): VNode {
-  const [topics] = useState(first === undefined ? (group ? topicsOf(group) : []) : [first]);
+  const [topics] = useState(first === undefined ? (group ? committedTopics(group) : []) : [first]);
   const [topic, setTopic] = useState(topics[0] ?? "");
   const submit = async (): Promise<void> => {
     await call("DELETE", path`api/v1/groups/${name}/offsets/${topic}`);

@@ -1,6 +1,6 @@
 // What the pages derive from a group. Pure.
 import type { Int } from "../../core/json";
-import type { Group, Member } from "./api";
+import type { Group, Member, Offset } from "./api";
 
 /** The chart has a line for so many topics; with more, one line for all. */
 const SERIES_MAX = 6;
@@ -10,7 +10,7 @@ const SAMPLES_MAX = 900;
 export interface PartitionRow {
   topic: string;
   partition: number;
-  /** Null if the partition is assigned, but has no offset yet. */
+  /** Null if the group has not committed in the partition. The broker then counts all its records as lag. */
   committed: Int | null;
   end: Int | null;
   lag: Int | null;
@@ -37,7 +37,8 @@ function byTopic<T extends { topic: string }>(rows: T[]): [string, T[]][] {
 
 /** The partitions in which a group has an offset or a member. */
 export function partitionRows({ offsets, members }: Group): PartitionRow[] {
-  const rows = new Map<string, PartitionRow>(offsets.map((offset) => [`${offset.topic}[${offset.partition}]`, { ...offset, members: [] }]));
+  const rowOf = (offset: Offset): PartitionRow => ({ ...offset, committed: offset.committed < 0 ? null : offset.committed, members: [] });
+  const rows = new Map(offsets.map((offset) => [`${offset.topic}[${offset.partition}]`, rowOf(offset)]));
   for (const member of members) {
     for (const assigned of member.partitions) {
       const row = rows.get(assigned) ?? { ...split(assigned), committed: null, end: null, lag: null, members: [] };
@@ -55,6 +56,11 @@ export function assignments(member: Member): [string, number[]][] {
 
 export function topicsOf({ offsets }: Group): string[] {
   return [...new Set(offsets.map(({ topic }) => topic))];
+}
+
+/** The topics in which the group has an offset to delete. */
+export function committedTopics(group: Group): string[] {
+  return topicsOf({ ...group, offsets: group.offsets.filter(({ committed }) => committed >= 0) });
 }
 
 /** Null if no lag is known. */

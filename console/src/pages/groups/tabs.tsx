@@ -10,9 +10,10 @@ import { type Column, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
 import type { Group, Member } from "./api";
 import type { Change } from "./dialogs";
-import { type PartitionRow, type Sample, assignments, lagSeries, partitionRows, totalLag } from "./model";
+import { type PartitionRow, type Sample, assignments, committedTopics, lagSeries, partitionRows, totalLag } from "./model";
 
 const CHART_SPAN_MS = 60_000;
+const NONE = <span class="absent">none</span>;
 
 export function TopicLink({ topic }: { topic: string }): VNode {
   return <a href={href(["topics", topic])}><Text value={topic} /></a>;
@@ -28,12 +29,12 @@ export function LagTab({ group, samples, onChange }: { group: Group; samples: Sa
     { title: "Topic", sort: { key: "topic", by: ({ topic }) => topic, isDefault: true }, cell: ({ topic }) => <TopicLink topic={topic} /> },
     { title: "Partition", kind: "number", cell: ({ partition }) => partition },
     { title: "Member", kind: "wide", cell: (row) => <Readers row={row} /> },
-    { title: group.kind === "share" ? "Start offset" : "Committed", kind: "number", cell: ({ committed }) => count(committed) },
+    { title: group.kind === "share" ? "Start offset" : "Committed", kind: "number", cell: ({ committed }) => (committed === null ? NONE : count(committed)) },
     { title: "End", kind: "number", cell: ({ end }) => count(end) },
     { title: "Lag", kind: "number", sort: { key: "lag", by: ({ lag }) => lag }, cell: ({ lag }) => (lag ? <b>{count(lag)}</b> : count(lag)) },
   ];
   const series = lagSeries(samples);
-  const actions = group.offsets.length > 0 && <ChangeButton onClick={() => onChange({ kind: "delete offsets" })}>Delete offsets</ChangeButton>;
+  const actions = committedTopics(group).length > 0 && <ChangeButton onClick={() => onChange({ kind: "delete offsets" })}>Delete offsets</ChangeButton>;
   const empty = <Empty icon="groups" title="No offsets">The group has none in the topics that you may describe.</Empty>;
   return (
     <>
@@ -50,7 +51,7 @@ export function LagTab({ group, samples, onChange }: { group: Group; samples: Sa
 }
 
 function Assigned({ member }: { member: Member }): VNode {
-  if (member.partitions.length === 0) return <span class="absent">none</span>;
+  if (member.partitions.length === 0) return NONE;
   return <>{assignments(member).map(([topic, partitions]) => <div key={topic}><TopicLink topic={topic} /> {partitions.join(", ")}</div>)}</>;
 }
 
