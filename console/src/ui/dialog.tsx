@@ -2,6 +2,7 @@
 import type { ComponentChildren, VNode } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { toError } from "../core/api";
+import { useSession } from "../core/session";
 import { Button } from "./button";
 import { Input } from "./fields";
 import { Failure } from "./states";
@@ -47,15 +48,18 @@ interface FormProps extends DialogProps {
   /** What it throws is shown. The dialog closes after it, unless it returns false. */
   onSubmit: () => Promise<unknown>;
   disabled?: boolean;
-  /** Makes the step destructive: the user has to type this name. */
+  /** Makes the step destructive: the dialog names the cluster, and the user has to type this name. */
   confirm?: string;
   /** Said while `onSubmit` runs, if that may take long. */
   busyText?: string;
   /** Other ways on, such as a step back. They stand before Cancel. */
   buttons?: ComponentChildren;
+  /** Replaces "Cancel" once there is nothing left to cancel. */
+  closeText?: string;
 }
 
-export function FormDialog({ action, onSubmit, disabled, confirm, busyText, buttons, children, ...dialog }: FormProps): VNode {
+export function FormDialog({ action, onSubmit, disabled, confirm, busyText, buttons, closeText = "Cancel", children, ...dialog }: FormProps): VNode {
+  const { cluster } = useSession();
   const [error, setError] = useState<Error>();
   const [isBusy, setBusy] = useState(false);
   const [typed, setTyped] = useState("");
@@ -81,12 +85,13 @@ export function FormDialog({ action, onSubmit, disabled, confirm, busyText, butt
     <Dialog {...dialog}>
       <form class="stack" onSubmit={(event) => void submit(event)}>
         {children}
+        {expected !== undefined && cluster !== null && <p>Cluster: <b><Text value={cluster} /></b></p>}
         {expected !== undefined && <Input label="Type the name to confirm" hint={<code>{expected}</code>} value={typed} onChange={setTyped} />}
         {error && <Failure error={error} />}
         <div ref={footer} class="row end">
           {busyText && <span class="row muted busy" role="status">{isBusy && <><span class="spinner" />{busyText}</>}</span>}
           {!isBusy && buttons}
-          <Button onClick={dialog.onClose}>Cancel</Button>
+          <Button onClick={dialog.onClose}>{closeText}</Button>
           <Button submit kind={confirm === undefined ? "primary" : "danger"} disabled={isBlocked}>{action}</Button>
         </div>
       </form>

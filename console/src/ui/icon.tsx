@@ -11,6 +11,8 @@ const PATHS = {
   access: "M12 3l7 3v6c0 4-3 7-7 9-4-2-7-5-7-9V6zM9 12l2 2 4-4",
   audit: "M6 3h9l4 4v14H6zM9 9h3M9 13h7M9 17h7",
   brokers: "M4 4h16v7H4zM4 13h16v7H4zM8 7.5h.1M8 16.5h.1",
+  clients: "M4 5h16v11H4zM9 20h6M12 16v4",
+  resources: "M6 3h9l4 4v14H6zM9.5 13h6M12.5 10v6",
   search: "M11 17a6 6 0 1 0 0-12 6 6 0 0 0 0 12zM16 16l4 4",
   sort: "M12 5v14M6 13l6 6 6-6",
   plus: "M12 5v14M5 12h14",

@@ -1,6 +1,7 @@
 // The frame of a page, and the boxes on it.
 import type { ComponentChildren, VNode } from "preact";
 import { useEffect } from "preact/hooks";
+import { useSession } from "../core/session";
 import { Icon } from "./icon";
 import { Text, visible } from "./text";
 
@@ -17,7 +18,8 @@ interface PageProps {
 }
 
 export function Page({ title, parent, badges, actions, children }: PageProps): VNode {
-  useEffect(() => void (document.title = `${visible(title)} · Klamm`), [title]);
+  const { cluster } = useSession();
+  useEffect(() => void (document.title = visible([title, cluster, "Klamm"].filter(Boolean).join(" · "))), [title, cluster]);
   return (
     <div class="page">
       <div class="page-head">

@@ -7,11 +7,11 @@ import { Button } from "../../ui/button";
 import { Dialog, FormDialog } from "../../ui/dialog";
 import { Checkbox } from "../../ui/fields";
 import { Notice } from "../../ui/layout";
+import { Messages } from "../../ui/messages";
 import { type Column, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
 import { type Gap, type Mirror, type MirrorTopic, type Promotion, promote } from "./api";
 import { someOf, useChoice } from "./choice";
-import { Messages } from "./messages";
 import { byUrgency, hasProblem, isReadOnly, matching } from "./model";
 import { TopicState } from "./state";
 

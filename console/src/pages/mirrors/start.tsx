@@ -7,6 +7,7 @@ import { Button } from "../../ui/button";
 import { FormDialog } from "../../ui/dialog";
 import { Input } from "../../ui/fields";
 import { Notice, Stats } from "../../ui/layout";
+import { Messages } from "../../ui/messages";
 import { Empty } from "../../ui/states";
 import { type Column, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
@@ -15,7 +16,6 @@ import { sum } from "../topics/api";
 import { type Mirror, type Part, type Plan, type PlannedTopic, type Settings, listMirrors, start } from "./api";
 import { DEFAULT_NAME, draftOf, settingsOf } from "./draft";
 import { type Bind, CopyFields, SecurityFields } from "./form";
-import { Messages } from "./messages";
 import { PARTS } from "./model";
 
 const NAME_HINT = "Up to 64 letters, digits, hyphens and underscores.";

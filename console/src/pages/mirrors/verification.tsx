@@ -5,12 +5,12 @@ import { bytes, count, plural, sentence, time } from "../../core/format";
 import { useQuery } from "../../core/query";
 import { FormDialog } from "../../ui/dialog";
 import { Card, Notice } from "../../ui/layout";
+import { Messages } from "../../ui/messages";
 import { Empty, Loaded } from "../../ui/states";
 import { type Column, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
 import { type Difference, type Mirror, type Verification, lastVerification, verify } from "./api";
 import { useChoice } from "./choice";
-import { Messages } from "./messages";
 
 const REFRESH_MS = 5000;
 const RUNNING_REFRESH_MS = 1000;
