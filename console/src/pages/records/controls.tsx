@@ -7,13 +7,19 @@ import { Button } from "../../ui/button";
 import { Checkbox, Input, Select } from "../../ui/fields";
 import { type Formats, formatOptions } from "./formats";
 import { SearchHelp } from "./search-help";
-import { LIMITS, SCOPES, STARTS, type Selection, limitOf } from "./selection";
+import { ENDS, LIMITS, SCOPES, STARTS, type Selection, limitOf } from "./selection";
 import type { RecordPreview } from "./types";
 
 const HOUR_MS = 3_600_000;
 
 export function partitionOptions(partitions: number, none: string): [string, string][] {
   return [["", none], ...Array.from({ length: partitions }, (_, index): [string, string] => [String(index), String(index)])];
+}
+
+/** Edits a time in milliseconds, to the minute. A finer value stays as it is until the user edits it. */
+export function TimeInput({ value, onChange, ...rest }: { label: string; value: string; required?: boolean; onChange: (ms: string) => void }): VNode {
+  const shown = value && time(Number(value)).slice(0, 16).replace(" ", "T");
+  return <Input {...rest} type="datetime-local" value={shown} onChange={(local) => onChange(local && String(new Date(local).getTime()))} />;
 }
 
 interface Props {
@@ -31,13 +37,16 @@ export function Controls({ selection, partitions, formats, sample, onApply, onFo
   useLayoutEffect(() => setDraft(selection), [selection]);
   const edit = (changes: Partial<Selection>): void => setDraft((before) => ({ ...before, ...changes }));
   const apply = (changes: Partial<Selection> = {}): void => onApply({ ...draft, ...changes });
-  const start = (from: string): void => apply({ from, at: from === "time" ? String((Math.floor(Date.now() / HOUR_MS) - 1) * HOUR_MS) : "" });
+  const fullHour = (hours: number): string => String((Math.floor(Date.now() / HOUR_MS) + hours) * HOUR_MS);
+  const start = (from: string): void => apply({ from, at: from === "time" ? fullHour(-1) : from === "age" ? "1h" : "" });
+  const stop = (to: string): void => apply({ to, end: to === "time" ? fullHour(1) : "" });
+  const to = draft.from === "live" ? null : draft.to;
   const submit = (event: Event): void => {
     event.preventDefault();
     apply();
   };
   const isCondition = draft.in === "condition";
-  const changedOptions = [draft.in, draft.from, draft.partition, draft.limit, draft.uncommitted, formats.key, formats.value].filter(Boolean).length;
+  const changedOptions = [draft.in, draft.from, to, draft.partition, draft.limit, draft.uncommitted, formats.key, formats.value].filter(Boolean).length;
   return (
     <form class={`record-controls ${isOpen ? "open" : ""}`} role="search" aria-label="Records" onSubmit={submit}>
       <div class="row fields">
@@ -60,15 +69,11 @@ export function Controls({ selection, partitions, formats, sample, onApply, onFo
       <div class="row fields record-option record-options">
         <Select label="Show" value={draft.from} options={STARTS} onChange={start} />
         {draft.from === "offset" && <Input label="Offset" placeholder="0" value={draft.at} onChange={(at) => edit({ at })} />}
-        {draft.from === "time" && (
-          <Input
-            label="Time"
-            type="datetime-local"
-            required
-            value={draft.at && time(Number(draft.at)).slice(0, 16).replace(" ", "T")}
-            onChange={(local) => edit({ at: local && String(new Date(local).getTime()) })}
-          />
-        )}
+        {draft.from === "time" && <TimeInput label="Time" required value={draft.at} onChange={(at) => edit({ at })} />}
+        {draft.from === "age" && <Input label="Age" placeholder="2h" required value={draft.at} onChange={(at) => edit({ at })} />}
+        {to !== null && <Select label="End" value={to} options={ENDS} onChange={stop} />}
+        {to === "offset" && <Input label="End offset" value={draft.end} onChange={(end) => edit({ end })} />}
+        {to === "time" && <TimeInput label="End time" required value={draft.end} onChange={(end) => edit({ end })} />}
         <Select label="Partition" value={draft.partition} options={partitionOptions(partitions, "All")} onChange={(partition) => apply({ partition })} />
         {draft.from !== "live" && (
           <Select label="Limit" value={String(limitOf(draft))} options={LIMITS.map((each) => [String(each), count(each)])} onChange={(limit) => apply({ limit })} />

@@ -1,4 +1,4 @@
-// The records of a topic: browse, search, tail, open, produce and export.
+// The records of a topic: browse, search, tail, open, produce, export, copy and redrive.
 import type { VNode } from "preact";
 import { useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { get, path } from "../../core/api";
@@ -8,13 +8,15 @@ import { ChangeButton } from "../../ui/button";
 import { Card } from "../../ui/layout";
 import { combined } from "./conditions";
 import { Controls } from "./controls";
+import { CopyDialog, type CopyKind } from "./copy";
 import { type Formats, formatParameters, formatsOf, remember } from "./formats";
+import { useHasLetters } from "./letters";
 import { ProduceDialog } from "./produce";
 import { RecordDialog } from "./record";
 import { Scan } from "./scan";
 import { type Selection, selectionOf } from "./selection";
 import { Tail } from "./tail";
-import type { RecordDetails, ScanStep } from "./types";
+import type { RecordDetails, ScanStep, StoredRecord } from "./types";
 import "./records.css";
 
 /** So many of the newest records give the examples for searches. */
@@ -29,6 +31,8 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
   // Counts the times that the same selection is to be read again.
   const [round, setRound] = useState(0);
   const [producing, setProducing] = useState<{ source?: RecordDetails }>();
+  const [copying, setCopying] = useState<{ kind: CopyKind; letter?: StoredRecord }>();
+  const nowMs = useMemo(Date.now, [selected, round]);
   const formats = formatsOf(topic, query);
   // A remembered format goes into the URL, so that a link shows others the same.
   useLayoutEffect(() => {
@@ -41,6 +45,7 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
   };
   const sampleQuery = { ...formatParameters(formats), backward: true, limit: SAMPLE_RECORDS };
   const sample = useQuery((signal) => get<ScanStep>(path`api/v1/topics/${topic}/scan`, sampleQuery, signal), [topic, formats.key, formats.value]);
+  const hasLetters = useHasLetters(topic, sample.data?.records[0]);
   const tailStart = useMemo(() => ({ cursor: null }), [topic, selected, round]);
   const isLive = selection.from === "live";
   const apply = (next: Selection): void => {
@@ -51,6 +56,10 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
   const edit = (source: RecordDetails): void => {
     closeRecord();
     setProducing({ source });
+  };
+  const redrive = (letter: StoredRecord): void => {
+    closeRecord();
+    setCopying({ kind: "redrive", letter });
   };
   const filter = (condition: string): void => {
     const search = combined(selection.in === "condition" ? selection.search : "", condition);
@@ -66,12 +75,17 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
     <Card flush>
       <Controls selection={selection} partitions={partitions} formats={formats} sample={sample.data?.records ?? []} onApply={apply} onFormats={chooseFormats} />
       <div class="record-list">
-        <div class="record-produce"><ChangeButton kind="primary" icon="plus" onClick={() => setProducing({})}>Produce</ChangeButton></div>
-        {isLive ? <Tail key={key} {...list} start={tailStart} /> : <Scan key={key} {...list} cursor={cursor} />}
+        <div class="row end record-produce">
+          {hasLetters && <ChangeButton onClick={() => setCopying({ kind: "redrive" })}>Redrive</ChangeButton>}
+          <ChangeButton onClick={() => setCopying({ kind: "copy" })}>Copy</ChangeButton>
+          <ChangeButton kind="primary" icon="plus" onClick={() => setProducing({})}>Produce</ChangeButton>
+        </div>
+        {isLive ? <Tail key={key} {...list} start={tailStart} /> : <Scan key={key} {...list} cursor={cursor} nowMs={nowMs} />}
       </div>
       {record !== null && (
-        <RecordDialog key={record} topic={topic} id={record} formats={formats} uncommitted={selection.uncommitted !== ""} onEdit={edit} onFilter={filter} onClose={closeRecord} />
+        <RecordDialog key={record} topic={topic} id={record} formats={formats} uncommitted={selection.uncommitted !== ""} onEdit={edit} onFilter={filter} onRedrive={redrive} onClose={closeRecord} />
       )}
+      {copying && <CopyDialog {...list} {...copying} partitions={partitions} nowMs={nowMs} onClose={() => setCopying(undefined)} />}
       {producing && (
         <ProduceDialog
           topic={topic}

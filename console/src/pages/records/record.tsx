@@ -14,8 +14,9 @@ import { type Column, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
 import { type Bytes, headersOf, payloadOf, toHex, toText } from "./bytes";
 import { type Formats, detailParameters } from "./formats";
+import { isLetter } from "./letters";
 import { Payload } from "./payload";
-import type { RecordDetails, Side } from "./types";
+import type { RecordDetails, Side, StoredRecord } from "./types";
 
 /** A longer header is cut in the table, and can be opened below it. */
 const HEADER_BYTES_MAX = 1024;
@@ -43,7 +44,7 @@ function Headers({ headers, file }: { headers: Header[]; file: string }): VNode 
   );
 }
 
-function Details({ details, formats, onEdit, onFilter }: { details: RecordDetails } & Pick<Props, "formats" | "onEdit" | "onFilter">): VNode {
+function Details({ details, formats, onEdit, onFilter, onRedrive }: { details: RecordDetails } & Actions): VNode {
   const { record } = details;
   const [key, value, headers] = useMemo(() => [payloadOf(record, "key"), payloadOf(record, "value"), headersOf(record)] as const, [record]);
   const file = `${record.topic}-${record.partition}-${record.offset}`;
@@ -66,23 +67,29 @@ function Details({ details, formats, onEdit, onFilter }: { details: RecordDetail
       <Headers headers={headers} file={file} />
       <div class="row end">
         <Button icon="download" onClick={() => download(`${file}.jsonl`, [`${stringify(record)}\n`])}>Download the record</Button>
+        {isLetter(record) && <ChangeButton onClick={() => onRedrive(record)}>Redrive</ChangeButton>}
         <ChangeButton kind="primary" icon="edit" onClick={() => onEdit(details)}>Edit and send again</ChangeButton>
       </div>
     </div>
   );
 }
 
-interface Props {
-  topic: string;
-  id: string;
+interface Actions {
   formats: Formats;
-  uncommitted: boolean;
   onEdit: (details: RecordDetails) => void;
   onFilter: (condition: string) => void;
+  onRedrive: (letter: StoredRecord) => void;
+}
+
+interface Props extends Actions {
+  topic: string;
+  id: string;
+  uncommitted: boolean;
   onClose: () => void;
 }
 
-export function RecordDialog({ topic, id, formats, uncommitted, onEdit, onFilter, onClose }: Props): VNode {
+export function RecordDialog({ topic, id, uncommitted, onClose, ...actions }: Props): VNode {
+  const { formats } = actions;
   const [, partition, offset] = /^(\d+)-(\d+)$/.exec(id) ?? [];
   const load = async (signal: AbortSignal): Promise<RecordDetails> => {
     if (!partition || !offset) throw new Error("The URL must name a record by its partition and offset, as in record=0-42.");
@@ -91,7 +98,7 @@ export function RecordDialog({ topic, id, formats, uncommitted, onEdit, onFilter
   const query = useQuery(load, [topic, id, formats.key, formats.value, uncommitted]);
   return (
     <Dialog wide title={offset ? `Partition ${partition}, offset ${offset}` : "Record"} onClose={onClose}>
-      <Loaded query={query}>{(details) => <Details details={details} formats={formats} onEdit={onEdit} onFilter={onFilter} />}</Loaded>
+      <Loaded query={query}>{(details) => <Details details={details} {...actions} />}</Loaded>
     </Dialog>
   );
 }

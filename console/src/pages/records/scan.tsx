@@ -47,12 +47,14 @@ interface Props {
   selection: Selection;
   /** Where the page begins; null for the first. */
   cursor: string | null;
+  /** The time from which an age counts back. All pages of a selection share it, so that none leaves a gap. */
+  nowMs?: number;
   formats?: Formats;
   view?: ScanView;
 }
 
 /** Its props must not change: give it a key. */
-export function Scan({ topic, selection, cursor: first, formats = AUTOMATIC, view = RECORDS }: Props): VNode {
+export function Scan({ topic, selection, cursor: first, nowMs = 0, formats = AUTOMATIC, view = RECORDS }: Props): VNode {
   const [state, setState] = useState<State>({ status: "running", rows: [], scanned: 0, remaining: 0, cursor: first });
   const { status, rows, scanned, remaining, cursor, error } = state;
   useEffect(() => {
@@ -60,7 +62,7 @@ export function Scan({ topic, selection, cursor: first, formats = AUTOMATIC, vie
     const stop = new AbortController();
     const step = async (): Promise<Partial<State>> => {
       const wanted = limitOf(selection) - rows.length;
-      const query = { ...scanParameters(selection), ...formatParameters(formats), cursor, limit: Math.min(wanted, STEP_RECORDS_MAX) };
+      const query = { ...scanParameters(selection, nowMs), ...formatParameters(formats), cursor, limit: Math.min(wanted, STEP_RECORDS_MAX) };
       const next = await get<ScanStep>(path`api/v1/topics/${topic}/scan`, query, stop.signal);
       return {
         status: next.cursor === null || next.records.length === wanted ? "done" : "running",
