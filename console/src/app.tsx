@@ -11,10 +11,12 @@ import { Access } from "./pages/access";
 import { Account } from "./pages/account";
 import { Audit } from "./pages/audit";
 import { Brokers } from "./pages/brokers";
+import { Clients } from "./pages/clients";
 import { Groups } from "./pages/groups";
 import { Login } from "./pages/login";
 import { Mirrors } from "./pages/mirrors";
 import { Overview } from "./pages/overview";
+import { Resources } from "./pages/resources";
 import { Schemas } from "./pages/schemas";
 import { Sql } from "./pages/sql";
 import { Topics } from "./pages/topics";
@@ -22,7 +24,7 @@ import { Button } from "./ui/button";
 import { Icon, type IconName } from "./ui/icon";
 import { Badge, Card, Notice, Page } from "./ui/layout";
 import { Empty, Failure, Loading } from "./ui/states";
-import { Text } from "./ui/text";
+import { Text, visible } from "./ui/text";
 import { Toasts, toast } from "./ui/toast";
 
 /** How often the broker is asked whether it is there and the login holds; and how often while it is gone. */
@@ -52,8 +54,10 @@ const SECTIONS: Section[] = [
   { name: "", title: "Overview", icon: "overview", View: Overview, requires: DESCRIBE_CLUSTER },
   { name: "topics", title: "Topics", icon: "topics", View: Topics },
   { name: "groups", title: "Groups", icon: "groups", View: Groups },
+  { name: "clients", title: "Clients", icon: "clients", View: Clients },
   { name: "schemas", title: "Schemas", icon: "schemas", View: Schemas },
   { name: "sql", title: "SQL", icon: "sql", View: Sql },
+  { name: "resources", title: "Resources", icon: "resources", View: Resources },
   { name: "mirrors", title: "Mirrors", icon: "mirrors", View: Mirrors, requires: DESCRIBE_CLUSTER },
   { name: "access", title: "Access", icon: "access", View: Access, requires: DESCRIBE_CLUSTER },
   { name: "audit", title: "Audit", icon: "audit", View: Audit, requires: READ_AUDIT },
@@ -62,13 +66,14 @@ const SECTIONS: Section[] = [
 
 function Sidebar({ current, onLogIn }: { current: string; onLogIn: () => void }): VNode {
   const known = useSession();
-  const { user, read_only, version, password_login, token_login, oidc_login, may_describe_cluster } = known;
+  const { user, cluster, read_only, version, password_login, token_login, oidc_login, may_describe_cluster } = known;
   const offered = SECTIONS.filter(({ requires }) => requires?.isMet(known) ?? true);
   const other = useStore(theme) === "dark" ? "light" : "dark";
   const leave = (): void => void logOut().catch((thrown: unknown) => toast(toError(thrown).message, "bad"));
   return (
     <header class="sidebar">
       <a class="brand" href="#/"><img src="console/icon.svg" alt="" />Klamm</a>
+      {cluster !== null && <div class="cluster" title={`Cluster ${visible(cluster)}`}><Text value={cluster} /></div>}
       <nav aria-label="Sections">
         {offered.map(({ name, title, icon }) => (
           <a key={name} href={href([name])} aria-current={name === current ? "page" : undefined}><Icon name={icon} />{title}</a>

@@ -75,7 +75,8 @@ def test_a_team_member_logs_in_once_for_all_brokers(cluster, visit):
         page.get_by_role("button", name="Sign in").click()
     expect(page).to_have_url(f"{first.url}/#/groups")
     eventually(lambda: names("Groups"), ["billing.readers"])
-    expect(page.get_by_role("navigation", name="Sections").get_by_role("link")).to_have_text(["Topics", "Groups", "Schemas", "SQL"])
+    sections = ["Topics", "Groups", "Clients", "Schemas", "SQL", "Resources"]
+    expect(page.get_by_role("navigation", name="Sections").get_by_role("link")).to_have_text(sections)
     console.click("carol")
     eventually(lambda: [names("Your groups"), names("Your roles")], [["finance", "staff"], ["billing"]])
     console.audit("account")
