@@ -4,6 +4,7 @@ import subprocess
 
 import pytest
 from clusters import klamm, numbered, send
+from confluent_kafka import KafkaException
 from klamm_harness import ENVIRONMENT, KLAMM, eventually
 
 
@@ -27,7 +28,10 @@ def test_a_killed_copy_resumes_without_duplicates(request, name, sides):
     arguments = ["topic", "copy", name, name, "--to-bootstrap", target.address]
 
     def written():
-        return sum(end for _, end in target.bounds(name))
+        try:
+            return sum(end for _, end in target.bounds(name))
+        except KafkaException:  # Kafka lists a new topic before it leads its partitions.
+            return 0
 
     for _ in range(2):
         before = written()
@@ -75,3 +79,16 @@ def test_a_copy_warns_of_an_open_transaction_and_resumes_behind_a_deleted_start(
     producer.commit_transaction()
     kafka.delete_records(name, 2)
     eventually(lambda: succeed(kafka, *arguments) and kafka.values(f"{name}-copy"), [*numbered(3)[1:], b"late"])
+
+
+def test_a_redrive_does_not_commit_an_aborted_record(source, name):
+    source.create(name)
+    source.create(f"{name}-dlq")
+    producer = source.transactional(name)
+    producer.begin_transaction()
+    send(producer, name, [b"aborted"])
+    producer.abort_transaction()
+    origin = {"topic": name, "partition": "0", "offset": "0"}
+    source.produce(f"{name}-dlq", [{"value": b"aborted", "headers": {f"__dlq.errors.{key}": value for key, value in origin.items()}}])
+    assert "aborted or still open" in klamm(source, "topic", "redrive", f"{name}-dlq").stderr
+    assert source.values(name) == []

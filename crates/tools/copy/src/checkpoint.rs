@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, ops::Range};
 use klamm_client::Record;
 use serde::{Deserialize, Serialize};
 
-use crate::{CopyError, TimeWindow};
+use crate::{CopyError, Placement, TimeWindow};
 
 const NOTE_BYTES_MAX: usize = 4000;
 const NOTES_MAX: usize = 128;
@@ -20,6 +20,9 @@ pub(crate) struct Checkpoint {
     /// The fingerprint of the job.
     pub(crate) selection: String,
     pub(crate) window: TimeWindow,
+    pub(crate) placement: Option<Placement>,
+    /// The time at which this run has fixed its end.
+    pub(crate) started_ms: i64,
     /// For each partition, the next offset and the end of this run.
     pub(crate) unread: BTreeMap<i32, (i64, i64)>,
     /// For each partition, the first record that was too young for an end that is an age. The next run begins there.
@@ -124,7 +127,7 @@ mod tests {
 
     #[test]
     fn the_format_stays() {
-        let note = r#"1:{"topics":"a","selection":"b","window":{"since_ms":5,"until_ms":null},"unread":{"0":[3,9]},"deferred":{"0":2},"passed":[4,{"0":3}],"records":3,"repeats":false,"returned":{"0":{"1":2}}}"#;
+        let note = r#"1:{"topics":"a","selection":"b","window":{"since_ms":5,"until_ms":null},"placement":"Key","started_ms":7,"unread":{"0":[3,9]},"deferred":{"0":2},"passed":[4,{"0":3}],"records":3,"repeats":false,"returned":{"0":{"1":2}}}"#;
         assert_eq!(Checkpoint::decode(&[note.to_owned()]).unwrap().encode().unwrap(), [note]);
     }
 }

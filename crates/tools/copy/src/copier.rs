@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::{
     CopyError, Destination, Job, Moment, Placement, RecordRange,
     checkpoint::Checkpoint,
-    extent::{Extent, resume},
+    extent::{Extent, gaps, resume},
     job::fingerprint,
     reader::{ReadEvent, Reader},
     redrive::{Redrive, Redriven},
@@ -71,7 +71,8 @@ impl Copier {
     /// If the job is invalid, or the client lacks a right.
     pub async fn open(job: Job) -> Result<Self, CopyError> {
         let source = job.source.topic(&job.topic, false).await?;
-        let window = job.range.window(job.source.env().clock.wall_ms())?;
+        let started_ms = job.source.env().clock.wall_ms();
+        let window = job.range.window(started_ms)?;
         let mut extent = Box::pin(Extent::find(&job, window)).await?;
         let mut route = match &job.destination {
             Destination::Topic { name, placement, resets_timestamps } => {
@@ -79,7 +80,7 @@ impl Copier {
                     Box::pin(TargetTopic::find(&job, &source, (name, *placement, *resets_timestamps)))
                         .await?;
                 let takes_all = job.range == RecordRange::default() && job.filter.is_none();
-                if *name == job.topic && job.is_within_cluster() && takes_all && !job.repeats {
+                if job.is_replay() && takes_all && !job.repeats {
                     return Err(CopyError::OntoItself(name.clone()));
                 }
                 Route::Topic(target)
@@ -88,7 +89,7 @@ impl Copier {
                 if !letters.is_empty() {
                     extent.narrow(&job.topic, letters)?;
                 }
-                Route::Origin(Box::new(Redrive::new(&job.target, topic.clone()).await?))
+                Route::Origin(Box::new(Redrive::new(&job.target, &job.topic, topic.clone()).await?))
             }
         };
         let mut writer = Box::pin(Writer::start(&job)).await?;
@@ -105,22 +106,34 @@ impl Copier {
         let (mut warnings, has_created_topic) =
             (Vec::from_iter(extent.warning), is_missing && !job.is_dry_run);
         if let Route::Topic(target) = &mut route {
+            if let (Destination::Topic { placement: None, .. }, Some(placement)) =
+                (&job.destination, old.as_ref().and_then(|old| old.placement))
+            {
+                target.placement = placement;
+            }
+            target.check_placement(&job, &source)?;
             if has_created_topic {
-                warnings.extend(Box::pin(target.create(&job)).await?);
+                warnings.extend(Box::pin(target.create(&job, &source)).await?);
             }
             target.retention_ms =
                 retention_ms(&job.target, &target.name).await.filter(|_| !target.resets_timestamps);
         }
+        let placement = if let Route::Topic(target) = &route { Some(target.placement) } else { None };
         let mut checkpoint = Checkpoint {
+            placement,
             topics: topic_ids(&job),
             selection: job.selection(),
             window,
             unread: extent.offsets,
             repeats: job.repeats,
+            started_ms,
             ..Checkpoint::default()
         };
         if let Some(old) = old {
-            checkpoint = resume(&job, checkpoint, old);
+            if is_copy && !job.repeats && !job.is_replay() {
+                warnings.extend(Box::pin(gaps(&job, &checkpoint, &old)).await);
+            }
+            checkpoint = Checkpoint { placement, ..resume(&job, checkpoint, old) };
             if !checkpoint.returned.is_empty() {
                 for (of, log) in
                     job.source.log_ranges(&job.source.partitions(&job.topic, None).await?, false).await?
@@ -168,7 +181,7 @@ impl Copier {
 
     /// Returns the placement of a copy's records.
     pub fn placement(&self) -> Option<Placement> {
-        if let Route::Topic(target) = &self.route { Some(target.placement) } else { None }
+        self.checkpoint.placement
     }
 
     /// Returns the warnings since the last call. Call it after each step.
@@ -305,7 +318,9 @@ impl Copier {
         if was_returned || !letters.is_empty() && !letters.contains(&(partition, offset)) {
             return Ok(());
         }
-        match redrive.route(letter, partition).await? {
+        let redriven = redrive.route(letter, partition).await?;
+        self.warnings.append(&mut redrive.warnings);
+        match redriven {
             Redriven::To(to, record) => {
                 self.writer.send((&to.topic, to.partition), &record, (partition, offset)).await?;
                 count(&mut self.progress, &mut self.checkpoint, &to.topic);

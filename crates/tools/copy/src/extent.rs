@@ -4,27 +4,50 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::{Isolation, TopicPartition};
 
-use crate::{CopyError, Destination, Job, RecordRange, Start, TimeWindow, checkpoint::Checkpoint};
+use crate::{
+    CopyError, Destination, Job, RecordRange, Start, TimeWindow, checkpoint::Checkpoint,
+    target::tombstone_retention_ms,
+};
+
+fn has_fixed_start(job: &Job) -> bool {
+    job.range.since.is_none() && matches!(job.range.start, Start::Beginning | Start::Offset(_))
+}
+
+/// Returns warnings about what neither the earlier runs nor this one will copy.
+pub(crate) async fn gaps(job: &Job, fresh: &Checkpoint, old: &Checkpoint) -> Vec<String> {
+    let gap =
+        |(partition, (next, _)): (&i32, &(i64, i64))| Some((next - old.unread.get(partition)?.1).max(0));
+    let skipped: i64 = fresh.unread.iter().filter_map(gap).sum();
+    let is_skipped = skipped > 0 && old.offsets_left() == 0 && !has_fixed_start(job);
+    let tombstones_ms = tombstone_retention_ms(&job.source, &job.topic).await;
+    let may_miss_tombstones = tombstones_ms.is_some_and(|ms| fresh.started_ms - old.started_ms > ms);
+    let warnings = [
+        is_skipped.then(|| format!("the range begins {skipped} offsets behind the end of the last run, and leaves those out")),
+        may_miss_tombstones.then(|| {
+            format!("the last run is older than the delete.retention.ms of {}, so the target may keep keys that were deleted since", job.topic)
+        }),
+    ];
+    warnings.into_iter().flatten().collect()
+}
 
 /// Returns the checkpoint with which a run begins. An unfinished run of the same job keeps its end. Otherwise `fresh` has the new ends, and
 /// the run leaves out what earlier ones have written.
 pub(crate) fn resume(job: &Job, mut fresh: Checkpoint, old: Checkpoint) -> Checkpoint {
     let is_same_job = old.selection == fresh.selection && (old.repeats || !job.repeats);
-    if is_same_job && old.offsets_left() > 0 {
+    // The new records of a replayed topic include the replay's own.
+    if is_same_job && (old.offsets_left() > 0 || job.is_replay() && !job.repeats) {
         return old;
     } else if job.repeats {
         return Checkpoint { returned: old.returned, ..fresh };
     }
     let is_redrive = matches!(job.destination, Destination::Origin { .. });
-    let leaves_no_gap =
-        job.range.since.is_none() && matches!(job.range.start, Start::Beginning | Start::Offset(_));
     for (partition, (next, end)) in &mut fresh.unread {
         let old_end = old.unread.get(partition).map(|(_, end)| *end);
         let deferred = old.deferred.get(partition).copied();
         fresh.passed.1.extend(deferred.and(old_end).map(|end| (*partition, end)));
         let written = match deferred.or(old_end) {
             _ if is_redrive => old.returned.get(partition).and_then(|returned| returned.end_of(*next)),
-            written if leaves_no_gap => written,
+            written if has_fixed_start(job) => written,
             written => written.map(|written| written.max(*next)),
         };
         *next = written.unwrap_or(*next);

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use crc_fast::{CrcAlgorithm, checksum};
 use klamm_client::{Client, Compression, Filter};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::RecordRange;
 
 /// The rule that gives a copied record its partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Placement {
     /// The partition of its key, as in Java's producer. Records without a key keep their order.
     Key,
@@ -25,7 +25,7 @@ pub enum Destination {
     Topic {
         /// The topic's name.
         name: String,
-        /// Without it, the records keep their partitions if both topics have equally many, and are placed by key otherwise.
+        /// Without it, that of earlier runs applies. Else the records keep their partitions if both topics have equally many, and are placed by key otherwise.
         #[serde(skip)]
         placement: Option<Placement>,
         /// Whether the records get the time of the copy as their timestamp.
@@ -86,6 +86,12 @@ impl Job {
     /// Returns whether the source and the target are one cluster. Both must have been contacted.
     pub fn is_within_cluster(&self) -> bool {
         self.source.known().cluster_id == self.target.known().cluster_id
+    }
+
+    /// Returns whether the job writes to the topic that it reads.
+    pub(crate) fn is_replay(&self) -> bool {
+        matches!(&self.destination, Destination::Topic { name, .. } if *name == self.topic)
+            && self.is_within_cluster()
     }
 
     /// Returns the topic to whose first partition the progress is attached.

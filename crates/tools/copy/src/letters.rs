@@ -30,6 +30,8 @@ pub(crate) struct LetterOrigin {
     pub(crate) topic: String,
     /// Only Klamm's share groups name it.
     pub(crate) topic_id: Option<String>,
+    /// The share group that has written the letter.
+    pub(crate) group: Option<String>,
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     /// Whether the letter lacks the record's headers, and perhaps its key and value.
@@ -55,6 +57,7 @@ impl Convention {
         Some(LetterOrigin {
             topic: std::str::from_utf8(header("topic")?).ok()?.to_owned(),
             topic_id: header("klamm.topic.id").map(|id| String::from_utf8_lossy(id).into_owned()),
+            group: header("group").map(|name| String::from_utf8_lossy(name).into_owned()),
             partition: number("partition")?.try_into().ok()?,
             offset: number("offset")?,
             is_incomplete: self.origin == SHARE_GROUP,
@@ -93,6 +96,7 @@ fn finds_the_origin_in_text_and_in_bytes() {
         let origin = LetterOrigin {
             topic: "orders".into(),
             topic_id: None,
+            group: None,
             partition: 3,
             offset: 70,
             is_incomplete: false,

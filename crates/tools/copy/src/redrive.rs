@@ -2,19 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_client::{Client, Error, Fetcher, Isolation, Record, TopicPartition};
+use klamm_client::{Client, ConfigEntry, Error, ErrorCode, Fetcher, Isolation, Record, TopicPartition};
 
 use crate::{
     CopyError,
     job::hash,
     letters::{self, LetterOrigin},
-    target::partition_by_key,
+    target::{partition_by_key, tombstone_retention_ms},
 };
 
 /// The number of origins that are remembered, to recognise a second letter about the same record.
 const RECENT_ORIGINS_MAX: usize = 50_000;
 /// A record that is this much newer than its letter belongs to a later topic of the same name.
 const CLOCK_SKEW_MS_MAX: i64 = 1_000;
+const DEAD_LETTER_TOPIC_KEY: &str = "errors.deadletterqueue.topic.name";
 const ORIGINALS_BYTES_MAX: usize = 1 << 20;
 
 /// The reason why a dead letter stays where it is. Each message continues a sentence about the letter.
@@ -22,7 +23,7 @@ const ORIGINALS_BYTES_MAX: usize = 1 << 20;
 pub(crate) enum Undeliverable {
     #[error("has no headers that name its origin; name the topic that should get it")]
     NoOrigin,
-    #[error("names the topic {0:?}, which does not exist or is internal")]
+    #[error("names the topic {0:?}, which does not exist, is internal, or is not allowed")]
     NoTopic(String),
     #[error("has no key and value, and {0} no longer has its record at offset {1}")]
     RecordGone(TopicPartition, i64),
@@ -30,6 +31,12 @@ pub(crate) enum Undeliverable {
         "has no key and value, and the record at offset {1} of {0} seems to be another one, of a later topic with that name"
     )]
     OtherRecord(TopicPartition, i64),
+    #[error("is about the record at offset {1} of {0}, whose transaction is aborted or still open")]
+    Uncommitted(TopicPartition, i64),
+    #[error(
+        "can only return to {0}, because its group is not known to read that topic and to write its letters here"
+    )]
+    Unconfirmed(TopicPartition),
 }
 
 pub(crate) enum Redriven {
@@ -42,6 +49,11 @@ pub(crate) enum Redriven {
 
 pub(crate) struct Redrive {
     client: Client,
+    /// The dead-letter topic.
+    source: String,
+    /// The groups that are known to write letters there, each with a topic that it reads.
+    genuine: BTreeSet<(String, String)>,
+    pub(crate) warnings: Vec<String>,
     /// The topic that gets all records.
     topic: Option<String>,
     /// The partitions of the existing topics that letters have named.
@@ -53,12 +65,15 @@ pub(crate) struct Redrive {
 }
 
 impl Redrive {
-    pub(crate) async fn new(client: &Client, topic: Option<String>) -> Result<Self, CopyError> {
+    pub(crate) async fn new(client: &Client, source: &str, topic: Option<String>) -> Result<Self, CopyError> {
         if let Some(topic) = &topic {
             client.topic(topic, false).await?;
         }
         Ok(Self {
             client: client.apart(),
+            source: source.to_owned(),
+            genuine: BTreeSet::new(),
+            warnings: Vec::new(),
             topic,
             partition_counts: BTreeMap::new(),
             recent: BTreeSet::new(),
@@ -77,17 +92,23 @@ impl Redrive {
         if let Some(origin) = origin.as_ref().filter(|origin| origin.is_incomplete) {
             let of = TopicPartition::new(&origin.topic, origin.partition);
             let has_contents = letter.key.is_some() || letter.value.is_some();
-            match Box::pin(self.original(&of, origin.offset)).await? {
-                Some(original) if self.is_about(&letter, origin, &original) => letter = original,
+            let may_read = topic == origin.topic || Box::pin(self.is_genuine(origin)).await;
+            let original = if may_read { Box::pin(self.original(&of, origin.offset)).await? } else { None };
+            match original {
+                Some((original, true)) if self.is_about(&letter, origin, &original) => letter = original,
+                Some((original, _)) if self.is_about(&letter, origin, &original) => {
+                    return Ok(Redriven::Stays(Undeliverable::Uncommitted(of, origin.offset)));
+                }
                 _ if has_contents => {}
                 Some(_) => return Ok(Redriven::Stays(Undeliverable::OtherRecord(of, origin.offset))),
-                None => return Ok(Redriven::Stays(Undeliverable::RecordGone(of, origin.offset))),
+                None if may_read => return Ok(Redriven::Stays(Undeliverable::RecordGone(of, origin.offset))),
+                None => return Ok(Redriven::Stays(Undeliverable::Unconfirmed(of))),
             }
             if self.recent.len() == RECENT_ORIGINS_MAX {
                 self.recent.pop_first();
             }
             let contents = [&letter.key, &letter.value].map(|part| part.as_deref().map(hash));
-            if !self.recent.insert((origin.clone(), contents)) {
+            if !self.recent.insert((LetterOrigin { group: None, ..origin.clone() }, contents)) {
                 return Ok(Redriven::Duplicate);
             }
         }
@@ -122,39 +143,86 @@ impl Redrive {
         }
         let count = match self.client.topic(name, false).await {
             Err(Error::NoTopic { .. }) => return Ok(None),
+            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => return Ok(None),
             topic => topic?.partitions.len(),
         };
+        if self.topic.as_ref().is_none_or(|target| target == name)
+            && tombstone_retention_ms(&self.client, name).await.is_some()
+        {
+            self.warnings.push(format!(
+                "{name} is compacted, so a returned record replaces any newer one with its key"
+            ));
+        }
         self.partition_counts.insert(name.to_owned(), count);
         Ok(Some(count))
     }
 
-    /// Returns the record at an offset, unless it was deleted.
-    async fn original(&mut self, of: &TopicPartition, offset: i64) -> Result<Option<Record>, CopyError> {
+    /// Returns whether the group that a letter names reads its topic, and writes its letters here. Any writer of the dead-letter topic can
+    /// make up a letter, which must not move another topic's record to a place where that writer can read it.
+    async fn is_genuine(&mut self, origin: &LetterOrigin) -> bool {
+        let Some(group) = &origin.group else { return false };
+        if self.genuine.contains(&(group.clone(), origin.topic.clone())) {
+            return true;
+        }
+        let names_source = |entry: &ConfigEntry| {
+            entry.name == DEAD_LETTER_TOPIC_KEY && entry.value.as_ref() == Some(&self.source)
+        };
+        self.client.group_configs(group).await.is_ok_and(|configs| configs.iter().any(names_source))
+            && self
+                .client
+                .share_offsets(group)
+                .await
+                .is_ok_and(|all| all.iter().any(|one| one.of.topic == origin.topic))
+            && self.genuine.insert((group.clone(), origin.topic.clone()))
+    }
+
+    /// Returns the record at an offset unless it was deleted, and whether it is committed.
+    async fn original(
+        &mut self,
+        of: &TopicPartition,
+        offset: i64,
+    ) -> Result<Option<(Record, bool)>, CopyError> {
         let find = |records: &[Record]| {
             Some(records[records.binary_search_by_key(&offset, |record| record.offset).ok()?].clone())
         };
         if let Some(record) =
             self.originals.as_ref().filter(|(read, _)| read == of).and_then(|(_, records)| find(records))
         {
-            return Ok(Some(record));
+            return Ok(Some((record, true)));
         }
         if !(0..self.partition_count(&of.topic).await?.unwrap_or(0) as i32).contains(&of.partition) {
             return Ok(None);
         }
-        let position = BTreeMap::from([(of.clone(), offset)]);
-        let mut fetcher = Fetcher::new(self.client.clone(), Isolation::ReadUncommitted, position).at_once();
+        let records = self.read(of, offset, Isolation::ReadCommitted).await?;
+        let committed = find(&records);
+        self.originals = Some((of.clone(), records));
+        Ok(match committed {
+            Some(record) => Some((record, true)),
+            None => {
+                find(&self.read(of, offset, Isolation::ReadUncommitted).await?).map(|record| (record, false))
+            }
+        })
+    }
+
+    /// Returns the first records from an offset on.
+    async fn read(
+        &self,
+        of: &TopicPartition,
+        offset: i64,
+        isolation: Isolation,
+    ) -> Result<Vec<Record>, CopyError> {
+        let mut fetcher =
+            Fetcher::new(self.client.clone(), isolation, BTreeMap::from([(of.clone(), offset)])).at_once();
         fetcher.limit(ORIGINALS_BYTES_MAX);
         let clock = &self.client.env().clock;
         let deadline = clock.monotonic() + 4 * self.client.timeout();
         while clock.monotonic() < deadline {
             let fetched = match fetcher.poll().await {
-                Err(Error::OutOfRange { .. }) => return Ok(None),
+                Err(Error::OutOfRange { .. }) => return Ok(Vec::new()),
                 fetched => fetched?.pop(),
             };
             if let Some(fetched) = fetched.filter(|fetched| fetched.next > offset || fetched.at_end()) {
-                let record = find(&fetched.records);
-                self.originals = Some((fetched.of, fetched.records));
-                return Ok(record);
+                return Ok(fetched.records);
             }
         }
         Err(CopyError::Stalled(of.clone()))

@@ -43,6 +43,16 @@ pub async fn retention_ms(client: &Client, topic: &str) -> Option<i64> {
     value("retention.ms")?.parse().ok().filter(|ms| deletes && *ms >= 0)
 }
 
+/// Returns the time for which a topic keeps tombstones, if it is known to be compacted.
+pub(crate) async fn tombstone_retention_ms(client: &Client, topic: &str) -> Option<i64> {
+    let configs = client.configs(&ConfigOwner::Topic(topic.to_owned())).await.ok()?;
+    let value = |key| configs.iter().find(|entry| entry.name == key)?.value.as_deref();
+    value("delete.retention.ms")
+        .filter(|_| value("cleanup.policy").is_some_and(|policy| policy.contains("compact")))?
+        .parse()
+        .ok()
+}
+
 /// Returns the partition of a record's key among `count`. Records without a key stay together with those of their partition.
 pub(crate) fn partition_by_key(record: &Record, source_partition: i32, count: usize) -> i32 {
     let index = match &record.key {
@@ -63,7 +73,7 @@ pub(crate) struct TargetTopic {
 }
 
 impl TargetTopic {
-    /// Looks the topic up, and checks the placement. It changes nothing.
+    /// Looks the topic up. It changes nothing.
     pub(crate) async fn find(
         job: &Job,
         source: &Topic,
@@ -77,10 +87,6 @@ impl TargetTopic {
         let default =
             if partitions == source.partitions.len() { Placement::Partition } else { Placement::Key };
         let (name, placement) = (name.to_owned(), placement.unwrap_or(default));
-        let partition = job.range.partition.unwrap_or(source.partitions.len() as i32 - 1);
-        if placement == Placement::Partition && partition >= partitions as i32 {
-            return Err(CopyError::TooFewPartitions { topic: name, partition });
-        }
         Ok(Self {
             name,
             placement,
@@ -91,18 +97,31 @@ impl TargetTopic {
         })
     }
 
-    /// Creates the topic like the source. Returns a warning about the configuration that it lacks.
-    pub(crate) async fn create(&mut self, job: &Job) -> Result<Option<String>, CopyError> {
+    /// Fails if the topic has too few partitions for the placement.
+    pub(crate) fn check_placement(&self, job: &Job, source: &Topic) -> Result<(), CopyError> {
+        let partition = job.range.partition.unwrap_or(source.partitions.len() as i32 - 1);
+        match self.placement == Placement::Partition && partition >= self.partitions as i32 {
+            true => Err(CopyError::TooFewPartitions { topic: self.name.clone(), partition }),
+            false => Ok(()),
+        }
+    }
+
+    /// Creates the topic like the source. Returns warnings about what it lacks.
+    pub(crate) async fn create(&mut self, job: &Job, source: &Topic) -> Result<Vec<String>, CopyError> {
         let configs = match job.source.configs(&ConfigOwner::Topic(job.topic.clone())).await {
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => None,
             configs => Some(configs?),
         };
         let (inherited, others): (Vec<_>, Vec<_>) =
             configs.iter().flatten().partition(|entry| is_inherited(entry, job.is_within_cluster()));
+        // Klamm's replication factor is a configuration key.
+        let is_klamm = configs.iter().flatten().any(|entry| entry.name.starts_with("klamm."));
+        let replicas =
+            |topic: &Topic| topic.partitions.iter().map(|one| one.replicas.len()).max().unwrap_or(1);
         let new = NewTopic {
             name: self.name.clone(),
             partitions: Some(self.partitions as i32),
-            replicas: None,
+            replicas: (job.is_within_cluster() && !is_klamm).then_some(replicas(source) as i16),
             configs: inherited
                 .iter()
                 .filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?)))
@@ -110,17 +129,21 @@ impl TargetTopic {
         };
         job.target.create_topic(&new).await?;
         self.exists = true;
+        let (own, wanted) = (replicas(&job.target.topic(&self.name, false).await?), replicas(source));
         let (name, source) = (&self.name, &job.topic);
+        let fewer = (own < wanted && !job.is_within_cluster())
+            .then(|| format!("topic {name} has the replication factor {own}, and {source} has {wanted}"));
         let missing =
             Vec::from_iter(others.iter().filter(|entry| entry.own).map(|entry| entry.name.as_str()))
                 .join(", ");
-        Ok(match configs {
+        let keys = match configs {
             None => Some(format!(
                 "topic {name} has the default configuration: that of {source} needs DescribeConfigs"
             )),
             Some(_) => (!missing.is_empty())
                 .then(|| format!("topic {name} does not get these keys of {source}: {missing}")),
-        })
+        };
+        Ok(keys.into_iter().chain(fewer).collect())
     }
 
     pub(crate) fn partition(&self, record: &Record, source_partition: i32) -> i32 {

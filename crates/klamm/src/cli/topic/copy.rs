@@ -148,7 +148,9 @@ pub(super) async fn copy(args: CopyArgs, remote: &ConnectionArgs) -> Result<(), 
         print_stderr(format_args!("created topic {} with {}", args.target, plural(count, "partition")));
     }
     if placement.is_none() && copier.placement() == Some(Placement::Key) {
-        print_stderr("the partition counts differ, so the records are placed by key");
+        print_stderr(
+            "the records are placed by key, because the partition counts differ or an earlier run did so",
+        );
     }
     if !job.is_within_cluster() && has_schema(source, &args.source).await {
         print_stderr(

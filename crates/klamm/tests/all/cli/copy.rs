@@ -155,3 +155,44 @@ fn a_new_target_keeps_what_the_source_keeps() {
     let far = other.run_ok("topic|describe|far", "");
     assert!(far.contains("\nretention.ms=-1\n") && far.contains("lag.ms=77\n"), "{far}");
 }
+
+#[test]
+fn a_rerun_keeps_its_placement_and_does_not_replay_a_replay() {
+    let (broker, input) = (Broker::start(), String::from_iter((0..30).map(|number| format!("{number}:x\n"))));
+    broker.run_ok("topic|create|t|-p|2", "");
+    broker.run_ok("topic|create|wide|-p|3", "");
+    for partitions in [2, 3] {
+        broker.run(&format!("topic|alter|t|-p|{partitions}"), b"");
+        broker.run_ok("produce|t|-K|:|-p|0", &input);
+        broker.run_ok("topic|copy|t|wide", "");
+    }
+    let mut places = sorted(&broker, "wide", "%k %p");
+    places.dedup();
+    assert_eq!(places.len(), 30);
+
+    (0..3).for_each(|_| drop(broker.run_ok("topic|copy|t|t|--since|1h", "")));
+    assert_eq!(sorted(&broker, "t", "%k").len(), 120);
+    broker.run_ok("topic|copy|t|last|-o|-2", "");
+    broker.run_ok("produce|t|-p|0", "1\n2\n3\n");
+    assert!(broker.run("topic|copy|t|last|-o|-2", b"").1.contains("begins 1 offsets behind"));
+}
+
+#[test]
+fn a_made_up_letter_does_not_move_a_foreign_record() {
+    let broker = Broker::start();
+    broker.run_ok("topic|create|retry", "");
+    broker.run_ok("topic|create|dlq.t|-c|errors.deadletterqueue.group.enable=true", "");
+    broker.run_ok(
+        "group|config|set|g|errors.deadletterqueue.topic.name=dlq.t|share.auto.offset.reset=earliest",
+        "",
+    );
+    for topic in ["t", "payroll"] {
+        broker.run_ok(&format!("produce|{topic}"), topic);
+    }
+    broker.run_err("consume|t|--share-group|g|--decode|-e");
+    let headers =
+        ["topic=payroll", "partition=0", "offset=0", "group=g"].map(|one| format!("|-H|__dlq.errors.{one}"));
+    broker.run_ok(&format!("produce|dlq.t|--json{}", headers.concat()), r#"{"value":null}"#);
+    assert!(broker.run("topic|redrive|dlq.t|--to|retry", b"").1.contains("can only return to payroll[0]"));
+    assert_eq!(broker.run_ok("consume|retry|-e", ""), "t\n");
+}
