@@ -2,6 +2,8 @@
 
 use std::{fmt, sync::Arc};
 
+use klamm_client::ErrorCode;
+
 /// The most problems that are reported together.
 pub(crate) const PROBLEMS_MAX: usize = 20;
 
@@ -47,6 +49,18 @@ pub enum ApplyError {
         /// The record's offset.
         offset: i64,
     },
+    /// A user with fewer rights could have written the entry of a pruned resource.
+    #[error(
+        "nothing was changed: {topic} says to prune {resource}, but {writer} may write that topic without the right to do so; check the entry, and deny it Write there"
+    )]
+    UntrustedSet {
+        /// The resource.
+        resource: String,
+        /// The principal.
+        writer: String,
+        /// The set's topic.
+        topic: String,
+    },
     /// The cluster has accepted a change, and does not show it.
     #[error("the cluster has accepted all changes, but {resource} still differs from its file: {details}")]
     Unsettled {
@@ -64,6 +78,26 @@ pub enum ApplyError {
     /// A call to the schema registry failed.
     #[error(transparent)]
     Registry(#[from] klamm_registry_client::Error),
+}
+
+impl ApplyError {
+    /// Returns whether the caller lacks a right, which is no mistake in a file.
+    pub(crate) fn is_denial(&self) -> bool {
+        match self {
+            Self::Client(error) => is_denial(error),
+            Self::Access(error) => {
+                matches!(error, klamm_access_api::Error::Refused(klamm_access_api::Failure::Denied(_)))
+            }
+            _ => false,
+        }
+    }
+}
+
+pub(crate) fn is_denial(error: &klamm_client::Error) -> bool {
+    matches!(
+        error.code(),
+        Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+    )
 }
 
 /// One document of a YAML file.

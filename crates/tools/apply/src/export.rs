@@ -235,16 +235,21 @@ impl Exporter<'_> {
                 let is_latest = latest.get(&one.subject).is_some_and(|latest| latest.version == one.version);
                 ReferenceSpec {
                     version: (!is_latest).then_some(one.version),
+                    existing: !is_latest,
                     name: one.name,
                     subject: one.subject,
                 }
             };
+            let references = Vec::from_iter(definition.references.iter().cloned().map(reference));
+            if references.iter().any(|one| one.existing) {
+                self.export.notes.push(format!("subject {subject} refers to versions that the export lacks; `klamm schema import` copies those"));
+            }
             self.add(format::SCHEMA, subject, |cluster, subject| SchemaSpec {
                 cluster,
                 subject,
                 r#type: Some(definition.type_name().to_owned()),
                 compatibility,
-                references: definition.references.into_iter().map(reference).collect(),
+                references,
                 metadata: definition.metadata,
                 rule_set: definition.rule_set,
                 schema: Some(definition.schema),

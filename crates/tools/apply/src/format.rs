@@ -134,6 +134,9 @@ pub(crate) struct ReferenceSpec {
     /// Without it, the version with the subject's schema in the files, or else the latest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) version: Option<i32>,
+    /// Whether the version must exist already, and so does not mean the subject's schema in the files.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) existing: bool,
 }
 
 spec!(

@@ -1,6 +1,6 @@
 //! What a set of files has applied. It is kept in the cluster, so that any checkout of the files can prune.
 //!
-//! Format: the compacted topic `SET.klamm-apply` has a record for each resource. Its key is a [`Key`] and its value an [`Entry`], as JSON.
+//! Format: the compacted topic `SET-klamm-apply` has a record for each resource. Its key is a [`Key`] and its value an [`Entry`], as JSON.
 //!
 //! Invariant: an entry is written after its change. So a crash can make a set forget what it has created, but never claim more.
 
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ApplyError;
 
-pub(crate) const TOPIC_SUFFIX: &str = ".klamm-apply";
+pub(crate) const TOPIC_SUFFIX: &str = "-klamm-apply";
 const SET_NAME_BYTES_MAX: usize = 200;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ impl Entry {
 pub(crate) type Entries = BTreeMap<Key, Entry>;
 
 pub(crate) struct Ledger {
-    topic: String,
+    pub(crate) topic: String,
     exists: bool,
     pub(crate) entries: Entries,
 }

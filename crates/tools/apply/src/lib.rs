@@ -19,6 +19,7 @@ mod resources;
 mod rules;
 mod schemas;
 mod topics;
+mod trust;
 mod yaml;
 
 pub use change::{Action, Change, Risk, RiskKind};

@@ -10,12 +10,13 @@ use crate::{
     access::{Observed, PrincipalWork, plan_principals},
     caps,
     draft::{Draft, Item},
-    error::{Document, require_none},
+    error::{Document, is_denial, require_none},
     ledger::{Entries, Key, Ledger},
     lockout,
     quotas::{QuotaWork, plan_quotas},
     schemas::{self, SchemaWork, plan_subjects},
     topics::{self, TopicWork, plan_topics},
+    trust,
 };
 
 /// The time for which brokers may lag behind their controller's changes.
@@ -48,7 +49,7 @@ pub struct Plan {
 
 /// Adds the place of a resource to an error about it.
 fn located(error: ApplyError, document: Option<&Document>) -> ApplyError {
-    match document {
+    match document.filter(|_| !error.is_denial()) {
         Some(document) => ApplyError::Invalid(vec![document.problem("", error)]),
         None => error,
     }
@@ -103,7 +104,18 @@ impl Plan {
         draft.problems.extend(caps::check(resources, &client.known(), &topics));
         let Draft { entries, notes, problems, .. } = draft;
         require_none(problems)?;
-        Ok(Self { options: options.clone(), ledger, entries, notes, principals, quotas, topics, subjects })
+        let plan =
+            Self { options: options.clone(), ledger, entries, notes, principals, quotas, topics, subjects };
+        let pruned = Vec::from_iter(plan.items().filter(|(key, _)| !plan.entries.contains_key(*key)));
+        if let Some(ledger) = plan.ledger.as_ref().filter(|_| !pruned.is_empty()) {
+            match Box::pin(cluster.access_rules()).await {
+                // A caller that may not read the ACLs is no administrator.
+                Err(ApplyError::Client(error))
+                    if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {}
+                rules => trust::check_writers(&rules?, &ledger.topic, pruned.into_iter())?,
+            }
+        }
+        Ok(plan)
     }
 
     /// Lets the brokers check the changes, without making them. They only do so for a caller with the rights to make them. With
@@ -116,9 +128,7 @@ impl Plan {
             (&cluster.client, self.principals.iter().any(|item| item.work.caps.is_some()));
         let mut was_denied = false;
         let mut counts = |error: &klamm_client::Error| match error.code() {
-            Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
-                if is_preview =>
-            {
+            _ if is_preview && is_denial(error) => {
                 was_denied = true;
                 false
             }
@@ -130,7 +140,7 @@ impl Plan {
             |outcome: Result<(), klamm_client::Error>, document: &Option<Document>| match (outcome, document)
             {
                 (Err(error), _) if !counts(&error) => Ok(()),
-                (Err(error), Some(document)) if error.code().is_some() => {
+                (Err(error), Some(document)) if error.code().is_some() && !is_denial(&error) => {
                     problems.push(document.problem("quotas", error));
                     Ok(())
                 }
@@ -217,8 +227,9 @@ impl Plan {
         }
         require_none(topics::create_and_alter(client, &mut self.topics).await?)?;
         schemas::update(&cluster.registry, &mut self.subjects).await?;
-        topics::delete(client, &mut self.topics).await?;
+        // The registry may refuse, and its deletions can be undone.
         schemas::delete(&cluster.registry, &mut self.subjects).await?;
+        topics::delete(client, &mut self.topics).await?;
         if locks_out {
             self.save_ledger(cluster).await?;
             self.change_principals(cluster).await?;

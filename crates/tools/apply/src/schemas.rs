@@ -22,7 +22,12 @@ use crate::{
 const PENDING_VERSION: i32 = 0;
 
 pub(crate) enum SchemaWork {
-    Update { subject: String, level: Option<String>, definition: Option<Definition> },
+    /// A `level` of `Some(None)` removes the subject's own.
+    Update {
+        subject: String,
+        level: Option<Option<String>>,
+        definition: Option<Definition>,
+    },
     Delete(String),
 }
 
@@ -88,7 +93,8 @@ impl<'a> SchemaPlanner<'a> {
                             .version(&one.subject, None, false)
                             .await?
                             .map_or(1, |latest| latest.version + 1);
-                        let is_next = planned == Some(PENDING_VERSION) && version == Some(next);
+                        let is_next =
+                            !one.existing && planned == Some(PENDING_VERSION) && version == Some(next);
                         is_next
                             .then_some(PENDING_VERSION)
                             .ok_or_else(|| Error::no_version(&one.subject, version))?
@@ -158,6 +164,7 @@ impl<'a> SchemaPlanner<'a> {
         &mut self,
         subject: &'a str,
         spec: &SchemaSpec,
+        has_set_level: bool,
         notes: &mut Vec<String>,
     ) -> Result<Option<(Change, SchemaWork)>, Error> {
         let (api, definition) = (self.registry.api(), self.definition(spec).await?);
@@ -165,11 +172,14 @@ impl<'a> SchemaPlanner<'a> {
         let has_pending = definition.references.iter().any(|one| one.version == PENDING_VERSION);
         let found =
             if has_pending || latest.is_none() { None } else { api.find(subject, &definition).await? };
-        let mut level = spec.compatibility.clone();
-        if level.is_some() && level == own_level(self.registry, subject, false).await? {
+        let mut level = (has_set_level || spec.compatibility.is_some()).then(|| spec.compatibility.clone());
+        if level.is_some() && level == Some(own_level(self.registry, subject, false).await?) {
             level = None;
         }
-        let mut details = Vec::from_iter(level.as_ref().map(|level| format!("set compatibility={level}")));
+        let mut details = Vec::from_iter(level.as_ref().map(|level| match level {
+            Some(level) => format!("set compatibility={level}"),
+            None => "reset compatibility".to_owned(),
+        }));
         let mut planned = Planned { version: found.unwrap_or(PENDING_VERSION), schema: None };
         if let Some((found, latest)) = found.zip(latest).filter(|(found, latest)| found != latest) {
             notes.push(format!(
@@ -179,7 +189,12 @@ impl<'a> SchemaPlanner<'a> {
             let schema = self.parse(&definition).await?;
             let reasons = match &level {
                 _ if latest.is_none() => Vec::new(),
-                Some(level) => self.incompatibilities(subject, &schema, level).await?,
+                Some(Some(level)) => self.incompatibilities(subject, &schema, level).await?,
+                Some(None) => {
+                    let config = api.setting(Setting::Config, None, true).await?;
+                    let level = config.as_ref().and_then(|config| config.get("compatibility")?.as_str());
+                    self.incompatibilities(subject, &schema, level.unwrap_or_default()).await?
+                }
                 None if has_pending => {
                     let level = own_level(self.registry, subject, true).await?.unwrap_or_default();
                     self.incompatibilities(subject, &schema, &level).await?
@@ -223,8 +238,10 @@ pub(crate) async fn plan_subjects(
         let created =
             id.as_ref().is_none_or(|id| draft.stored.get(&key).is_some_and(|entry| entry.has_created(id)));
         let retains = spec.deletion_policy == DeletionPolicy::Retain;
-        draft.entries.insert(key.clone(), Entry { created, id, retains, ..Entry::default() });
-        match Box::pin(planner.plan(subject, spec, &mut draft.notes)).await {
+        let keys = Vec::from_iter(spec.compatibility.as_ref().map(|_| "compatibility".to_owned()));
+        let has_set_level = draft.stored.get(&key).is_some_and(|entry| !entry.keys.is_empty());
+        draft.entries.insert(key.clone(), Entry { created, id, keys, retains });
+        match Box::pin(planner.plan(subject, spec, has_set_level, &mut draft.notes)).await {
             Ok(planned) => items.extend(planned.map(|(change, work)| Item {
                 key,
                 change,
@@ -263,7 +280,9 @@ pub(crate) async fn update(
             continue;
         };
         let refused = |error: Error| ApplyError::Invalid(vec![document.problem("", error)]);
-        if let Some(level) = level {
+        if let Some(None) = level {
+            api.unset(Setting::Config, Some(subject)).await.map_err(refused)?;
+        } else if let Some(Some(level)) = level {
             api.set(Setting::Config, Some(subject), &json!({ "compatibility": level }), false)
                 .await
                 .map_err(refused)?;

@@ -8,6 +8,7 @@ use klamm_resources::topic::{DeletionPolicy, DesiredTopic, ObservedTopic, STORAG
 use crate::{
     Action, ApplyError, Change, Problem, RiskKind,
     draft::{Draft, Item},
+    error::is_denial,
     format::TopicSpec,
     ledger::{Entry, Key},
     resources::Described,
@@ -170,7 +171,11 @@ pub(crate) async fn plan_topics(
     for (name, key, entry) in
         draft.abandoned(|key| if let Key::Topic(name) = key { Some(name.clone()) } else { None })
     {
-        let (Some(topic), resource) = (metadata.topics.get(&name), format!("topic {name}")) else { continue };
+        let (Some(topic), resource) = (metadata.topics.get(&name), format!("topic {name}")) else {
+            // The caller may only lack the right to see it.
+            draft.entries.extend((!draft.prunes).then_some((key, entry)));
+            continue;
+        };
         if draft.decide_prune(&resource, &key, &entry, Some(&topic.id.to_string())) {
             let mut change = Change::new(Action::Delete, resource, Vec::new());
             change.add_risk(RiskKind::DataLoss, "its records are deleted");
@@ -230,6 +235,13 @@ fn problem(item: &Item<TopicWork>, error: &Error) -> Option<Problem> {
     Some(document.problem(key.unwrap_or(field), &message))
 }
 
+fn problems(items: &[Item<TopicWork>], errors: &BTreeMap<usize, Error>) -> Result<Vec<Problem>, ApplyError> {
+    match errors.values().find(|error| is_denial(error)) {
+        Some(denial) => Err(denial.clone().into()),
+        None => Ok(errors.iter().filter_map(|(index, error)| problem(&items[*index], error)).collect()),
+    }
+}
+
 /// Lets the brokers check the changes. Returns the refusals that count.
 pub(crate) async fn validate(
     client: &Client,
@@ -238,7 +250,7 @@ pub(crate) async fn validate(
 ) -> Result<Vec<Problem>, ApplyError> {
     let mut errors = send(client, items, Effect::Validate).await?;
     errors.retain(|_, error| counts(error));
-    Ok(errors.iter().filter_map(|(index, error)| problem(&items[*index], error)).collect())
+    problems(items, &errors)
 }
 
 pub(crate) async fn create_and_alter(
@@ -246,7 +258,7 @@ pub(crate) async fn create_and_alter(
     items: &mut [Item<TopicWork>],
 ) -> Result<Vec<Problem>, ApplyError> {
     let errors = send(client, items, Effect::Apply).await?;
-    Ok(errors.iter().filter_map(|(index, error)| problem(&items[*index], error)).collect())
+    problems(items, &errors)
 }
 
 pub(crate) async fn delete(client: &Client, items: &mut [Item<TopicWork>]) -> Result<(), ApplyError> {

@@ -34,8 +34,15 @@ pub(crate) fn parse<T: DeserializeOwned>(document: &Document) -> Result<T, Probl
     parse(&document.text).or_else(|_| parse(&("\n".repeat(document.lines_before) + &document.text))).map_err(
         |error| {
             let text = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
-            let problem =
-                document.problem("", text.rsplit_once(" at line ").map_or(&*text, |(message, _)| message));
+            let problem = document.problem(
+                "",
+                match text.rsplit_once(" at line ").map_or(&*text, |(message, _)| message) {
+                    "invalid i32" | "invalid i64" | "invalid u32" | "invalid u64" => {
+                        "invalid number; expected only digits, without a unit"
+                    }
+                    message => message,
+                },
+            );
             Problem {
                 line: error.location().map_or(problem.line, |at| problem.line.max(at.line() as usize)),
                 ..problem

@@ -143,3 +143,38 @@ fn a_caller_does_not_lock_itself_out_by_accident() {
     broker.run_ok("apply|-|--allow-lockout", &resignation);
     broker.run_err("acl|list");
 }
+
+#[test]
+fn a_set_that_a_team_may_write_prunes_only_what_the_team_could_delete() {
+    let broker = Broker::with(ACLS);
+    broker.run_ok("team|create|shop|--member|ann", "");
+    let topic = |name| resource("Topic", name, "deletionPolicy: Delete");
+    broker.run_ok("apply|-|--set|shop.app", ["shop.a", "shop.b", "payroll"].map(topic).concat());
+    assert!(
+        refusal(&broker, "--set|shop.app|--prune|--allow-data-loss", &topic("shop.a"))
+            .contains("Role:shop may write")
+    );
+    assert!(
+        broker
+            .run_ok("apply|-|--set|shop.app|--prune|--allow-data-loss", topic("payroll"))
+            .ends_with("2 changes made\n")
+    );
+}
+
+#[test]
+fn schemas_keep_their_references_and_lose_a_removed_level() {
+    let (broker, other) = (Broker::start(), Broker::start());
+    let id = |size, more| {
+        resource("Schema", "id", &format!(r#"schema: '{{"type":"fixed","name":"Id","size":{size}}}'{more}"#))
+    };
+    let ids = resource(
+        "Schema",
+        "ids",
+        r#"schema: '{"type":"array","items":"Id"}', references: [{ name: Id, subject: id }]"#,
+    );
+    broker.run_ok("apply|-", id(4, "") + &ids);
+    broker.run_ok("apply|-|--set|s", id(8, ", compatibility: NONE"));
+    assert!(refusal(&other, "", &broker.run_ok("export", "")).contains("subject id"));
+    assert!(refusal(&broker, "--set|s", &id(9, "")).contains("incompatible"));
+    assert!(broker.run_ok("apply|-|--set|s", id(8, "")).contains("reset compatibility"));
+}

@@ -111,9 +111,9 @@ impl From<ApplyError> for Problem {
             ApplyError::Client(error) => error.into(),
             ApplyError::Access(error) => error.into(),
             ApplyError::Registry(error) => error.into(),
-            ApplyError::ForeignRecord { .. } | ApplyError::Unsettled { .. } => {
-                Self::new(StatusCode::CONFLICT, error.to_string())
-            }
+            ApplyError::ForeignRecord { .. }
+            | ApplyError::UntrustedSet { .. }
+            | ApplyError::Unsettled { .. } => Self::new(StatusCode::CONFLICT, error.to_string()),
             _ => Self::bad_request(error.to_string()),
         }
     }
