@@ -1,4 +1,4 @@
-// The open Kafka connections of all brokers, the busiest first. The broker searches, sums up and sorts them.
+// The Kafka connections of all brokers, the busiest first. The broker searches, sums up and sorts them.
 import type { VNode } from "preact";
 import { get } from "../../core/api";
 import { bytes, count, duration, perSecond, plural } from "../../core/format";
@@ -38,7 +38,7 @@ function Origin({ row: { user, address, broker, connections } }: { row: Row }): 
   return (
     <>
       {user === null ? <span class="absent">not logged in</span> : name(user.replace(/^User:/, ""))}
-      <small>{address} at broker {broker}</small>
+      <small>{address} at broker {broker}{Number(connections) === 0 && ", closed"}</small>
       {connections > 1 && <small>and {plural(Number(connections) - 1, "more connection")}</small>}
     </>
   );

@@ -5,7 +5,7 @@ import { headersOf } from "./bytes";
 import type { RecordDetails, RecordPreview, StoredRecord } from "./types";
 
 /** Those of share groups, Kafka Connect, Kafka Streams and Spring. */
-const HEADER_PREFIXES = ["__dlq.errors.", "__connect.errors.", "__streams.errors.", "kafka_dlt-"];
+const HEADER_PREFIXES = ["__dlq.errors.", "__connect.errors.", "__streams.errors.", "kafka_dlt-", "kafka_original-"];
 const TOPIC_PATTERN = /dlq|dlt(?![a-z])|dead[._-]?letter/i;
 
 export function isLetter(record: StoredRecord): boolean {
