@@ -78,7 +78,7 @@ pub(crate) struct ProduceArgs {
     #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<Header>,
     /// The partition, or -1 for that of the key [default: a JSON record's own, else by key as Java does; without a key any]
-    #[arg(short, long, allow_hyphen_values = true)]
+    #[arg(short, long, allow_hyphen_values = true, value_parser = clap::value_parser!(i32).range(-1..))]
     partition: Option<i32>,
     /// How batches are compressed: none, gzip, snappy, lz4, zstd
     #[arg(short = 'z', long = "compression", alias = "compression-codec")]

@@ -14,6 +14,7 @@ const DESTRUCTIVE_COMMANDS: &[&str] = &[
     "group delete",
     "group delete-offsets",
     "txn abort",
+    "user set",
     "user delete",
     "user revoke",
     "acl deny",

@@ -23,7 +23,7 @@ fn a_streams_group_is_described_and_changed_once_it_is_empty() {
     assert_eq!(group["topology"]["subtopologies"][1]["changelogs"], json!(["counts-changelog"]));
     let offset =
         json!({"topic": "clicks", "partition": 0, "committed": 7, "end": 10, "lag": 3, "member": MEMBER});
-    assert_eq!(group["offsets"], json!([offset]));
+    assert_eq!((&group["offsets"][0], &group["offsets"][1]["committed"]), (&offset, &json!(-1)));
     let text = broker.run("klamm group describe counts");
     for part in ["counts: Stable, streams group\n", "localhost:7070  0_0,0_1,1_0,1_1  -", "clicks,views"] {
         assert!(text.contains(part), "no {part} in\n{text}");

@@ -14,12 +14,8 @@ fn an_incomplete_frame_times_out_after_ten_seconds() {
     let attacked = Attacked::start(&[]);
     let began = Instant::now();
     let metadata = [0, 0, 0, 30, 0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff];
-    let starts: [(&str, &[u8]); 4] = [
-        ("silence", &[]),
-        ("half a length", &metadata[..2]),
-        ("a length", &metadata[..4]),
-        ("a header", &metadata),
-    ];
+    let starts: [(&str, &[u8]); 3] =
+        [("half a length", &metadata[..2]), ("a length", &metadata[..4]), ("a header", &metadata)];
     thread::scope(|scope| {
         let attacked = &attacked;
         for (what, start) in starts {

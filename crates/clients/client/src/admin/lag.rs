@@ -112,18 +112,25 @@ impl Client {
     #[doc(hidden)]
     pub async fn group_positions(&self, group: &str) -> Result<BTreeMap<TopicPartition, i64>> {
         let mut positions = self.committed(group, None).await?;
-        let details = match Box::pin(self.group_details(group)).await {
-            // To describe a group can take rights on all its topics.
-            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => None,
-            details => details?,
+        let members = match Box::pin(self.group_details(group)).await {
+            // To describe a consumer or streams group takes rights on all its topics. Such a group subscribes.
+            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Vec::new(),
+            details => match details?
+                .filter(|details| details.subscribes && details.group_type != GroupType::Share)
+            {
+                Some(details) => details.members,
+                None => return Ok(positions),
+            },
         };
-        let Some(details) =
-            details.filter(|details| details.subscribes && details.group_type != GroupType::Share)
-        else {
-            return Ok(positions);
-        };
-        let assigned = details.members.iter().flat_map(|member| &member.assigned);
-        let topics: BTreeSet<_> = positions.keys().chain(assigned).map(|of| of.topic.clone()).collect();
+        let mut topics = BTreeSet::from_iter(positions.keys().map(|of| of.topic.clone()));
+        let assigned =
+            BTreeSet::from_iter(members.iter().flat_map(|member| &member.assigned).map(|of| &of.topic));
+        // An assignment can name topics that the client may not describe. To ask for those would be audited as a denial.
+        let mut known = self.known();
+        if assigned.iter().any(|topic| !topics.contains(*topic) && !known.topics.contains_key(*topic)) {
+            known = self.refresh(None, false).await?;
+        }
+        topics.extend(assigned.into_iter().filter(|topic| known.topics.contains_key(*topic)).cloned());
         for of in self.partitions_of(topics).await? {
             positions.entry(of).or_insert(NO_OFFSET);
         }

@@ -4,9 +4,11 @@
 //! Contract: a record counts as read under the same rule as in `group`. While the reader is busy, the locks of the waiting records are
 //! renewed. Each release raises a record's delivery count, so the member acquires no more records than `--count` still allows.
 
-use std::{num::NonZeroUsize, time::Duration};
+use std::{collections::BTreeMap, num::NonZeroUsize, time::Duration};
 
-use klamm_client::{Acknowledgement, AcquireMode, Client, ShareConsumer, ShareOptions, ShareRecord};
+use klamm_client::{
+    Acknowledgement, AcquireMode, At, Client, ShareConsumer, ShareOptions, ShareRecord, TopicPartition,
+};
 use tokio::time::{sleep, timeout};
 
 use super::{ConsumeArgs, FLUSH_GRACE_PERIOD, LEAVE_WAIT_MAX, printer::Printer};
@@ -73,6 +75,12 @@ struct ShareReader<'a> {
 
 impl ShareReader<'_> {
     async fn consume(&mut self, args: &ConsumeArgs, records_max: usize) -> Result<(), CliError> {
+        let mut ends = BTreeMap::new();
+        if args.exit_eof
+            && let Ok(partitions) = self.client.partitions(&args.topic, None).await
+        {
+            ends = self.client.offsets(&partitions, At::Latest, false).await?;
+        }
         while !self.stopped && !self.printer.is_done()? {
             self.member.limit(records_max.min(self.printer.remaining()));
             let records = tokio::select! { biased;
@@ -102,7 +110,12 @@ impl ShareReader<'_> {
                 break;
             }
             self.commit().await;
-            if args.exit_eof && self.member.is_idle() && Box::pin(self.has_no_lag(&args.topic)).await? {
+            let is_beyond =
+                records.iter().any(|one| ends.get(&one.of).is_some_and(|end| one.record.offset >= *end));
+            if args.exit_eof
+                && (is_beyond || self.member.is_idle())
+                && Box::pin(self.has_finished(&args.topic, &ends)).await?
+            {
                 break;
             }
         }
@@ -153,10 +166,18 @@ impl ShareReader<'_> {
         }
     }
 
-    /// Returns true if the group has finished all records of the topic, including those that other members hold.
-    async fn has_no_lag(&self, topic: &str) -> Result<bool, CliError> {
+    /// Returns true if the group has finished the topic's records before `ends`, including those that other members hold.
+    async fn has_finished(
+        &self,
+        topic: &str,
+        ends: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<bool, CliError> {
         let offsets = self.client.share_offsets(self.group).await?;
+        let offsets = Vec::from_iter(offsets.iter().filter(|offset| offset.of.topic == topic));
         // The lag is `None` while a partition's leader does not respond.
-        Ok(offsets.iter().all(|offset| offset.of.topic != topic || offset.lag == Some(0)))
+        let is_done = offsets
+            .iter()
+            .all(|one| one.lag == Some(0) || ends.get(&one.of).is_some_and(|end| one.start >= *end));
+        Ok(is_done && (self.member.is_idle() || offsets.len() >= ends.len()))
     }
 }

@@ -56,3 +56,12 @@ fn a_share_group_redelivers_unread_records() {
     broker.run_ok("group|reset|classic|-t|t|--to|earliest|--execute", "");
     assert!(broker.run_err("group|reset|classic|--share|-t|t|--to|earliest").contains("not a share group"));
 }
+
+#[test]
+fn a_share_consumer_ends_although_it_feeds_its_own_topic() {
+    let broker = Broker::start();
+    broker.run_ok("produce|t|-q", "1\n2\n3\n");
+    broker.run_ok("group|config|set|g|share.auto.offset.reset=earliest", "");
+    assert!(broker.shell("timeout 60 klamm consume t -e --share-group g | klamm produce t", b"").2);
+    assert!((6..100).contains(&broker.run_ok("consume|t|-e", "").lines().count()));
+}

@@ -30,6 +30,20 @@ fn lag_includes_uncommitted_partitions_and_no_deleted_records() {
 }
 
 #[test]
+fn lag_is_complete_for_a_user_who_sees_only_some_of_the_groups_topics() {
+    let broker = Broker::with(&["-c", "authorization=acls", "-c", "allow.everyone.if.no.acl.found=true"]);
+    broker.run_ok("topic|create|t|-p|2", "");
+    broker.run_ok("produce|t|-p|1", "1\n2\n");
+    broker.run_ok("group|reset|g|-t|t|-p|0|--to|earliest|--execute", "");
+    broker.run_ok("produce|other", "1\n");
+    broker
+        .run_ok("consume|other|-g|g|--group-protocol|consumer|--instance-id|stays|--from-beginning|-c|1", "");
+    broker.run_ok("acl|allow|ann|read|topic:other", "");
+    let rows: Vec<Value> = serde_json::from_str(&broker.run_ok("group|lag|g|-o|json", "")).unwrap();
+    assert_eq!(Value::from_iter(rows.iter().map(|row| row["lag"].clone())), json!([0, 2]));
+}
+
+#[test]
 fn one_wrong_argument_stops_the_whole_command() {
     let broker = Broker::with(&["-c", "authorization=acls", "-c", "super.users=User:ANONYMOUS"]);
     broker.run_ok("topic|create|t", "");

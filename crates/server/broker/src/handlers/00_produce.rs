@@ -61,7 +61,7 @@ pub(crate) async fn handle<'a>(
     }
     incoming.count_zone_traffic("", || incoming.frame.len());
     if request.acks == 0 {
-        return Err(finish_without_response(&responses));
+        return Err(finish_without_response(incoming, &responses));
     }
     Ok(with_leader_hints(incoming, responses).await)
 }
@@ -102,10 +102,16 @@ fn has_transactional_batch(incoming: &Routed<'_, ProduceService>, request: &Prod
 
 /// Finishes a request with `acks=0`, which has no response. Closing the connection is the only way to report a lost batch; the client then
 /// refreshes its metadata.
-fn finish_without_response(responses: &[TopicProduceResponse<'_>]) -> NoResponse {
+fn finish_without_response(
+    incoming: &Routed<'_, ProduceService>,
+    responses: &[TopicProduceResponse<'_>],
+) -> NoResponse {
     let mut codes = responses.iter().flat_map(|topic| &topic.partition_responses).map(|p| p.error_code);
     match codes.find(|code| code.is_err()) {
-        Some(code) => NoResponse::Close(format!("a batch with acks=0 was refused: {}", code.name())),
+        Some(code) => {
+            incoming.activity.count_error(incoming.service.env.clock.monotonic(), code);
+            NoResponse::Close(format!("a batch with acks=0 was refused: {}", code.name()))
+        }
         None => NoResponse::NotRequested,
     }
 }

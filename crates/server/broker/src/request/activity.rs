@@ -58,6 +58,14 @@ impl ActivityState {
         }
     }
 
+    fn count_error(&mut self, error: ErrorCode) {
+        if error.is_err() {
+            self.current.errors += 1;
+            self.errors += 1;
+            self.last_error = Some(error);
+        }
+    }
+
     fn interval_start(&self) -> Duration {
         Duration::from_secs(self.interval * INTERVAL_SECONDS)
     }
@@ -94,11 +102,14 @@ impl Activity {
         state.current.requests += 1;
         state.current.bytes_in += bytes_in as u64;
         state.current.bytes_out += bytes_out as u64;
-        if error.is_err() {
-            state.current.errors += 1;
-            state.errors += 1;
-            state.last_error = Some(error);
-        }
+        state.count_error(error);
+    }
+
+    /// Counts the error of a request without a response.
+    pub(crate) fn count_error(&self, now: Duration, error: ErrorCode) {
+        let mut state = self.state.lock();
+        state.advance(now);
+        state.count_error(error);
     }
 
     /// Counts the part of a throttle time that extends the earlier ones.

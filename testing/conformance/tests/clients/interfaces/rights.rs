@@ -23,6 +23,10 @@ const RULES: &str =
 const TEAM_RULES: &str =
     r#"[{"principal":"Role:auditors","permission":"allow","operation":"all","resource":"topic:audit-*"}]"#;
 
+const RESOURCES: &str = r#"{"execute":true,"yaml":"{apiVersion: klamm.io/v1alpha1, kind: KlammRole, metadata: {name: r}, spec: {members: ['User:x']}}"}"#;
+
+const COPIER: &str = "read:topic write:topic read:group write:transactionalid";
+
 const NO_TRANSACTION: &str = "has no open transaction";
 
 /// The route, the body, what a success shows, and the rights beyond [`needs_cluster`]. Deletions come last.
@@ -82,6 +86,11 @@ const HTTP: &[(&str, &str, &str, &str)] = &[
     ("POST /api/v1/acls", TEAM_RULES, "", "alter:cluster"),
     ("PUT /api/v1/teams/{team}/caps", r#"{"partitions":7}"#, "", "alter:cluster"),
     ("GET /api/v1/teams", "", "audit-", ""),
+    ("GET /api/v1/export", "", "auditors", "describeconfigs:cluster"),
+    ("POST /api/v1/apply", RESOURCES, "changes", "describeconfigs:cluster alter:cluster"),
+    ("GET /api/v1/clients", "", "rows", ""),
+    ("POST /api/v1/topics/{topic}/copy", r#"{"to":"orders","range":{"until_offset":1},"execute":true}"#, "remaining", COPIER),
+    ("POST /api/v1/topics/{topic}/redrive", r#"{"to":"orders","execute":true}"#, "remaining", COPIER),
     ("GET /api/v1/quotas", "", "", "describeconfigs:cluster"),
     ("PUT /api/v1/quotas", r#"{"user":"alice","produce":1000}"#, "", "alterconfigs:cluster"),
     // SOURCE stands for a second broker of the test's.
@@ -102,7 +111,7 @@ const HTTP: &[(&str, &str, &str, &str)] = &[
 
 /// Whether a route needs `describe:cluster`. The others serve a user who has rights only on some topics and groups.
 fn needs_cluster(route: &str) -> bool {
-    let paths = ["topics", "groups", "transactions", "storage/classes"];
+    let paths = ["topics", "groups", "transactions", "storage/classes", "clients"];
     !paths.iter().any(|path| route.contains(&format!(" /api/v1/{path}")))
 }
 

@@ -15,14 +15,17 @@ use crate::interfaces::{Fixture, LIMIT};
 /// The routes of all methods but GET.
 const ROUTES: Table = &[
     (Read, &["POST /api/v1/acls/check", "POST /api/v1/mirrors/{name}/verification"]),
-    (Traffic, &["POST /api/v1/topics/{topic}/records"]),
+    (Traffic, &["POST /api/v1/topics/{topic}/records", "POST /api/v1/topics/{topic}/redrive"]),
     // SQL needs a binary with the feature `sql`. `testing/conformance/sql/test_access.py` checks its events.
     (Elsewhere, &["POST /api/v1/sql"]),
     (Change("login succeeded"), &["POST /api/v1/session"]),
     (Change("logged out"), &["DELETE /api/v1/session"]),
     (Change("broker configuration changed"), &["PATCH /api/v1/configs"]),
     (Change("reload requested"), &["POST /api/v1/reload"]),
-    (Change("topic created"), &["POST /api/v1/topics"]),
+    (
+        Change("topic created"),
+        &["POST /api/v1/topics", "POST /api/v1/topics/{topic}/copy", "POST /api/v1/apply"],
+    ),
     (Change("partitions added"), &["PATCH /api/v1/topics/{topic}"]),
     (Change("topic deleted"), &["DELETE /api/v1/topics/{topic}"]),
     (Change("records deleted"), &["POST /api/v1/topics/{topic}/truncate"]),
@@ -48,6 +51,11 @@ const RULES: &str =
 const CHANGES: &[(&str, &str)] = &[
     ("POST /api/v1/reload", ""),
     ("POST /api/v1/topics", r#"{"name":"new"}"#),
+    ("POST /api/v1/topics/{topic}/copy", r#"{"to":"copied","execute":true}"#),
+    (
+        "POST /api/v1/apply",
+        r#"{"execute":true,"yaml":"{apiVersion: klamm.io/v1alpha1, kind: KlammTopic, metadata: {name: a}, spec: {}}"}"#,
+    ),
     ("PATCH /api/v1/configs", r#"{"num.partitions":"2"}"#),
     ("PATCH /api/v1/topics/{topic}", r#"{"partitions":2}"#),
     ("PATCH /api/v1/groups/{group}/configs", r#"{"consumer.session.timeout.ms":"50000"}"#),
