@@ -13,6 +13,7 @@ use crate::{
     reader::{ReadEvent, Reader},
     redrive::{Redrive, Redriven},
     target::{TargetTopic, retention_ms},
+    undecodable,
     writer::Writer,
 };
 
@@ -211,6 +212,7 @@ impl Copier {
 
     async fn copy_and_commit(&mut self, deadline: Duration) -> Result<(), CopyError> {
         let (clock, mut bytes) = (self.job.source.env().clock.clone(), 0);
+        let mut passed = self.checkpoint.unread.clone();
         let (mut now_ms, mut is_late) = (clock.wall_ms(), false);
         while self.progress.offsets_left > 0
             && bytes < self.step_bytes
@@ -265,6 +267,13 @@ impl Copier {
             let passed = next.abs_diff(std::mem::replace(position, next));
             self.progress.offsets_done += passed;
             self.progress.offsets_left -= passed;
+        }
+        passed.iter_mut().for_each(|(partition, (_, end))| *end = self.checkpoint.unread[partition].0);
+        if let Some((count, warning)) =
+            Box::pin(undecodable::count(&self.job, &passed, self.checkpoint.window)).await?
+        {
+            self.progress.missed += count;
+            self.warnings.push(warning);
         }
         if topic_ids(&self.job) != self.checkpoint.topics {
             let is_source = self

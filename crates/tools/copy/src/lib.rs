@@ -14,6 +14,7 @@ mod range;
 mod reader;
 mod redrive;
 mod target;
+mod undecodable;
 mod writer;
 
 pub use copier::{Copier, Progress};

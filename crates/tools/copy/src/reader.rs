@@ -46,6 +46,11 @@ impl Reader {
         Self { client, topic, fetcher, unfetched, fetched: Vec::new(), deleted: None, progressed_at }
     }
 
+    /// Returns whether all ranges have been fetched.
+    pub(crate) fn is_done(&self) -> bool {
+        self.unfetched.is_empty()
+    }
+
     /// Returns the next event, or None if [`Self::fetch`] is needed.
     pub(crate) fn next_event(&mut self) -> Option<ReadEvent> {
         if let Some((partition, start)) = self.deleted.take() {

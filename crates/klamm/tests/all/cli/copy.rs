@@ -196,3 +196,24 @@ fn a_made_up_letter_does_not_move_a_foreign_record() {
     assert!(broker.run("topic|redrive|dlq.t|--to|retry", b"").1.contains("can only return to payroll[0]"));
     assert_eq!(broker.run_ok("consume|retry|-e", ""), "t\n");
 }
+
+#[test]
+fn a_condition_sees_decoded_records_and_reports_the_others() {
+    let http = klamm_testing::free_address();
+    let broker = Broker::with(&["-c", &format!("http={http}")]);
+    broker.run_ok(
+        "schema|register|t-value|-|--type|avro",
+        r#"{"type":"record","name":"R","fields":[{"name":"n","type":"int"}]}"#,
+    );
+    broker.run_ok("produce|t|--encode", "{\"n\":4711}\n{\"n\":5}\n");
+    assert_eq!(broker.run_ok("topic|copy|t|a|--where|value.n > 9", ""), "copied 1 record to a\n");
+    let body = r#"{"to":"b","range":{"where":"value like '%4711%'"}}"#;
+    let step = broker
+        .shell(&format!("curl -s --noproxy '*' --json @- {http}/api/v1/topics/t/copy"), body.as_bytes())
+        .0;
+    assert!(step.contains(r#""records":{"b":1}"#), "{step}");
+
+    broker.run_ok("produce|t", b"\0\0\0\0\x09\x02");
+    let (_, err, succeeded) = broker.run("topic|copy|t|a|--where|value.n > 9", b"");
+    assert!(!succeeded && err.contains("offset 2 of t[0]"), "{err}");
+}

@@ -37,7 +37,7 @@ pub(super) struct CopyRange {
     since: Option<i64>,
     /// Only records with an earlier timestamp than this.
     until: Option<i64>,
-    /// Only records that match this filter, such as `value.total > 100`.
+    /// Only records that match this filter, such as `value.total > 100`. As in a scan, `like` also matches decoded text.
     r#where: Option<String>,
 }
 
@@ -192,7 +192,10 @@ async fn step(
             since: since.map(Moment::At),
             until: until.map(Moment::At),
         },
-        filter: r#where.map(|text| text.parse::<Filter>()).transpose()?,
+        filter: r#where
+            .map(|text| text.parse::<Filter>())
+            .transpose()?
+            .map(|filter| filter.with_decoded_like().unwrap_or(filter)),
         target: caller.client(),
         destination,
         compression: Compression::of(Codec::Lz4),
