@@ -98,7 +98,7 @@ fn rule_label(rule: &AclRule) -> String {
     format!("{} {} {}{from}", rule.permission, rule.operation, rule.resource)
 }
 
-fn label(principal: &str) -> String {
+pub(crate) fn label(principal: &str) -> String {
     match (
         principal.strip_prefix(ROLE_PREFIX),
         principal.strip_prefix(USER_PREFIX).filter(|name| *name != ANY),

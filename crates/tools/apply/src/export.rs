@@ -200,7 +200,7 @@ impl Exporter<'_> {
             if self.prefix.is_empty() || names.iter().flatten().any(|name| name.starts_with(self.prefix)) {
                 let ([user, client_id, address], quotas) = (names, quotas_of(rates));
                 let connection_creation_rate = rates.get(&Quota::Connections).map(|rate| *rate as u32);
-                let name = quotas::label(owner).replace(ANY, "default");
+                let name = quotas::label(&quotas::names(owner)).replace(ANY, "default");
                 self.add(format::QUOTA, &name, |cluster, _| QuotaSpec {
                     cluster,
                     user,

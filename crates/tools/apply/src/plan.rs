@@ -1,19 +1,22 @@
 //! The changes of all resources, and the order in which they are made.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use klamm_access_api::AccessClient;
 use klamm_client::{Effect, ErrorCode};
 
 use crate::{
     Action, ApplyError, Change, Cluster, Resources, RiskKind,
-    access::{Observed, PrincipalWork, plan_principals},
+    access::{self, Observed, PrincipalWork, plan_principals},
     caps,
     draft::{Draft, Item},
     error::{Document, is_denial, require_none},
-    ledger::{Entries, Key, Ledger},
+    ledger::{Entries, Entry, Key, Ledger},
     lockout,
-    quotas::{QuotaWork, plan_quotas},
+    quotas::{self, QuotaWork, plan_quotas},
     schemas::{self, SchemaWork, plan_subjects},
     topics::{self, TopicWork, plan_topics},
     trust,
@@ -45,6 +48,8 @@ pub struct Plan {
     quotas: Vec<Item<QuotaWork>>,
     topics: Vec<Item<TopicWork>>,
     subjects: Vec<Item<SchemaWork>>,
+    /// The changes of only a resource's entry. A later prune depends on them.
+    records: Vec<Item<()>>,
 }
 
 /// Adds the place of a resource to an error about it.
@@ -102,10 +107,20 @@ impl Plan {
             Box::pin(lockout::mark(client, &rules, &mut principals)).await?;
         }
         draft.problems.extend(caps::check(resources, &client.known(), &topics));
-        let Draft { entries, notes, problems, .. } = draft;
+        let Draft { stored, entries, notes, problems, .. } = draft;
         require_none(problems)?;
-        let plan =
-            Self { options: options.clone(), ledger, entries, notes, principals, quotas, topics, subjects };
+        let mut plan = Self {
+            records: Vec::new(),
+            options: options.clone(),
+            ledger,
+            entries,
+            notes,
+            principals,
+            quotas,
+            topics,
+            subjects,
+        };
+        plan.records = plan.changed_entries(&stored);
         let pruned = Vec::from_iter(plan.items().filter(|(key, _)| !plan.entries.contains_key(*key)));
         if let Some(ledger) = plan.ledger.as_ref().filter(|_| !pruned.is_empty()) {
             match Box::pin(cluster.access_rules()).await {
@@ -166,6 +181,37 @@ impl Plan {
             .chain(parts(&self.quotas))
             .chain(parts(&self.topics))
             .chain(parts(&self.subjects))
+            .chain(parts(&self.records))
+    }
+
+    /// Returns a change for each resource that matches its file, but is new to the set or has another entry in it.
+    fn changed_entries(&self, stored: &Entries) -> Vec<Item<()>> {
+        let changed = BTreeSet::from_iter(self.items().map(|(key, _)| key));
+        let item = |(key, entry): (&Key, &Entry)| {
+            let detail = match stored.get(key) {
+                None => "add it to the set",
+                Some(old) if entry.retains && !old.retains => "set deletionPolicy=Retain",
+                Some(old) if old.retains && !entry.retains => "set deletionPolicy=Delete",
+                Some(_) => return None,
+            };
+            let resource = match key {
+                Key::Topic(name) => format!("topic {name}"),
+                Key::Subject(name) => format!("subject {name}"),
+                Key::Principal(name) => access::label(name),
+                Key::Quota(names) => quotas::label(names),
+            };
+            Some(Item {
+                key: key.clone(),
+                change: Change::new(Action::Update, resource, vec![detail.to_owned()]),
+                work: (),
+                document: None,
+            })
+        };
+        self.entries
+            .iter()
+            .filter(|(key, _)| self.ledger.is_some() && !changed.contains(key))
+            .filter_map(item)
+            .collect()
     }
 
     /// Returns the changes.
@@ -217,6 +263,7 @@ impl Plan {
     async fn execute(&mut self, cluster: &Cluster) -> Result<(), ApplyError> {
         // A team's new caps may have to admit its new topics. But a caller that locks itself out has to do so last.
         let (client, locks_out) = (&cluster.client, self.locks_out());
+        self.records.iter_mut().for_each(|item| item.change.applied = true);
         if !locks_out {
             self.change_principals(cluster).await?;
         }

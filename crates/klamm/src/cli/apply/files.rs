@@ -26,6 +26,10 @@ async fn find(env: &Env, paths: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
         let is_yaml = path
             .extension()
             .is_some_and(|extension| ["yaml", "yml"].iter().any(|yaml| extension.eq_ignore_ascii_case(yaml)));
+        // A broken link may stand for a folder whose resources would otherwise be pruned.
+        if path != Path::new("-") {
+            path.metadata().map_err(|error| unreadable(&path, error))?;
+        }
         if !path.is_dir() {
             files.extend((depth == 0 || is_yaml).then_some(path));
         } else if depth == FOLDER_DEPTH_MAX {

@@ -178,3 +178,20 @@ fn schemas_keep_their_references_and_lose_a_removed_level() {
     assert!(refusal(&broker, "--set|s", &id(9, "")).contains("incompatible"));
     assert!(broker.run_ok("apply|-|--set|s", id(8, "")).contains("reset compatibility"));
 }
+
+#[test]
+fn diff_shows_what_a_later_prune_depends_on() {
+    let (broker, folder) = (Broker::start(), klamm_testing::TempDir::new());
+    let quota = resource("Quota", "q", "address: '0:0:0:0:0:0:0:1', connectionCreationRate: 50");
+    broker.run_ok("apply|-|--set|s", resource("Topic", "t", "deletionPolicy: Delete") + &quota);
+    let retained = resource("Topic", "t", "") + &quota;
+    for (set, detail) in [("s", "deletionPolicy=Retain\n1 change"), ("other", "add it to the set\n2 changes")]
+    {
+        assert!(broker.run(&format!("diff|-|--set|{set}"), retained.as_bytes()).0.contains(detail));
+        broker.run_ok(&format!("apply|-|--set|{set}"), &retained);
+        broker.run_ok(&format!("diff|-|--set|{set}"), &retained);
+    }
+    std::fs::write(folder.file("a.yaml"), quota).unwrap();
+    std::os::unix::fs::symlink("missing", folder.file("shared")).unwrap();
+    assert!(broker.run_err(&format!("apply|{}|--set|s|--prune", folder.path().display())).contains("shared"));
+}
