@@ -24,10 +24,10 @@ from .rows import Scenario, Workload
 from .topic import Loads, Topic
 
 
-def measure_copy(topic: Topic, target: Cluster) -> Figures:
+def measure_copy(topic: Topic, target: Cluster, codec: str) -> Figures:
     name, began = str(topic.job["topic"]), time.monotonic()
     command = [target.brokers[0].command[0], "topic", "copy", name, name, "-b", topic.cluster.bootstrap, "--to-bootstrap", target.bootstrap]
-    with subprocess.Popen(command, env=ENVIRONMENT, stdout=subprocess.DEVNULL) as process:
+    with subprocess.Popen([*command, "-z", codec], env=ENVIRONMENT, stdout=subprocess.DEVNULL) as process:
         _, status, used = os.wait4(process.pid, 0)
     seconds = time.monotonic() - began
     if status:
@@ -58,10 +58,11 @@ def compare(arguments: argparse.Namespace, loads: Loads, table: Table) -> None:
                 with table.attempt(case, build), klamm_copier(build, source, folder) as copier:
                     figures = measure(warm_up, topic, copier, warnings)
                     table.add(case, build, {name: figures[name] for name in ("seconds", RATE)}, warnings)
-                case = f"{gigabytes:g} GB, copy"
-                with table.attempt(case, build), launch(build, 1, None, folder) as target:
-                    target.wait_for_listeners()
-                    table.add(case, build, measure_copy(topic, target), [])
+                for codec in ("lz4", "none"):
+                    case = f"{gigabytes:g} GB, copy, {codec}"
+                    with table.attempt(case, build), launch(build, 1, None, folder) as target:
+                        target.wait_for_listeners()
+                        table.add(case, build, measure_copy(topic, target, codec), [])
 
 
 def main() -> int:

@@ -16,7 +16,7 @@ import { Text } from "../../ui/text";
 import { TopicLink } from "../groups/tabs";
 import "./clients.css";
 
-const REFRESH_MS = 3000;
+const REFRESH_MS = 5000;
 const ROWS_MAX = 500;
 const VIEWS: [string, string][] = [["", "By client"], ["connection", "By connection"]];
 /** The broker only sorts downwards, and by rates, so the columns' titles don't sort. */
