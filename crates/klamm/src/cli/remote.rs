@@ -18,6 +18,7 @@ use super::{
     CliError,
     client_file::{self, ClientSettings},
     context::{self, Context},
+    say::print_stderr,
     text,
     tls_files::COMMAND_PASSWORDS,
 };
@@ -257,6 +258,14 @@ impl ConnectionArgs {
         let Some((name, context)) = context::find(env, name.as_deref()).await? else {
             return Ok(self.clone());
         };
+        if self.login.is_none()
+            && context.login.is_some()
+            && self.variable(USER_VARIABLE).is_some_and(|login| Some(login) != context.login)
+        {
+            print_stderr(format_args!(
+                "warning: the login of the context {name} replaces {USER_VARIABLE}; --as overrides it"
+            ));
+        }
         let has_own_login = self.login.is_some() || self.has_token_source();
         Ok(Self {
             // The context no longer names a cluster whose address a flag has replaced.

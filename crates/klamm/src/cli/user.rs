@@ -32,7 +32,7 @@ The user can authenticate with SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN. `klamm ac
         /// The user
         name: String,
         /// The password; it is visible in the process list
-        #[arg(long)]
+        #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
         password: Option<String>,
     },
     /// Delete a user

@@ -219,6 +219,20 @@ impl<'a> InputFeeder<'a> {
             found => return Ok(found?.partitions.len()),
         }
         let suggestion = suggest::topic(client, name).await;
+        if let (Some(partition @ 1..), Some(broker)) = (self.partition, client.known().brokers.keys().next())
+        {
+            let configs =
+                client.configs(&klamm_client::ConfigOwner::Broker(*broker)).await.unwrap_or_default();
+            let count = configs
+                .iter()
+                .find(|entry| entry.name == "num.partitions")
+                .and_then(|entry| entry.value.as_ref()?.parse().ok());
+            if count.is_some_and(|count: i32| count <= partition) {
+                return Err(CliError::failed(format!(
+                    "there is no topic {name}, and a new one would have no partition {partition}{suggestion}"
+                )));
+            }
+        }
         let mut creation = pin!(client.topic(name, true));
         let created = match timeout(CREATION_HINT_AFTER, &mut creation).await {
             Ok(created) => created,

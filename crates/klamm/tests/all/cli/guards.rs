@@ -55,6 +55,8 @@ fn one_wrong_argument_stops_the_whole_command() {
         "topic|alter|t|-p|3|-c|no.such.key=1",
         "topic|alter|t|-p|0|-c|retention.ms=1",
         "role|remove|r|ann|nobody",
+        "user|set|ann|--password=",
+        concat!("produce|new|-p|7|", env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"),
         "team|create|x|--member|ann|--produce|-5",
     ] {
         broker.run_err(line);
