@@ -19,7 +19,7 @@ use survey::{Role, Survey};
 use crate::run::Responses;
 use crate::schema::Api;
 
-/// The prefix of this suite's entries in `docs/reference/differences.md`.
+/// The prefix of this suite's entries in `testing/conformance/differences.md`.
 pub(crate) const AREA: &str = "cluster";
 
 /// The served APIs that need no row. Every connection logs in, and Kafka serves telemetry only with a plugin.

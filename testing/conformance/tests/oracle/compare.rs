@@ -1,4 +1,4 @@
-//! Field by field, and what `docs/reference/differences.md` says of it.
+//! Field by field, and what `testing/conformance/differences.md` says of it.
 
 use std::fmt;
 use std::fs;
@@ -58,7 +58,7 @@ fn walk(path: String, kafka: Option<&Value>, klamm: Option<&Value>, found: Found
     }
 }
 
-/// An entry of `docs/reference/differences.md`.
+/// An entry of `testing/conformance/differences.md`.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Entry {
     /// `AREA/NAME`.
@@ -80,13 +80,13 @@ impl Entry {
     }
 }
 
-/// The entries of `docs/reference/differences.md`.
+/// The entries of `testing/conformance/differences.md`.
 ///
 /// # Errors
 /// A line that is not of an entry's form.
 pub(crate) fn entries() -> Result<Vec<Entry>, String> {
-    let path = klamm_testing::in_repository("docs/reference/differences.md");
-    parse(&fs::read_to_string(path).map_err(|e| format!("docs/reference/differences.md: {e}"))?)
+    let path = klamm_testing::in_repository("testing/conformance/differences.md");
+    parse(&fs::read_to_string(path).map_err(|e| format!("testing/conformance/differences.md: {e}"))?)
 }
 
 /// An entry is a heading `### AREA/NAME` and five lines: rows, field, Kafka, Klamm, reason.
@@ -109,7 +109,7 @@ fn parse(text: &str) -> Result<Vec<Entry>, String> {
             "reason" => &mut entry.reason,
             other => {
                 return Err(format!(
-                    "docs/reference/differences.md:{number}: no line of an entry is called {other}"
+                    "testing/conformance/differences.md:{number}: no line of an entry is called {other}"
                 ));
             }
         };
@@ -118,7 +118,7 @@ fn parse(text: &str) -> Result<Vec<Entry>, String> {
     for entry in &entries {
         let all = [&entry.rows, &entry.field, &entry.kafka, &entry.klamm, &entry.reason];
         if all.iter().any(|value| value.is_empty()) || !entry.id.contains('/') {
-            return Err(format!("docs/reference/differences.md: {} lacks a line", entry.id));
+            return Err(format!("testing/conformance/differences.md: {} lacks a line", entry.id));
         }
     }
     Ok(entries)

@@ -1,5 +1,5 @@
 //! The oracle's table: the same requests to Apache Kafka 4.4 and to Klamm, the decoded responses compared field by field.
-//! `docs/reference/differences.md` must list each difference, and each listed one must occur. The areas need Apache Kafka:
+//! `testing/conformance/differences.md` must list each difference, and each listed one must occur. The areas need Apache Kafka:
 //! `testing/conformance/oracle/kafka with cargo test -p klamm-conformance --test oracle -- --include-ignored`. `./test cluster` runs the
 //! comparison of three brokers.
 #![allow(clippy::disallowed_methods)] // Drives real processes from outside; nothing here is simulated.
@@ -127,7 +127,7 @@ fn judge(area: &str, theirs: &[Response], ours: &[Response]) -> Result<usize, St
     }
     let unmet = entries.iter().filter(|(_, met)| !met);
     complaints.extend(
-        unmet.map(|(entry, _)| format!("docs/reference/differences.md: {} does not differ", entry.id)),
+        unmet.map(|(entry, _)| format!("testing/conformance/differences.md: {} does not differ", entry.id)),
     );
     if complaints.is_empty() { Ok(known) } else { Err(format!("{area}:\n{}", complaints.join("\n"))) }
 }

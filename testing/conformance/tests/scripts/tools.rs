@@ -1,5 +1,5 @@
 //! Kafka's own command line tools: each run against both, what they print compared line by line. What differs must stand in the
-//! table of `docs/reference/differences.md`, and what stands there must differ. The order of lines is not compared.
+//! table of `testing/conformance/differences.md`, and what stands there must differ. The order of lines is not compared.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 use std::{env, fs, thread};
@@ -90,12 +90,12 @@ fn agree(runs: &[&str]) {
     }
     for row in known.iter().filter(|row| !row.met && runs.iter().any(|run| has_form(&row.run, run))) {
         complaints.push(format!(
-            "docs/reference/differences.md: nothing differs as documented for {}: {}",
+            "testing/conformance/differences.md: nothing differs as documented for {}: {}",
             row.run, row.kafka
         ));
     }
     assert!(complaints.is_empty(), "the tools print otherwise:\n{}", complaints.join("\n"));
-    println!("{} runs of tools, equal but for the table of docs/reference/differences.md", runs.len());
+    println!("{} runs of tools, equal but for the table of testing/conformance/differences.md", runs.len());
 }
 
 /// Returns the output of each run against the broker at `address`.
@@ -234,8 +234,8 @@ fn times(line: &str) -> String {
 
 /// The table under the heading about the tools.
 fn known() -> Vec<Known> {
-    let page = klamm_testing::in_repository("docs/reference/differences.md");
-    let text = fs::read_to_string(page).expect("docs/reference/differences.md");
+    let page = klamm_testing::in_repository("testing/conformance/differences.md");
+    let text = fs::read_to_string(page).expect("testing/conformance/differences.md");
     let (_, part) = text.split_once("\n## Kafka's command line tools\n").expect("the part about the tools");
     let part = part.split("\n## ").next().unwrap_or_default();
     let rows = part.lines().filter(|line| line.starts_with("| `"));

@@ -1,7 +1,7 @@
 //! Commits, fetches and deletes the group's offsets.
 //!
-//! Two documented differences are left out: the deletion of a pending offset (`docs/reference/skipped.md`), and the stable fetch of one
-//! that a later commit has superseded (`transactions/superseded-offset` in `docs/reference/differences.md`).
+//! Two documented differences are left out: the deletion of a pending offset (`docs/reference/differences.md`), and the stable fetch of one
+//! that a later commit has superseded (`transactions/superseded-offset` in `testing/conformance/differences.md`).
 
 use serde_json::{Value, json};
 

@@ -113,7 +113,7 @@ impl Session {
     }
 
     /// Commits the transactions that wrote to a deleted topic, before it is created again (`transactions/recreated-topic` in
-    /// `docs/reference/differences.md`).
+    /// `testing/conformance/differences.md`).
     pub(super) fn end_transactions_with_topic(&mut self, topic: usize) {
         for index in 0..TOPICS {
             let Some(producer) = &mut self.producers[index] else { continue };

@@ -70,7 +70,7 @@ fn recreate_topic(raw: &mut Raw) {
     raw.create(TOPIC, 1, &[]);
 }
 
-/// Kafka accepts the batch (`transactions/recreated-topic` in `docs/reference/differences.md`).
+/// Kafka accepts the batch (`transactions/recreated-topic` in `testing/conformance/differences.md`).
 #[test]
 fn writing_to_a_recreated_topic_fails_the_transaction() {
     let (_server, mut raw, open) = start();
