@@ -29,7 +29,7 @@ def possible_values(listing: re.Match[str]) -> str:
 
 
 def flag_table(heading: str, section: str) -> str:
-    title = {"Arguments": "argument", "Options": "flag"}.get(heading, f"flag ({heading.lower()})")
+    title = {"Arguments": "argument", "Options": "flag"}.get(heading, f"flag ({heading if heading.isupper() else heading.lower()})")
     return table([title, "meaning"], ([code(name), description] for name, description in entries(section)))
 
 

@@ -4,7 +4,7 @@ import re
 
 from markdown import code, page, prose, table
 
-INTRODUCTION = """This page lists the metrics at `/metrics`. [Health and metrics](../operate/monitoring.md) shows how to scrape them, and what to watch.
+INTRODUCTION = """This page lists the metrics at `/metrics`. [Health and metrics](../operate/monitoring.md) shows how to use them.
 A histogram has the series `_bucket`, `_sum` and `_count`.
 A binary with the feature `sql` also has metrics of [materialized views](../use/sql/views.md#watching-a-view)."""
 # The labels of the metrics that have no series in the brokers of references.py, because they need a journal store or another client.

@@ -5,10 +5,12 @@ The pages describe a binary with the default features.
 
 import argparse
 import difflib
+import io
 import json
 import sys
 import tempfile
 import urllib.request
+from contextlib import redirect_stdout
 from pathlib import Path
 
 import commands
@@ -37,6 +39,7 @@ def exercised_broker(start: Launcher) -> Broker:
     configs = [f"store=tiered+{S3(start.stack).url}", "klamm.journal.file.bytes=1MiB", "group.initial.rebalance.delay.ms=0"]
     broker = start(*configs, "cluster.bootstrap.expect=1", f"peer.listen={claim_address(start.stack)}", kind=BrokerOnS3)
     broker.klamm("produce", "orders", lines=FILLER)
+    broker.klamm("topic", "create", "orders", "--if-not-exists")  # a response with an error
     broker.klamm("consume", "orders", "--group=billing", "--from-beginning", "--count=1")
     broker.klamm("group", "config", "set", "workers", "share.auto.offset.reset=earliest")
     broker.klamm("consume", "orders", "--share-group=workers", "--count=1")
@@ -48,18 +51,28 @@ def exercised_broker(start: Launcher) -> Broker:
     return broker
 
 
-def pages() -> dict[str, str]:
-    with tempfile.TemporaryDirectory() as folder, Launcher(Path(folder)) as start:
-        broker = exercised_broker(start)
+def complete_metrics(broker: Broker) -> str:
+    """The first scrape in which every metric has a series."""
+    exposition = ""
+
+    def missing() -> set[str]:
+        nonlocal exposition
         exposition = get(broker, "/metrics")
+        return metrics.without_series(exposition)
 
-        def missing() -> set[str]:
-            nonlocal exposition
-            exposition = get(broker, "/metrics")
-            return metrics.without_series(exposition)
+    poll("every metric has a series; a new one may need a cause in exercised_broker", missing, lambda names: not names, pause_s_max=0.5)
+    return exposition
 
-        poll("every metric has a series; see exercised_broker", missing, lambda names: not names, 25, pause_s_max=0.5)
-        openapi = json.loads(get(broker, "/api/v1/openapi.json"))
+
+def pages() -> dict[str, str]:
+    # The launcher prints the brokers' logs, which matter only after a failure.
+    try:
+        with redirect_stdout(logs := io.StringIO()), tempfile.TemporaryDirectory() as folder, Launcher(Path(folder)) as start:
+            broker = exercised_broker(start)
+            exposition, openapi = complete_metrics(broker), json.loads(get(broker, "/api/v1/openapi.json"))
+    except Exception:
+        print(logs.getvalue())
+        raise
     return {
         "commands.md": commands.render(lambda path: run(KLAMM, *path, "--help")),
         "routes.md": routes.render(openapi),

@@ -9,9 +9,9 @@ from markdown import code, link, page, prose, table
 
 Json = dict[str, Any]
 
-INTRODUCTION = """This page has the content of `/api/v1/openapi.json`. [The REST API](http.md) has examples, logins and the rules of all routes.
+INTRODUCTION = """This page has the content of `/api/v1/openapi.json`. [Administration by HTTP](http.md) has examples and access rules.
 A binary with the feature `sql` also has `POST /api/v1/sql` ([SQL clients](../use/sql/clients.md)).
-The [schema registry](../use/schemas.md) and the [Iceberg catalog](../use/iceberg-readers.md) follow their own standards, and are not listed."""
+The [schema registry](../use/schemas.md) and the [Iceberg catalog](../use/iceberg-readers.md) follow their own standards."""
 LIMITS = {"minimum": "at least {}", "maximum": "at most {}", "minLength": "length at least {}", "maxLength": "length at most {}"}
 LIMITS |= {"minItems": "length at least {}", "maxItems": "length at most {}"}
 
@@ -77,7 +77,7 @@ def content(message: Json) -> str:
 
 
 def route(name: str, operation: Json, errors: dict[str, Json], error_body: Json) -> Iterator[str]:
-    yield f"### {name}"
+    yield f"### {code(name)}"  # mdBook would read a trailing {parameter} as the attributes of the heading
     yield prose(f"{operation['summary']}. {operation.get('description', '')}")
     # The heading shows the parameters of the path.
     parameters = (each for each in operation.get("parameters", []) if each["in"] != "path" or "description" in each)
@@ -86,7 +86,7 @@ def route(name: str, operation: Json, errors: dict[str, Json], error_body: Json)
     lines = [f"- Body: {content(operation['requestBody'])}"] if "requestBody" in operation else []
     for status, response in operation["responses"].items():
         if response != errors.get(status):
-            body = link("an error", "Errors") if response.get("content") == error_body else content(response)
+            body = link("Error body", "Errors") if response.get("content") == error_body else content(response)
             lines.append(f"- {status}: " + ". ".join(filter(None, [meaning(response).removesuffix("."), body])))
     yield "\n".join(lines)
 
@@ -101,7 +101,7 @@ def render(openapi: Json) -> str:
     operations = {f"{method.upper()} {path}": each for path, methods in openapi["paths"].items() for method, each in methods.items()}
     errors = common_errors(list(operations.values()))
     error_body = errors["400"]["content"]
-    paragraphs = [INTRODUCTION, "A `?` marks a parameter or field that may be absent. Parameters that are not in the path are in the query."]
+    paragraphs = [INTRODUCTION, "A `?` marks a parameter or field that may be absent. Parameters outside the path go in the query."]
     for tag in sorted({each["tags"][0] for each in operations.values()}):
         tagged = {name: each for name, each in operations.items() if each["tags"][0] == tag}
         paragraphs.append(f"## Routes for {tag}")
