@@ -20,7 +20,7 @@ from grpc_tools import protoc
 SEEDS = range(*map(int, os.environ.get("PROTO_SEEDS", "0:12").split(":")))
 INCLUDE = pathlib.Path(grpc_tools.__file__).parent / "_proto"
 TYPE_NAMES = {number: name.removeprefix("TYPE_").lower() for name, number in descriptor_pb2.FieldDescriptorProto.Type.items()}
-# The registry deliberately accepts what protoc refuses with these messages; docs/use/schemas.md lists the classes.
+# The registry deliberately accepts what protoc refuses with these messages; ADR 0058 lists the classes.
 TOLERATED = re.compile(
     r"Option .* unknown\. Ensure that|should (be|begin|not)|is resolved to|overlaps with|[Rr]ange end number must be greater"
     r"|is reserved multiple times|has already been used|not an open enum|only be specified for repeated primitive|has no aliases"
