@@ -118,7 +118,7 @@ pub(crate) struct DescribeArgs {
     /// The topic; also -t or --topic [default: all]
     #[arg(id = "topic", value_name = "NAME")]
     name: Option<String>,
-    /// Every configuration key, defaults too
+    /// Also the configuration keys that have their defaults
     #[arg(long)]
     defaults: bool,
     #[command(flatten)]
@@ -148,7 +148,7 @@ pub(crate) struct MoveArgs {
     /// The topic; also -t or --topic
     #[arg(id = "topic", value_name = "NAME")]
     pub(super) name: String,
-    /// The storage class: disk, memory, object, postgres, redis; the broker needs a store for it
+    /// The storage class: disk, memory, replicated, tiered, object, postgres, redis or tikv (experimental); the broker needs a store for it
     #[arg(long, value_name = "CLASS")]
     pub(super) class: String,
     /// Do not wait until the topic has moved
