@@ -47,7 +47,7 @@ def write(cluster: Cluster, name: str) -> None:
 
 def report(cluster: Cluster, name: str) -> dict[str, Any]:
     group = describe(cluster, name)
-    found = {"offsets": [[row["topic"], row["partition"], row["committed"]] for row in group["offsets"] if row["committed"] is not None]}
+    found = {"offsets": [[row["topic"], row["partition"], row["committed"]] for row in group["offsets"] if row["committed"] >= 0]}
     # A backup has neither members nor a topology.
     if group["members"]:
         found |= {key: group[key] for key in ("kind", "state", "epoch")}
