@@ -46,8 +46,8 @@ const ROUND_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 /// duration is added, so that rounds take at most a fifth of the time.
 const CATCH_UP_DELAY: Duration = Duration::from_millis(250);
 /// The warning, added to every plan, that lists the state that no mirror copies.
-const NEVER_COPIED_WARNING: &str = "transactional ids, delegation tokens, and the configurations of groups and brokers are never copied; \
-                            clients must be restarted when they move";
+const NEVER_COPIED_WARNING: &str = "transactional ids, delegation tokens, and the configurations of brokers are never copied, \
+                            nor are those of groups other than streams groups; clients must be restarted when they move";
 
 /// The controller's state for one mirror. It is also created for a mirror that is not started yet.
 pub(crate) struct MirrorController {
