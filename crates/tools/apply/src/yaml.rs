@@ -43,10 +43,15 @@ pub(crate) fn parse<T: DeserializeOwned>(document: &Document) -> Result<T, Probl
                     message => message,
                 },
             );
-            Problem {
+            let mut problem = Problem {
                 line: error.location().map_or(problem.line, |at| problem.line.max(at.line() as usize)),
                 ..problem
+            };
+            if let Some((line, _)) = document.content_lines().find(|(_, line)| line.contains('\u{a0}')) {
+                problem.message +=
+                    &format!("; line {line} has a non-breaking space, which YAML takes for a letter");
             }
+            problem
         },
     )
 }

@@ -43,6 +43,7 @@ fn a_mistake_is_named_with_its_line() {
         (format!("{HEAD}spec:\n\tpartitions: 3\n"), 10, "tab"),
         (format!("{HEAD}spec: {{}}\n{HEAD}spec: {{}}\n"), 10, "duplicate"),
         (HEAD.replace("orders", "first") + "spec: {}\n", 6, "a.yaml, line 1"),
+        (format!("{HEAD}spec:\n  partitions:\u{a0}3\n"), 10, "non-breaking"),
         (HEAD.replace("klamm.io", "klam.io") + "spec: {}\n", 6, "expected apiVersion"),
         (HEAD.replace("KlammTopic", "Topic") + "spec: {}\n", 7, "not a kind"),
         (
