@@ -4,6 +4,7 @@ use std::{
     fs,
     io::{Read as _, Write as _},
     net::TcpStream,
+    thread,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -82,6 +83,20 @@ fn cookie(broker: &Broker, login: &str) -> String {
 }
 
 #[test]
+fn the_initial_users_log_in_at_each_broker_as_soon_as_it_is_ready() {
+    let site = Site::replicated(3);
+    let log_in = |launched: Launched| {
+        let broker = launched.ready();
+        Connection::log_in(&broker, "PLAIN", "\0admin\0pw");
+        broker
+    };
+    let launched = [1, 2, 3].map(|id| site.launch(id, LOGINS));
+    thread::scope(|scope| {
+        launched.map(|one| scope.spawn(move || log_in(one))).map(|login| login.join().unwrap())
+    });
+}
+
+#[test]
 fn a_revoked_user_loses_all_logins_on_all_brokers() {
     let (issuer, folder, site) = (Issuer::default(), TempDir::new(), Site::replicated(3));
     fs::write(folder.file("keys"), issuer.keys()).unwrap();
@@ -89,9 +104,6 @@ fn a_revoked_user_loses_all_logins_on_all_brokers() {
     let flags =
         format!("{LOGINS} -c {keys} -c klamm.delegation.tokens=no-bearer -c klamm.fencing.timeout.ms=30s");
     let brokers = [1, 2, 3].map(|id| site.launch(id, &flags)).map(Launched::ready);
-    for broker in &brokers {
-        wait_for_text("alice", || broker.run("klamm --as admin:pw user list 2>&1 || true"));
-    }
     let new_token = || {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
         issuer.token(&format!(r#"{{"sub":"alice","iat":{now},"exp":{}}}"#, now + 3600))

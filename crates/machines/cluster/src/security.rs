@@ -226,14 +226,18 @@ impl Cluster {
         !self.users.0.is_empty()
     }
 
+    /// Returns whether the cluster has no users, and has not revoked this one.
+    pub fn accepts_as_first_user(&self, user: &str) -> bool {
+        !self.has_users() && self.revocations.of(&format!("User:{user}")).is_none()
+    }
+
     /// Creates the initial users, except those that were revoked.
     pub(crate) fn decide_first_users(
         &self,
         mut changes: Vec<SecurityChange>,
     ) -> Decision<ClusterRecord, Reply> {
-        let is_revoked = |user: &str| self.revocations.of(&format!("User:{user}")).is_some();
         changes.retain(
-            |change| !matches!(change, SecurityChange::SetCredential { user, .. } if is_revoked(user)),
+            |change| !matches!(change, SecurityChange::SetCredential { user, .. } if !self.accepts_as_first_user(user)),
         );
         self.decide_security(changes)
     }

@@ -7,6 +7,7 @@ pub(crate) mod authentication;
 pub(crate) mod authorizer;
 mod connection_list;
 pub(crate) mod delegation_tokens;
+mod initial_users;
 pub(crate) mod owner;
 pub(crate) mod plain_users;
 pub(crate) mod principal;

@@ -2,9 +2,7 @@
 
 use klamm_cluster::{Command, Reply, SecurityChange};
 use klamm_protocol::ErrorCode;
-use klamm_security::{
-    Acl, AclDefect, AclFilter, CLUSTER, Credential, Mechanism, Operation, Pattern, Permission, ResourceType,
-};
+use klamm_security::{Acl, AclDefect, AclFilter, CLUSTER, Operation, Pattern, Permission, ResourceType};
 
 use crate::{AccessService, request::errors};
 
@@ -119,26 +117,5 @@ impl AccessService {
             }
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
         }
-    }
-
-    /// Creates these users, given as name and password, if the cluster has no user yet. They can then create further users. Does nothing
-    /// unless this broker is the controller.
-    #[klamm_env::boxed]
-    pub async fn create_initial_users(&self, users: &[(String, String)]) {
-        if users.is_empty() {
-            return;
-        }
-        let Ok(cluster) = self.local_shards.cluster() else { return };
-        let set_credential = |(user, password): &(String, String), mechanism| {
-            let salt = self.env.entropy.bytes16().to_vec();
-            let credential = Credential::from_password(mechanism, password, salt);
-            SecurityChange::SetCredential { user: user.clone(), mechanism, credential }
-        };
-        let changes = users
-            .iter()
-            .flat_map(|user| Mechanism::ALL.map(|mechanism| set_credential(user, mechanism)))
-            .collect();
-        // A failure is ignored, because the next controller submits the same command.
-        let _ = cluster.submit_one(Command::AddFirstUser(changes)).await;
     }
 }

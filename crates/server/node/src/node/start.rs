@@ -9,7 +9,7 @@ use klamm_member::{JoinFailure, Member};
 use klamm_mirror::Mirroring;
 use klamm_model::{ShardId, StorageClass};
 use klamm_net::Server;
-use tokio::task::JoinSet;
+use tokio::{task::JoinSet, time::timeout};
 
 use super::{
     Klamm, bundles,
@@ -35,6 +35,9 @@ use crate::{
     stores::{Connect, OnUnreachable, ReadOnlyStores, StoreError, StorePlan, Stores, connect},
     watch::{LatestDiskSpace, Watchdog},
 };
+
+/// How long a starting broker waits for the controller to create the initial users.
+const INITIAL_USERS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The bound listeners of a starting broker, and the faults to inject into their requests.
 struct BoundListeners {
@@ -234,7 +237,7 @@ impl Klamm {
         #[cfg(not(feature = "iceberg"))]
         let iceberg_metrics: klamm_http::IcebergMetrics = Arc::new(Vec::new);
 
-        broker.access.create_initial_users(&config.initial_users()?).await;
+        await_initial_users(&broker, config.initial_users()?, &mut tasks).await;
 
         let mirror_tokens = Arc::new(MirrorTokens::new(&env, config));
         let mirroring = Mirroring::start(Arc::clone(&broker), env.clone(), mirror_tokens);
@@ -366,6 +369,18 @@ impl Klamm {
             failure,
             stores,
         })
+    }
+}
+
+/// Waits until the initial users can log in at this broker, because clients do not retry a failed login. If that takes too long, the
+/// start goes on, and a task keeps trying.
+async fn await_initial_users(broker: &Broker, users: Vec<(String, String)>, tasks: &mut JoinSet<()>) {
+    let mut creation = Box::pin(Arc::clone(&broker.access).ensure_initial_users(users));
+    if timeout(INITIAL_USERS_TIMEOUT, &mut creation).await.is_err() {
+        tracing::warn!(
+            "the cluster has no users yet; the controller creates them, so give all brokers sasl.first.user or sasl.initial.users"
+        );
+        tasks.spawn(creation);
     }
 }
 
