@@ -45,6 +45,9 @@ class Table:
             self.notes.append(f"! {case}, {subject.label} failed: {error}")
             print(self.notes[-1], file=sys.stderr)
 
+    def as_json(self) -> str:
+        return json.dumps(asdict(self), indent=1) + "\n"
+
     def markdown(self) -> str:
         columns = {f"{case}: {label}": figures for case, builds in self.runs.items() for label, figures in builds.items()}
         names = dict.fromkeys(name for figures in columns.values() for name in figures)
@@ -98,7 +101,7 @@ def tabulate(arguments: argparse.Namespace, table: Table, fill: Callable[[Table]
                 if arguments.markdown:
                     arguments.markdown.write_text(table.markdown())
                 if arguments.json:
-                    arguments.json.write_text(json.dumps(asdict(table), indent=1) + "\n")
+                    arguments.json.write_text(table.as_json())
         return int(table.failed)
     except (BenchError, OSError) as error:
         print(f"{sys.argv[0]}: {error}", file=sys.stderr)

@@ -78,6 +78,7 @@ def parse() -> argparse.Namespace:
         add("--jitter", action="store_true", help="log-normal store latencies, with a p99 of 3.3 times the median")
         add("--store-gigabytes", type=positive, default=6, metavar="N", help="the store's capacity, in memory")
         add("--timeout", type=positive, default=60, metavar="S", help="the limit of each wait for brokers or clients")
+        add("--json", type=Path, metavar="FILE", help="write the figures")
         add("--logs", type=Path, metavar="DIR", help="keep the logs of brokers and clients")
         command.set_defaults(journal=None, **scenario.defaults)
     options = parser.parse_args()
@@ -134,4 +135,6 @@ def main() -> int:
     finally:
         if table.runs:
             print(table.markdown(), end="")
+            if options.json:
+                options.json.write_text(table.as_json())
     return int(table.failed)

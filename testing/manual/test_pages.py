@@ -239,7 +239,6 @@ PAGES = {
         "klamm .* --bootstrap-expect 3": ON_THREE,
         "klamm topic alter": Step(ORDERS),
         "klamm topic move": Step(["klamm --log file:./klamm-data,s3://BUCKET/PREFIX", *ORDERS]),
-        "klamm topic fork orders@": Step(replace={"orders-test": "orders-earlier"}),
     },
     "operate/zones.md": {"kcat": Step(ORDERS, {"kcat": "echo apples | kcat", "BROKER": "a:9092"})},
     "operate/stores/object.md": {

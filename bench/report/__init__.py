@@ -1,0 +1,1 @@
+"""`bench/run report`: one run that gives all figures and charts of the manual."""
