@@ -2,5 +2,5 @@ apiVersion: v2
 name: klamm
 description: A Kafka-compatible broker, over an object store or on disks of its own
 type: application
-version: 0.2.2
-appVersion: 0.1.4
+version: 0.2.3
+appVersion: 0.2.0

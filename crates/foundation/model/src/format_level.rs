@@ -15,7 +15,7 @@ impl FormatLevel {
 
     /// The formats of commit d0f5763, and the level of every cluster that has recorded none.
     pub const FIRST: Self = Self(1);
-    /// The highest level that this release supports. Levels 1 to 3 are released and closed: a new record, file or call needs level 4.
+    /// The highest level that this release supports. Levels 1 to 4 are released and closed: a new record, file or call needs level 5.
     pub const NEWEST: Self = Self(4);
 
     /// Calls between brokers may end with Protocol Buffers fields.
