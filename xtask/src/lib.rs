@@ -2,7 +2,6 @@
 
 pub mod coverage;
 pub mod cycles;
-pub mod declarations;
 pub mod emit;
 pub mod layers;
 pub mod parse;

@@ -1,7 +1,7 @@
 //! Project tasks. `cargo run -p xtask -- protocol [--check]` writes (or compares) the generated protocol code;
 //! `… layers` checks that imports point down only; `… cycles`, that no modules import each other;
 //! `… coverage [SEEDS]` says what of the recovery code the simulator's
-//! seeds (200 unless told) reach; `… declarations FILE` prints those of the crate with that root, as JSON.
+//! seeds (200 unless told) reach.
 
 use std::process::ExitCode;
 
@@ -12,12 +12,11 @@ fn main() -> ExitCode {
         ["protocol", "--check"] => xtask::protocol::check(&xtask::root()),
         ["layers"] => xtask::layers::run(&xtask::root()),
         ["cycles"] => xtask::cycles::run(&xtask::root()),
-        ["declarations", file] => xtask::declarations::run(file.as_ref()),
         ["coverage"] => xtask::coverage::run(&xtask::root(), 200),
         ["coverage", seeds] if seeds.parse::<u64>().is_ok_and(|seeds| seeds > 0) => {
             xtask::coverage::run(&xtask::root(), seeds.parse().expect("just tried"))
         }
-        _ => Err("usage: cargo run -p xtask -- (protocol [--check] | layers | cycles | coverage [SEEDS] | declarations FILE)"
+        _ => Err("usage: cargo run -p xtask -- (protocol [--check] | layers | cycles | coverage [SEEDS])"
             .to_owned()),
     };
     match result {

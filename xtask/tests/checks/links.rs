@@ -7,10 +7,8 @@ use xtask::root;
 
 /// The paths and texts of the tracked text files. What a release recorded is left out, because it never changes.
 fn tracked_files() -> Vec<(String, String)> {
-    let frozen =
-        [":!testing/interfaces/programs", ":!testing/interfaces/snapshots", ":!testing/releases/fixtures"];
-    let listed =
-        Command::new("git").current_dir(root()).args(["ls-files", "-z"]).args(frozen).output().unwrap();
+    let arguments = ["ls-files", "-z", ":!testing/releases/fixtures"];
+    let listed = Command::new("git").current_dir(root()).args(arguments).output().unwrap();
     let paths = String::from_utf8(listed.stdout).unwrap();
     let read = |path: &str| Some((path.to_owned(), fs::read_to_string(root().join(path)).ok()?));
     let files: Vec<_> = paths.split('\0').filter_map(read).collect();

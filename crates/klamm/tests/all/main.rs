@@ -10,8 +10,6 @@ mod common;
 mod docs;
 mod embedded;
 mod facade;
-#[path = "../../../../testing/interfaces/programs/default/mod.rs"]
-mod frozen;
 mod group_metrics;
 mod group_rest;
 mod healing;

@@ -6,8 +6,6 @@
 mod backup;
 #[path = "../common/mod.rs"]
 mod common;
-#[path = "../../../../testing/interfaces/programs/sql/mod.rs"]
-mod frozen;
 #[path = "../all/help.rs"]
 mod help;
 mod sql;

@@ -1,1 +1,0 @@
-../releases/streams_member.py
