@@ -9,6 +9,7 @@ mod client;
 mod common;
 mod docs;
 mod embedded;
+mod embedding_example;
 mod facade;
 mod group_metrics;
 mod group_rest;
