@@ -7,9 +7,11 @@ from processes import Klamm
 
 JSON_TYPES = {bool: "boolean", int: "integer", float: "number", str: "string", list: "array", dict: "object", type(None): "null"}
 # Lists of messages for people. Not every run has some, so their elements count as strings even where there are none.
-MESSAGES = ("conflicts", "failures", "notes", "warnings")
-# Lists of strings that no run can fill: the broker assigns no warm-up tasks.
-ALWAYS_EMPTY = ("warmup",)
+MESSAGES = ("blockers", "conflicts", "failures", "limited_clients", "notes", "warnings")
+# Lists that no run fills, each with an example of an element: the broker assigns no warm-up tasks, and one disk receives no shards.
+ALWAYS_EMPTY = {"warmup": "", "incoming": 0}
+# Strings that are null in some runs, depending on timing.
+SOMETIMES_NULL = ("last_error",)
 
 
 @dataclass
@@ -23,9 +25,12 @@ class Printed:
 
     def add_value(self, path: str, value: object) -> None:
         self.types.setdefault(path, set()).add(JSON_TYPES[type(value)])
+        field_name = path.rpartition(".")[2]
+        if field_name in SOMETIMES_NULL:
+            self.types[path] |= {"null", "string"}
         if isinstance(value, list):
-            if path.rpartition(".")[2] in MESSAGES + ALWAYS_EMPTY:
-                self.add_value(f"{path}[]", "")
+            if field_name in MESSAGES or field_name in ALWAYS_EMPTY:
+                self.add_value(f"{path}[]", ALWAYS_EMPTY.get(field_name, ""))
             for element in value:
                 self.add_value(f"{path}[]", element)
         elif isinstance(value, dict):

@@ -31,10 +31,13 @@ LISTINGS: list[tuple[str, list[str]]] = [
     ("acl list", []),
     ("acl check", ["alice", "read", f"topic:{TOPIC}"]),
     ("role list", []),
+    ("team list", []),
     ("quota list", []),
+    ("client list", ["--topic", TOPIC]),
     ("cluster status", []),
     ("cluster brokers", []),
     ("cluster shards", []),
+    ("cluster disks", []),
     ("cluster upgrade", ["--dry-run"]),
     ("config print", []),
     ("config show", []),
@@ -45,6 +48,9 @@ CHANGES: list[tuple[str, list[str]]] = [
     ("user set", ["alice", "--password", "wonderland"]),
     ("acl allow", ["alice", "read", f"topic:{TOPIC}"]),
     ("role add", ["analysts", "alice"]),
+    ("team create", ["shop", "--member=alice", "--produce=1000", "--fetch=1000"]),
+    ("team cap", ["shop", "--partitions=5", "--bytes=1GB", "--groups=5", "--schemas=5", "--producers=5", "--retention=1d"]),
+    ("team cap", ["shop", "--classes=memory,disk,tiered,object"]),
     ("quota set", ["--user", "bob", "--client", "tool", "--produce=1000", "--fetch=1000", "--requests=2.5", "--mutations=2.5"]),
     ("quota set", ["--address", "192.0.2.1", "--connections=10"]),
     ("config set", ["num.partitions=2"]),
@@ -64,6 +70,15 @@ def write_records(klamm: Klamm, printed: Printed) -> None:
         printed.add("consume --json", line)
     for group in (GROUP, IDLE_GROUP):
         klamm.run("consume", TOPIC, "--group", group, "--from-beginning", "--count=1")
+
+
+def apply_topic(klamm: Klamm, printed: Printed) -> None:
+    """More partitions are a change with a risk."""
+    klamm.run("topic", "create", "stock", "--partitions=1")
+    topic = {"apiVersion": "klamm.io/v1alpha1", "kind": "KlammTopic", "metadata": {"name": "stock"}, "spec": {"partitions": 2}}
+    (klamm.folder / "stock.yaml").write_text(json.dumps(topic))
+    printed.run(klamm, "diff", "stock.yaml", status=2)
+    printed.run(klamm, "apply", "stock.yaml", "--allow-key-remap")
 
 
 def wait_for_metric(http: str, name: str) -> None:
@@ -111,6 +126,9 @@ def run(klamm: Klamm) -> Printed:
         for command, arguments in LISTINGS:
             printed.run(klamm, command, *arguments)
         klamm.run("produce", "filler", "--partition=0", records=FILLER)
+        (only_broker,) = json.loads(klamm.run("cluster", "brokers", "-o", "json"))
+        printed.run(klamm, "cluster may-stop", str(only_broker["broker"]))
+        apply_topic(klamm, printed)
         scenario_schemas.run(klamm, printed)
         scenario_groups.describe_consumer_and_share_groups(klamm, printed)
         scenario_groups.describe_streams_group(klamm, printed)

@@ -25,3 +25,4 @@ def run(klamm: Klamm, printed: Printed) -> None:
     wait_for("the table has the row after the gap", lambda: row_counts() == [2])
     printed.run(klamm, "iceberg status")
     printed.run(klamm, "iceberg status", TOPIC, "--catalog-url", "http://localhost/iceberg")
+    printed.run(klamm, "iceberg replay", TOPIC)
