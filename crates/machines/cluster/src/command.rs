@@ -78,6 +78,8 @@ pub enum Command {
     EnsureShards(StorageClass, usize),
     /// Adds a homed shard of this pool on this broker, unless it has one. It has no effect below format level 2.
     EnsureHomedShard(Pool, BrokerId),
+    /// Adds a shard to a pool that has only one, so that a partition can move within the pool.
+    EnsureSecondShard(Pool),
     /// Removes a shard with a single replica, if it is empty or lost.
     RemoveShard {
         /// The shard.

@@ -20,10 +20,8 @@ const LEVELS_SEPARATOR: &str = "+levels.";
 const BLOCKERS_LISTED_MAX: usize = 20;
 /// Topic configurations with the format level that each needs. A controller of a lower level would reject such a configuration, and every
 /// later change of a topic that has it.
-const TOPIC_CONFIG_LEVELS: [(&str, FormatLevel); 24] = [
+const TOPIC_CONFIG_LEVELS: [(&str, FormatLevel); 22] = [
     (topic_config::EXPORT_OWNER, FormatLevel::OWNERS),
-    (topic_config::FORK_OWNER, FormatLevel::OWNERS),
-    (topic_config::FORK_ROOT, FormatLevel::OWNERS),
     ("klamm.iceberg.commit.interval.ms", FormatLevel::ICEBERG),
     ("klamm.iceberg.incompatible.schema", FormatLevel::ICEBERG),
     ("klamm.iceberg.mode", FormatLevel::ICEBERG),

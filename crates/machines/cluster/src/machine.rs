@@ -192,11 +192,8 @@ impl Machine for Cluster {
             Command::EnsureShards(class, count) if self.unhomed_shards(class).count() >= count => {
                 Decision::reply(Reply::Done)
             }
-            Command::EnsureShards(class, _) => {
-                let next = self.shards.keys().rfind(|id| !id.is_homed()).map_or(1, |last| last.0 + 1);
-                let role = ShardRole::Partitions(class);
-                Decision::record(ClusterRecord::ShardAdded(ShardId(next), role), Reply::Done)
-            }
+            Command::EnsureShards(class, _) => self.add_unhomed_shard(class),
+            Command::EnsureSecondShard(pool) => self.decide_second_shard(pool),
             Command::EnsureHomedShard(pool, home) => self.decide_homed_shard(pool, home),
             Command::RemoveShard { shard, is_lost } => self.decide_shard_removal(shard, is_lost),
             Command::RaiseFormatLevel(level) => self.decide_raise_format_level(level),
@@ -320,6 +317,7 @@ impl Machine for Cluster {
             | Command::RaiseFormatLevel(_)
             | Command::EnsureShards(..)
             | Command::EnsureHomedShard(..)
+            | Command::EnsureSecondShard(_)
             | Command::ControllerHeartbeat
             | Command::Serving { .. }
             | Command::ReserveProducerIds { .. }

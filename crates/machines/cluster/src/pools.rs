@@ -176,6 +176,25 @@ impl Cluster {
         if !is_possible || self.shards_in(pool).any(|shard| self.is_homed_on(shard, home)) {
             return Decision::reply(Reply::Done);
         }
+        self.add_homed_shard(pool, home)
+    }
+
+    pub(crate) fn decide_second_shard(&self, pool: Pool) -> Decision<ClusterRecord, Reply> {
+        match Vec::from_iter(self.shards_in(pool))[..] {
+            [only] if !only.is_homed() => self.add_unhomed_shard(pool.class),
+            [only] if let Some(owner) = self.shard(only).and_then(|shard| shard.owner) => {
+                self.add_homed_shard(pool, owner)
+            }
+            _ => Decision::reply(Reply::Done),
+        }
+    }
+
+    pub(crate) fn add_unhomed_shard(&self, class: StorageClass) -> Decision<ClusterRecord, Reply> {
+        let next = self.shards.keys().rfind(|id| !id.is_homed()).map_or(1, |last| last.0 + 1);
+        Decision::record(ClusterRecord::ShardAdded(ShardId(next), ShardRole::Partitions(class)), Reply::Done)
+    }
+
+    fn add_homed_shard(&self, pool: Pool, home: BrokerId) -> Decision<ClusterRecord, Reply> {
         match self.unused_homed_shard_id(pool.replicas, home) {
             Some(id) => Decision::record(
                 ClusterRecord::ShardAdded(id, ShardRole::Partitions(pool.class)),

@@ -32,12 +32,8 @@ pub fn configs_memory_bytes(configs: &Configs) -> usize {
 
 /// The entry that names the owner of a topic's Iceberg export.
 pub const EXPORT_OWNER: &str = "klamm.iceberg.owner";
-/// The entry that names the owner of a fork, until the fork is given its own copy of the records.
-pub const FORK_OWNER: &str = "klamm.fork.owner";
-/// The entry with the id of the topic that a fork descends from, in hexadecimal.
-pub const FORK_ROOT: &str = "klamm.fork.root";
-/// The entries that brokers store among a topic's configurations. Clients can neither see nor set them.
-pub const INTERNAL_KEYS: [&str; 3] = [EXPORT_OWNER, FORK_OWNER, FORK_ROOT];
+/// The entries that clients can neither see nor set. Those of forks are in topics from release 0.1.4, and have no effect.
+pub const INTERNAL_KEYS: [&str; 3] = [EXPORT_OWNER, "klamm.fork.owner", "klamm.fork.root"];
 
 /// Returns the definition of the topic configuration with this name.
 pub fn find(name: &str) -> Option<&'static Config> {

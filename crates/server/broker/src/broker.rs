@@ -154,15 +154,8 @@ impl Broker {
         let monitoring = Arc::new(MonitoringService::new(
             &context, &configs, &metadata, &access, &zones, &requests, &shares,
         ));
-        let maintenance = Arc::new(MaintenanceService::new(
-            &context,
-            &configs,
-            &metadata,
-            &audit,
-            &access,
-            &controller,
-            &produce,
-        ));
+        let maintenance =
+            Arc::new(MaintenanceService::new(&context, &configs, &metadata, &audit, &controller, &produce));
         let Context { env, config, local_shards, process } = context;
         Self {
             env,

@@ -147,6 +147,26 @@ impl Partitions {
         forked
     }
 
+    /// Returns the forks that must get their own copy of their inherited batches, because they or another partition with these batches
+    /// are to be compacted.
+    pub fn forks_that_block_compaction(
+        &self,
+        is_compacted: impl Fn(PartitionId) -> bool,
+    ) -> BTreeSet<PartitionId> {
+        // For each stored id, the partitions that use it, and whether each has inherited it.
+        let mut users = BTreeMap::<_, Vec<_>>::new();
+        for view in self.views.read().values() {
+            let state = view.state.lock();
+            for (position, layer) in state.layers.iter().rev().enumerate() {
+                users.entry(layer.stored_id).or_default().push((view.id, position > 0));
+            }
+        }
+        let blocked = users
+            .into_values()
+            .filter(|users| users.len() > 1 && users.iter().any(|(id, _)| is_compacted(*id)));
+        blocked.flatten().filter_map(|(id, is_fork)| is_fork.then_some(id)).collect()
+    }
+
     /// Finds the extents in which the rules change a batch. This reads the partition's batches only, while a rewrite also copies
     /// those of the partitions that share its part.
     pub async fn plan_compaction(

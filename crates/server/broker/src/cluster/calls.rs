@@ -95,6 +95,8 @@ klamm_peer::calls! {
         AppendStagedForHeld = 62: StagedReference => (Bytes, u32),
         /// Like `DeliverShares`, for a group with a retry backoff. Since format level 4.
         DeliverSharesWithBackoff = 63: (DeliveryRequest, RetryBackoff) => Vec<Delivered>,
+        /// To the controller: move these forks out of a shard. It needs no format level: a controller that lacks it refuses, and is asked again.
+        SeparateForks = 64: (ShardId, Repeated<PartitionId>) => (),
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use klamm_cluster::{
     Command, NewTopic, Topic,
-    topic_config::{Configs, FORK_OWNER, FORK_ROOT, ICEBERG_MODE, INTERNAL_KEYS},
+    topic_config::{Configs, ICEBERG_MODE, INTERNAL_KEYS},
 };
 use klamm_model::{PartitionId, StorageClass};
 use klamm_protocol::ErrorCode;
@@ -77,10 +77,6 @@ impl Fork {
         };
         for (name, value) in source.configs.iter().filter(|(name, _)| is_inherited(name)) {
             configs.entry(name.clone()).or_insert_with(|| value.clone());
-        }
-        if let Some(owner) = incoming.owner() {
-            configs.insert(FORK_ROOT.to_owned(), separation::root_of(&source));
-            configs.insert(FORK_OWNER.to_owned(), owner);
         }
         Ok(Some(Self { source, until }))
     }

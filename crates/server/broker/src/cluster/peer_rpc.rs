@@ -316,6 +316,12 @@ impl Broker {
                 })
                 .await
             }
+            Kind::SeparateForks => {
+                serve(calls::SeparateForks, input, |forks| {
+                    Box::pin(self.maintenance.handle_separate_forks(forks))
+                })
+                .await
+            }
             Kind::CopyHistory => {
                 serve(calls::CopyHistory, input, |age_ms| {
                     ready(Ok(self.monitoring.handle_copy_history(age_ms)))

@@ -62,9 +62,7 @@ impl Compaction {
             let forked = shard.view.ids_with_shared_batches();
             let mut due = Vec::new();
             for (id, schedule) in partitions {
-                if forked.contains(id) {
-                    schedule.warn_blocked_by_fork();
-                } else {
+                if !forked.contains(id) {
                     due.push((CompactionTrigger::Lag(i64::MIN), schedule));
                 }
             }
@@ -111,15 +109,16 @@ impl MaintenanceService {
 
     /// Runs compaction rounds forever, with a pause before each.
     async fn compaction_loop(self: Arc<Self>, schedules: Arc<Mutex<SchedulesByShard>>) {
-        let mut moving_forks = BTreeMap::new();
         loop {
             self.await_compaction_backoff().await;
-            // The next round repeats a step that failed.
-            let _ = self.separate_forks(&mut moving_forks).await;
             let mut schedules = schedules.lock().await;
             *schedules = self.refresh_schedules(std::mem::take(&mut schedules));
             for (id, partitions) in schedules.iter_mut() {
                 let Some(shard) = self.local_shards.shard(*id) else { continue };
+                let forks = shard.view.forks_that_block_compaction(|id| partitions.contains_key(&id));
+                if !forks.is_empty() {
+                    self.request_separation(*id, forks).await;
+                }
                 let due = self.due_for_compaction(&shard, partitions).await;
                 self.compact_shard(&shard, due).await;
             }
@@ -170,7 +169,6 @@ impl MaintenanceService {
                 continue;
             }
             if forked.get_or_insert_with(|| shard.view.ids_with_shared_batches()).contains(id) {
-                schedule.warn_blocked_by_fork();
                 continue;
             }
             needs_roll |= rolls;

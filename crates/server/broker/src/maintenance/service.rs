@@ -1,6 +1,6 @@
 //! The state and the dependencies of [`MaintenanceService`].
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use klamm_env::Env;
 use klamm_model::TopicId;
@@ -8,8 +8,8 @@ use klamm_shard::Lifetime;
 use parking_lot::Mutex;
 
 use crate::{
-    AccessService, AuditService, BrokerConfig, ConfigService, ControllerService, LocalShards,
-    MetadataService, Process, ProduceService, broker::Context, iceberg::CleanupWaits,
+    AuditService, BrokerConfig, ConfigService, ControllerService, LocalShards, MetadataService, Process,
+    ProduceService, broker::Context, iceberg::CleanupWaits,
 };
 
 /// Runs the background jobs on logs: retention, compaction, tiering, scrubbing and the audit topic.
@@ -21,11 +21,12 @@ pub struct MaintenanceService {
     pub(crate) configs: Arc<ConfigService>,
     pub(crate) metadata: Arc<MetadataService>,
     pub(crate) audit: Arc<AuditService>,
-    pub(crate) access: Arc<AccessService>,
     pub(crate) controller: Arc<ControllerService>,
     pub(crate) produce: Arc<ProduceService>,
     /// The cleanups that wait for an export to Iceberg.
     pub(crate) cleanup_waits: Mutex<CleanupWaits>,
+    /// The monotonic time since which each fork that blocks a compaction has been moving into the class `memory`.
+    pub(crate) forks_moving_since: Mutex<BTreeMap<TopicId, Duration>>,
 }
 
 impl MaintenanceService {
@@ -34,7 +35,6 @@ impl MaintenanceService {
         configs: &Arc<ConfigService>,
         metadata: &Arc<MetadataService>,
         audit: &Arc<AuditService>,
-        access: &Arc<AccessService>,
         controller: &Arc<ControllerService>,
         produce: &Arc<ProduceService>,
     ) -> Self {
@@ -46,10 +46,10 @@ impl MaintenanceService {
             configs: Arc::clone(configs),
             metadata: Arc::clone(metadata),
             audit: Arc::clone(audit),
-            access: Arc::clone(access),
             controller: Arc::clone(controller),
             produce: Arc::clone(produce),
             cleanup_waits: Mutex::default(),
+            forks_moving_since: Mutex::default(),
         }
     }
 

@@ -36,7 +36,6 @@ pub(super) struct CompactionSchedule {
     first_dirty: Option<(Offset, i64)>,
     /// The first offset that is not in a segment yet, and the time when this schedule first saw it.
     first_unsealed: Option<(Offset, i64)>,
-    fork_is_reported: bool,
 }
 
 impl CompactionSchedule {
@@ -49,15 +48,7 @@ impl CompactionSchedule {
     ) -> Self {
         match previous.filter(|previous| Arc::ptr_eq(&previous.view, &view)) {
             Some(previous) => Self { topic, log, ..previous },
-            None => Self {
-                view,
-                log,
-                horizon_ms: i64::MIN,
-                topic,
-                first_dirty: None,
-                first_unsealed: None,
-                fork_is_reported: false,
-            },
+            None => Self { view, log, horizon_ms: i64::MIN, topic, first_dirty: None, first_unsealed: None },
         }
     }
 
@@ -108,14 +99,6 @@ impl CompactionSchedule {
                 Some(CompactionTrigger::Ratio(Reverse((dirt.ratio() * 1000.0) as u32)))
             }
             _ => self.has_expired_tombstones(now_ms).then_some(CompactionTrigger::Tombstones),
-        }
-    }
-
-    /// Warns, once per schedule, that the partition is due for compaction but can't be compacted because a fork shares its records.
-    pub(super) fn warn_blocked_by_fork(&mut self) {
-        if !std::mem::replace(&mut self.fork_is_reported, true) {
-            tracing::warn!(topic = %self.topic.name, partition = self.view.id.index,
-                "a partition is not compacted while a fork shares its records; delete or move the fork or its source");
         }
     }
 }
