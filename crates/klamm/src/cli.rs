@@ -291,6 +291,10 @@ pub(crate) async fn run(Invocation { command, remote, is_destructive }: Invocati
 }
 
 async fn run_command(command: Command, remote: &ConnectionArgs) -> Result<(), CliError> {
+    // These write records and secrets, partly through libraries that choose no permissions.
+    if matches!(command, Command::Serve(_) | Command::Dev(_) | Command::Storage(_) | Command::Cluster(_)) {
+        klamm_env::Umask::PRIVATE.apply();
+    }
     match command {
         Command::Serve(args) => serve::run(&args).await,
         Command::Dev(args) => Box::pin(dev::run(&args)).await,

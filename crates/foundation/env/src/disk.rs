@@ -58,7 +58,7 @@ pub trait FolderLock: Send + Sync {}
 /// Access to a file system, either the operating system's or a simulated one.
 #[async_trait]
 pub trait Disk: Send + Sync {
-    /// Durably creates a directory and its parents. Succeeds if the directory already exists.
+    /// Durably creates a directory and its parents, which other accounts can't enter. Succeeds if the directory already exists.
     async fn create_folder(&self, path: &Path) -> io::Result<()>;
     /// Returns the sorted names of a directory's entries, or `NotFound` if the directory does not exist.
     async fn list(&self, folder: &Path) -> io::Result<Vec<String>>;

@@ -5,7 +5,7 @@ use std::{
     fs, io,
     io::{IoSlice, Write as _},
     ops::Range,
-    os::unix::fs::{MetadataExt as _, PermissionsExt as _},
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
     sync::Arc,
     time::Instant,
@@ -67,7 +67,7 @@ fn create_folder(folders: &FolderHandles, path: &Path) -> io::Result<()> {
     if !parent(path).is_dir() {
         create_folder(folders, parent(path))?;
     }
-    match fs::create_dir(path) {
+    match fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => folders.sync(parent(path)),
     }
@@ -217,6 +217,12 @@ impl Disk for OsDisk {
 impl OsDisk {
     fn on(platform: &'static dyn Platform) -> Self {
         Self { platform, folders: FolderHandles::default(), syncs: Arc::default(), readers: Arc::default() }
+    }
+
+    /// Creates a directory and its parents with the permissions that the umask leaves, for the output of tools.
+    pub async fn create_shared_folder(&self, path: &Path) -> io::Result<()> {
+        let path = path.to_owned();
+        run_blocking(move || fs::create_dir_all(path)).await
     }
 
     /// Removes a directory recursively, and succeeds if it does not exist. This is for the temporary directories of tools. It is not part

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use klamm::Env;
-use klamm_env::Umask;
+use klamm_env::{OsDisk, Umask};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     IsCa, KeyPair, KeyUsagePurpose,
@@ -47,7 +47,7 @@ pub(super) async fn run(CertCommand::Dev(args): &CertCommand) -> Result<(), CliE
     let write_error =
         |file_name: &str, error| CliError::failed(format!("can't write {out}/{file_name}: {error}"));
     let disk = Env::os().disk;
-    disk.create_folder(&args.out).await.map_err(|error| write_error("", error))?;
+    OsDisk::default().create_shared_folder(&args.out).await.map_err(|error| write_error("", error))?;
     for (name, text) in files {
         // Only the owner may read private keys.
         let mask = if name.ends_with(".key") { Umask::PRIVATE } else { Umask::WORLD_READABLE };

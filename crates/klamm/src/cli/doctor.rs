@@ -208,7 +208,7 @@ fn check_open_files(fit: &Fit) -> Finding {
     Finding { subject: "open files".to_owned(), severity, message }
 }
 
-/// Checks the data directory's permissions, free space and sync latency.
+/// Checks the data directory's free space and sync latency.
 async fn check_disk(env: &Env, folder: &Path) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut report = |label: &str, severity, message| {
@@ -217,13 +217,6 @@ async fn check_disk(env: &Env, folder: &Path) -> Vec<Finding> {
     if let Err(error) = env.disk.create_folder(folder).await {
         report("data in", Severity::Bad, format!("{error}; choose another folder with --data"));
         return findings;
-    }
-    // The broker restricts the permissions of an empty directory when it starts.
-    let has_data =
-        env.disk.list(folder).await.is_ok_and(|names| names.iter().any(|name| name != "lost+found"));
-    if has_data && env.disk.is_public(folder).await.unwrap_or(false) {
-        let advice = "other accounts can read its records and secrets; close it with `chmod 700`";
-        report("access to", Severity::Advice, advice.to_owned());
     }
     if let Ok(space) = env.disk.space(folder).await {
         let free = format!("{:.0} GiB of {:.0} are free", to_gib(space.usable), to_gib(space.total));

@@ -43,7 +43,7 @@ pub(super) async fn write_man_pages(args: &ManArgs, mut command: Command) -> Res
     let disk = Env::os().disk;
     let write_error =
         |error| CliError::failed(format!("can't write pages to {}: {error}", args.folder.display()));
-    disk.create_folder(&args.folder).await.map_err(write_error)?;
+    klamm_env::OsDisk::default().create_shared_folder(&args.folder).await.map_err(write_error)?;
     command.build();
     let (mut pending, mut count) = (vec![(String::new(), command)], 0);
     while let Some((prefix, command)) = pending.pop() {

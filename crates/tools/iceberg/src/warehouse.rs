@@ -98,7 +98,6 @@ impl Warehouse {
         {
             let failed = |error| Error::Folder(folder.display().to_string(), error);
             disk.create_folder(folder).await.map_err(failed)?;
-            disk.make_private(folder).await.map_err(failed)?;
         }
         let access = klamm_store_object::objects(&self.url, &self.variables)?;
         if !access.is_folder {

@@ -110,18 +110,33 @@ fn data_directories(plan: &StorePlan) -> BTreeSet<&Path> {
     locations.filter_map(folder_of).chain(replicated).collect()
 }
 
-/// Creates the missing data directories, and makes the new and empty ones inaccessible to other accounts.
+/// Whether an entry of a data directory is one of Klamm's folders with records or secrets. That of Iceberg is private from its creation on.
+fn is_own_folder(name: &str) -> bool {
+    let is_numbered =
+        |prefix| name.strip_prefix(prefix).is_some_and(|number: &str| number.parse::<u64>().is_ok());
+    [REPLICAS_DIRECTORY, "sql"].contains(&name)
+        || parse_shard_directory(name).is_some()
+        || ["salvage-", "recover-"].into_iter().any(is_numbered)
+}
+
+/// Creates the missing data directories, and closes them to other accounts. A directory with other files may be somebody's home, so there
+/// only Klamm's own folders are closed.
 pub(super) async fn create_private_directories(disk: &dyn Disk, plan: &StorePlan) {
     for folder in data_directories(plan) {
         // Opening the directory reports why it can't be created or listed.
         let (Ok(()), Ok(names)) = (disk.create_folder(folder).await, disk.list(folder).await) else {
             continue;
         };
-        if names.iter().all(|name| name == "lost+found")
-            && let Err(error) = disk.make_private(folder).await
-            && disk.is_public(folder).await.unwrap_or(true)
+        let whole = names.iter().all(|name| name == "lost+found").then(|| folder.to_owned());
+        for folder in whole
+            .into_iter()
+            .chain(names.iter().filter(|name| is_own_folder(name)).map(|name| folder.join(name)))
         {
-            tracing::warn!(folder = %folder.display(), %error, "other accounts can read the data directory");
+            if let Err(error) = disk.make_private(&folder).await
+                && disk.is_public(&folder).await.unwrap_or(true)
+            {
+                tracing::warn!(folder = %folder.display(), %error, "other accounts can read the data directory");
+            }
         }
     }
 }
