@@ -6,7 +6,7 @@ use clap::Args;
 use klamm::{
     Config, Env,
     client::NewTopic,
-    config::Fit,
+    config::{ConfigError, Fit},
     dev::{DevCluster, DevEvent, DevOptions, DevState},
 };
 use klamm_env::WatchedProcess;
@@ -57,10 +57,6 @@ pub(crate) struct DevArgs {
     set: Vec<(String, String)>,
 }
 
-/// The settings of `klamm dev` that differ from those of `klamm serve`. The user's `-c` flags override them.
-const DEV_DEFAULT_SETTINGS: &[(&str, &str)] =
-    &[("store", "memory:"), ("auto.create.topics.enable", "true"), ("klamm.log", "warn")];
-
 fn parse_new_topic(text: &str) -> Result<NewTopic, InvalidValue> {
     let mut parts = text.splitn(3, ':');
     let name = parts.next().unwrap_or_default().to_owned();
@@ -74,18 +70,19 @@ fn parse_new_topic(text: &str) -> Result<NewTopic, InvalidValue> {
 }
 
 impl DevArgs {
-    fn serve_args(&self) -> ServeArgs {
-        let defaults =
-            DEV_DEFAULT_SETTINGS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        let listen = ("listen", if self.json { EPHEMERAL_LOOPBACK_ADDRESS } else { "127.0.0.1:9092" });
-        let addresses = [listen].into_iter().chain(self.json.then_some(("http", EPHEMERAL_LOOPBACK_ADDRESS)));
-        let addresses = addresses.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        ServeArgs {
-            listen: self.listen.clone(),
-            http: self.http.clone(),
-            set: defaults.chain(addresses).chain(self.set.iter().cloned()).collect(),
-            ..ServeArgs::default()
-        }
+    /// Returns the flags of `klamm serve`. Only `-c` chooses a store, because the controls delete data. The other defaults of `klamm dev`
+    /// apply to the keys that no variable, file or flag sets.
+    async fn serve_args(&self, env: &Env) -> Result<ServeArgs, ConfigError> {
+        let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+        let set = [owned(("store", "memory:"))].into_iter().chain(self.set.iter().cloned()).collect();
+        let mut serve =
+            ServeArgs { listen: self.listen.clone(), http: self.http.clone(), set, ..ServeArgs::default() };
+        let given = serve.load(&*env.disk, std::env::vars_os()).await?;
+        let addresses =
+            ["listen", "http"].into_iter().filter(|_| self.json).map(|key| (key, EPHEMERAL_LOOPBACK_ADDRESS));
+        let defaults = addresses.chain([("klamm.log", "warn")]);
+        serve.set.extend(defaults.filter(|(key, _)| !given.sources.of(key).is_set()).map(owned));
+        Ok(serve)
     }
 
     fn options(&self) -> DevOptions {
@@ -116,7 +113,8 @@ fn without_rebalance_delays(mut config: Config) -> Config {
 
 /// Runs `klamm dev`.
 pub(super) async fn run(args: &DevArgs) -> Result<(), CliError> {
-    let (env, serve) = (Env::os(), args.serve_args());
+    let env = Env::os();
+    let serve = args.serve_args(&env).await?;
     let parent = args.parent.map(find_parent).transpose()?;
     let (config, fit) = serve.configure(&*env.disk).await?;
     let cluster = Box::pin(run_cluster(args, &serve, env, config.clone(), fit, parent));
