@@ -248,10 +248,13 @@ impl ConnectionArgs {
         Ok((options, kerberos.map(TokenSource::kerberos)))
     }
 
-    /// Fills the unset flags from the context. A bootstrap address without a named context bypasses the current context entirely, so that
-    /// its password is not sent to another broker.
+    /// Fills the unset flags from the context. `-b` bypasses every context, and KLAMM_BOOTSTRAP the current one, so that
+    /// a context's password is not sent to another broker.
     async fn merged_with_context(&self, env: &Env) -> Result<Self, CliError> {
-        let name = self.context.clone().or_else(|| self.variable(CONTEXT_VARIABLE));
+        let name = self
+            .context
+            .clone()
+            .or_else(|| self.variable(CONTEXT_VARIABLE).filter(|_| self.bootstrap.is_none()));
         if name.is_none() && (self.bootstrap.is_some() || std::env::var_os(BOOTSTRAP_VARIABLE).is_some()) {
             return Ok(self.clone());
         }
@@ -268,13 +271,12 @@ impl ConnectionArgs {
         }
         let has_own_login = self.login.is_some() || self.has_token_source();
         Ok(Self {
-            // The context no longer names a cluster whose address a flag has replaced.
-            context: self.bootstrap.is_none().then_some(name),
+            context: Some(name),
             command_config: None,
             ignores_variables: self.ignores_variables,
             mechanism: self.mechanism.clone().or(context.mechanism),
             cache: SettingsCache::default(),
-            bootstrap: self.bootstrap.clone().or(context.bootstrap),
+            bootstrap: context.bootstrap,
             login: self.login.clone().or(context.login),
             token_file: self.token_file.clone().or(context.token_file.filter(|_| !has_own_login)),
             kerberos: self.kerberos.clone().or(context.kerberos.filter(|_| !has_own_login)),
