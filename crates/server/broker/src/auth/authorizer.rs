@@ -1,9 +1,9 @@
 //! Authorization. Every handler gets a principal and checks it with the authorizer. [`AclAuthorizer`] decides by access control lists.
-//! Without them, [`NoAclAuthorizer`] allows every operation that clients use, and denies those that only brokers use.
+//! Without them, [`NoAclAuthorizer`] allows everything, as Kafka does.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use klamm_security::{CLUSTER, ResourceType, Verdict};
+use klamm_security::{CLUSTER, Pattern, ResourceType, Subject, Verdict};
 
 pub use klamm_security::Operation;
 
@@ -66,13 +66,13 @@ pub trait Authorizer: Send + Sync + 'static {
     }
 }
 
-/// The authorizer of a cluster without ACLs. It allows every operation except `ClusterAction`.
+/// The authorizer of a cluster without ACLs. It allows every operation.
 #[derive(Debug)]
 pub struct NoAclAuthorizer;
 
 impl Authorizer for NoAclAuthorizer {
-    fn allows(&self, _: &Principal, _: IpAddr, operation: Operation, _: Resource<'_>) -> bool {
-        operation != Operation::ClusterAction
+    fn allows(&self, _: &Principal, _: IpAddr, _: Operation, _: Resource<'_>) -> bool {
+        true
     }
 
     fn has_acls(&self) -> bool {

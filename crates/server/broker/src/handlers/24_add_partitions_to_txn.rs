@@ -1,4 +1,4 @@
-//! AddPartitionsToTxn v0-5 (KIP-98). v4, which only brokers send: several transactions in one request, and a mode that only verifies that
+//! AddPartitionsToTxn v0-5 (KIP-98). v4, which needs ClusterAction and no other right: several transactions in one request, and a mode that only verifies that
 //! the partitions are part of the transaction (KIP-890). If one partition can't be added, none is.
 
 use std::collections::BTreeSet;
@@ -73,11 +73,18 @@ async fn add_partitions<'a>(
     topics: Vec<AddPartitionsToTxnTopic<'a>>,
     should_add: bool,
 ) -> Result<Vec<AddPartitionsToTxnTopicResult<'a>>, NoResponse> {
-    let is_authorized = incoming.authorize(Operation::Write, Resource::TransactionalId(id));
+    let has_cluster_action = incoming.version >= MULTIPLE_TRANSACTIONS_SINCE;
+    let is_authorized =
+        has_cluster_action || incoming.authorize(Operation::Write, Resource::TransactionalId(id));
     let (mut partitions, mut unknown, mut results) =
         (BTreeSet::new(), UnknownPartitionCounter::default(), Vec::new());
     for requested in topics {
-        let topic = incoming.find_authorized_topic(Operation::Write, &requested.name, Uuid::ZERO);
+        let topic = match has_cluster_action
+            && !incoming.requests.access.is_audit_topic(Resource::Topic(&requested.name))
+        {
+            true => incoming.service.metadata.topic(&requested.name, Uuid::ZERO),
+            false => incoming.find_authorized_topic(Operation::Write, &requested.name, Uuid::ZERO),
+        };
         let mut results_by_partition = Vec::with_capacity(requested.partitions.len());
         for partition_index in requested.partitions {
             let partition_error_code = match &topic {
