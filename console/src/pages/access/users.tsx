@@ -53,7 +53,7 @@ function DeleteUser({ user, onDone, onClose }: Props & { user: string }): VNode 
   };
   return (
     <FormDialog title={`Delete the user ${user}`} action="Delete" confirm={user} onSubmit={submit} onClose={onClose}>
-      <p>The user can no longer log in, and its delegation tokens are revoked. Its ACLs, roles and quotas stay, and apply to a new user of the same name.</p>
+      <p>Its connections, logins, delegation tokens, memberships and background work end. Its ACLs and quotas stay, and apply to a new user of the same name.</p>
       {isOwn && <Notice tone="warning">This is your own user. You will not be able to log in again.</Notice>}
     </FormDialog>
   );

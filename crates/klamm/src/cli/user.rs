@@ -35,7 +35,7 @@ The user can authenticate with SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN. `klamm ac
         #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
         password: Option<String>,
     },
-    /// Delete a user
+    /// Delete a user, and end its connections, tokens, memberships and background work
     #[command(after_help = "\
 Examples:
   klamm user delete alice")]

@@ -31,6 +31,11 @@ pub(crate) struct PrincipalWork {
     pub(crate) caps: Option<CapsSpec>,
 }
 
+/// Returns the name of a user, or None for `User:*` and other principals.
+fn user_name(principal: &str) -> Option<&str> {
+    principal.strip_prefix(USER_PREFIX).filter(|name| ![ANY, "ANONYMOUS"].contains(name))
+}
+
 /// The state of the cluster that principals are compared with.
 pub(crate) struct Observed<'a> {
     pub(crate) rules: &'a AccessRules,
@@ -50,6 +55,10 @@ impl Observed<'_> {
             limits: (&quotas_of(&self.rates(principal))).into(),
             members: self.rules.members.get(principal).cloned().unwrap_or_default(),
         }
+    }
+
+    fn has_password(&self, principal: &str) -> bool {
+        user_name(principal).zip(self.users.as_ref()).is_some_and(|(name, users)| users.contains(name))
     }
 
     fn exists(&self, principal: &str) -> bool {
@@ -88,6 +97,10 @@ impl Observed<'_> {
             }
         }
         details.extend(caps.as_ref().map(|caps| format!("set caps {}", serde_json::json!(caps))));
+        if action == Action::Delete && user_name(principal).is_some() {
+            let password = if self.has_password(principal) { "delete its password, and " } else { "" };
+            details.push(format!("{password}end its logins and memberships"));
+        }
         let work = PrincipalWork { principal: principal.to_owned(), steps, rate_changes, caps };
         (!details.is_empty()).then(|| (Change::new(action, label(principal), details), work))
     }
@@ -204,7 +217,11 @@ pub(crate) fn plan_principals(
             .map(|user| format!("user {user} has no password yet; `klamm user set` gives it one")),
     );
     let existing = |key: &Key| {
-        if let Key::Principal(name) = key { observed.exists(name).then(|| name.clone()) } else { None }
+        if let Key::Principal(name) = key {
+            (observed.exists(name) || observed.has_password(name)).then(|| name.clone())
+        } else {
+            None
+        }
     };
     for (principal, key, entry) in draft.abandoned(existing) {
         if draft.decide_prune(&label(&principal), &key, &entry, None) {
@@ -278,6 +295,16 @@ impl PrincipalWork {
         let role = self.principal.strip_prefix(ROLE_PREFIX);
         if let Some(role) = role.filter(|_| action == Action::Delete) {
             return Ok(access.delete_role(role).await?);
+        }
+        if let Some(user) = user_name(&self.principal).filter(|_| action == Action::Delete) {
+            // Kafka can't revoke a user, but can delete its password.
+            match client.users().await?.iter().find(|listed| listed.name == user) {
+                Some(listed) => client.delete_user(listed).await?,
+                None => match access.revoke(&self.principal).await {
+                    Ok(_) | Err(klamm_access_api::Error::NotServed) => {}
+                    Err(error) => return Err(error.into()),
+                },
+            }
         }
         let (role, mut caps) = (role.unwrap_or_default(), self.caps.clone());
         let acls = |rules: &[AclRule]| Vec::from_iter(rules.iter().filter_map(acl_of));

@@ -81,7 +81,7 @@ impl Client {
         self.alter_users(AlterUserScramCredentialsRequest { upsertions, ..Default::default() }).await
     }
 
-    /// Deletes a user's credentials, so that the user can no longer log in. Existing connections stay open.
+    /// Deletes a user's credentials, so that the user can no longer log in. Klamm also revokes the user; in Kafka, its connections stay open.
     pub async fn delete_user(&self, user: &ListedUser) -> Result<()> {
         let mechanisms = user.mechanisms.iter().filter_map(|name| Mechanism::named(name));
         let deletion = |mechanism: Mechanism| ScramCredentialDeletion {

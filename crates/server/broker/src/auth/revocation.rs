@@ -7,7 +7,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use klamm_access_api::{Failure, Revoked};
-use klamm_cluster::SecurityChange;
+use klamm_cluster::{Cluster, SecurityChange};
 use serde_json::Value;
 
 use crate::{AccessService, Principal, observability::audit};
@@ -16,6 +16,18 @@ pub(crate) const REVOKED_MESSAGE: &str = "the user's logins were revoked";
 const NAME_BYTES_MAX: usize = 1000;
 /// The assumed lifetime of a bearer token that does not say when it was issued.
 const UNDATED_TOKEN_LIFETIME_MS: i64 = 86_400_000;
+
+/// How long a request that a user has sent before its revocation can be on its way to the controller.
+const REQUEST_IN_FLIGHT_MS_MAX: i64 = 60_000;
+
+/// The reason why an administrator may not delete or revoke a user. Together, they ensure that an administrator remains.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Lockout {
+    #[error("you would lock yourself out; have another administrator do it")]
+    OwnUser,
+    #[error("your own user was removed a moment ago")]
+    CallerRemoved,
+}
 
 /// Returns the claim `iat` of a verified token.
 fn issued_ms(token: &str) -> Option<i64> {
@@ -36,23 +48,41 @@ impl AccessService {
         if matches!(name, "" | "*" | "ANONYMOUS") || name.len() > NAME_BYTES_MAX {
             return Err(Failure::Invalid(format!("{user:.255} can't be revoked; name one user who logs in")));
         }
-        if user == by.as_str() {
-            return Err(Failure::Invalid(
-                "you would lock yourself out; have another administrator revoke you".to_owned(),
-            ));
-        }
-        let mut revoked = Revoked::default();
-        for removal in self.local_shards.image.load().removals_at_revocation(user) {
+        let _exclusive = self.user_changes.lock().await;
+        let (image, mut revoked) = (self.local_shards.image.load(), Revoked::default());
+        let change =
+            self.revocation_of(&image, user, by).map_err(|error| Failure::Invalid(error.to_string()))?;
+        for removal in image.removals_at_revocation(user) {
             match removal {
                 SecurityChange::RemoveToken(_) => revoked.tokens += 1,
                 SecurityChange::RemoveMember(_) => revoked.memberships += 1,
                 _ => revoked.had_password = true,
             }
         }
-        let change = SecurityChange::Revoke { principal: user.to_owned(), at_ms: self.env.clock.wall_ms() };
         self.alter_security_and_propagate(vec![change]).await?;
         audit::user_revoked(&self.audit, by, address, user);
         Ok(revoked)
+    }
+
+    /// Returns the change with which an administrator revokes a principal. The caller holds `user_changes`.
+    pub(crate) fn revocation_of(
+        &self,
+        image: &Cluster,
+        principal: &str,
+        by: &Principal,
+    ) -> Result<SecurityChange, Lockout> {
+        let at_ms = self.env.clock.wall_ms();
+        let is_recent = image
+            .revocations()
+            .of(by.as_str())
+            .is_some_and(|last| at_ms - last.at_ms < REQUEST_IN_FLIGHT_MS_MAX);
+        if principal == by.as_str() {
+            Err(Lockout::OwnUser)
+        } else if is_recent && !image.has_user(by.name()) {
+            Err(Lockout::CallerRemoved)
+        } else {
+            Ok(SecurityChange::Revoke { principal: principal.to_owned(), at_ms })
+        }
     }
 
     pub(crate) fn last_revocation(&self) -> u64 {

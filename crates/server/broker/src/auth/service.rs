@@ -21,6 +21,8 @@ pub struct AccessService {
     pub(crate) sessions: LocalSessions,
     /// Rate-limits warnings about certificates that map to an empty name.
     pub(crate) empty_name_log_limit: LogLimit,
+    /// The controller holds it from reading the users until its change of them is in effect.
+    pub(crate) user_changes: tokio::sync::Mutex<()>,
 }
 
 impl AccessService {
@@ -41,6 +43,7 @@ impl AccessService {
             authorizer,
             sessions: LocalSessions::default(),
             empty_name_log_limit: LogLimit::for_client_events(),
+            user_changes: tokio::sync::Mutex::default(),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! AlterUserScramCredentials v0 (KIP-554): sets and deletes passwords. The client sends them salted.
+//! AlterUserScramCredentials v0 (KIP-554): sets and deletes passwords. The client sends them salted. Unlike in Kafka, a user who loses the last
+//! password is also revoked.
 
 use std::{collections::BTreeMap, num::NonZeroU32};
 
@@ -12,10 +13,11 @@ use klamm_protocol::{
 use klamm_security::{Credential, Mechanism};
 
 use crate::{
-    AccessService,
+    AccessService, Principal,
     auth::{
         acls::{Refusal, with_default_message},
         authorizer::{Operation, Resource},
+        revocation::Lockout,
     },
     observability::audit,
     request::context::{NoResponse, Routed},
@@ -26,6 +28,7 @@ pub(crate) async fn handle<'a>(
     request: AlterUserScramCredentialsRequest<'a>,
 ) -> Result<AlterUserScramCredentialsResponse<'a>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::Alter, Resource::Cluster);
+    let exclusive = incoming.service.user_changes.lock().await;
     let image = incoming.service.local_shards.image.load();
     let requested =
         request.deletions.iter().map(|to_delete| (&to_delete.name, parse_deletion(&image, to_delete)));
@@ -48,8 +51,16 @@ pub(crate) async fn handle<'a>(
             Ok(change) => changes.push(change),
         }
     }
+    for (user, outcome) in &mut users {
+        let Ok(changes) = outcome else { continue };
+        match revocation(incoming, &image, user, changes) {
+            Ok(revocation) => changes.extend(revocation),
+            Err(lockout) => *outcome = Err((ErrorCode::POLICY_VIOLATION, lockout.to_string())),
+        }
+    }
     let changes = users.values().flatten().flatten().cloned().collect();
     let failed = incoming.service.alter_security(changes).await.err();
+    drop(exclusive);
     let after = incoming.service.local_shards.image.load();
     let result = |(user, changes): (&str, Result<_, Refusal>)| {
         let refusal = changes.err().or_else(|| failed.map(with_default_message));
@@ -68,6 +79,25 @@ pub(crate) async fn handle<'a>(
     };
     let results = users.into_iter().map(result).collect();
     Ok(AlterUserScramCredentialsResponse { results, ..Default::default() })
+}
+
+/// Returns the revocation of a user, if these changes delete it.
+fn revocation(
+    incoming: &Routed<'_, AccessService>,
+    image: &Cluster,
+    user: &str,
+    changes: &[SecurityChange],
+) -> Result<Option<SecurityChange>, Lockout> {
+    let keeps = |kept: Mechanism| match changes.iter().find(|change| mechanism(change) == Some(kept)) {
+        Some(change) => matches!(change, SecurityChange::SetCredential { .. }),
+        None => image.credential(user, kept).is_some(),
+    };
+    let principal = Principal::user(user);
+    if Mechanism::ALL.into_iter().any(keeps) || principal == Principal::anonymous() {
+        return Ok(None);
+    }
+    let revocation = incoming.service.revocation_of(image, principal.as_str(), &incoming.principal)?;
+    Ok(revocation.check_level(image.format_level()).is_ok().then_some(revocation))
 }
 
 fn mechanism(change: &SecurityChange) -> Option<Mechanism> {

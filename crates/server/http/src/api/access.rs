@@ -189,7 +189,7 @@ pub(super) async fn set_user(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Delete a user's credentials
+/// Delete a user's password, and end its logins, memberships and background work
 #[utoipa::path(delete, path = "/api/v1/users/{user}", tag = "access", params(("user" = String, Path)),
     responses((status = 204, description = "The user was deleted"), Problem))]
 pub(super) async fn delete_user(caller: Caller, Path(name): Path<String>) -> Result<StatusCode, Problem> {
