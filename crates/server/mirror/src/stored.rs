@@ -100,7 +100,7 @@ impl StoredMirror {
 
     /// Checks that the owner could still start the mirror. Alter on the cluster lets a user grant itself all other rights.
     pub(crate) fn authorize_owner(&self, broker: &Broker) -> Result<(), OwnerDenied> {
-        let Some(owner) = self.owner.as_deref().map(Owner::parse) else { return Ok(()) };
+        let owner = Owner::of(self.owner.as_deref());
         broker.access.authorize_owner(&owner, Operation::Alter, Resource::Cluster)
     }
 

@@ -63,17 +63,21 @@ struct ExportOwners(Arc<Broker>);
 
 impl Owners for ExportOwners {
     fn authorize(&self, topic: &ExportedTopic) -> Result<(), Denial> {
-        let Some(owner) = topic.owner.as_deref().map(Owner::parse) else { return Ok(()) };
+        let owner = Owner::of(topic.owner.as_deref());
         Ok(self.0.access.authorize_owner(&owner, Operation::Read, Resource::Topic(&topic.name))?)
     }
 
     fn restrict(&self, topic: &ExportedTopic, registry: &RegistryClient) -> RegistryClient {
-        let owner = topic.owner.as_deref().map(Owner::parse);
-        registry.restricted_to(
-            owner.and_then(|owner| {
-                self.0.registry.subject_read_check(owner.principal().clone(), owner.address())
-            }),
-        )
+        let (owner, service) = (Owner::of(topic.owner.as_deref()), Arc::clone(&self.0.registry));
+        let owner_may_read = service.subject_read_check(owner.principal().clone(), owner.address());
+        // With these strategies, a record can name any schema, and the table shows its fields.
+        let open_topic = topic.has_record_subjects.contains(&true).then(|| topic.name.clone());
+        registry.restricted_to(owner_may_read.map(|owner_may_read| {
+            move |subjects: &[String]| {
+                owner_may_read(subjects)
+                    && open_topic.as_ref().is_none_or(|topic| service.may_appear_in_table(topic, subjects))
+            }
+        }))
     }
 }
 

@@ -2,10 +2,15 @@
 //!
 //! Invariant: the result is always that of [`AccessService::may`]. The reported ACLs only explain it.
 
-use std::net::IpAddr;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr},
+};
 
 use klamm_access_api::{Check, Decision, Failure, Reason};
-use klamm_security::{ANY, Acl, Operation, Pattern, Permission, ResourceType, Verdict, resource};
+use klamm_security::{
+    ANY, Acl, GROUP_PREFIX, Operation, Pattern, Permission, ROLE_PREFIX, ResourceType, Verdict, resource,
+};
 
 use crate::{AccessService, Principal, Resource};
 
@@ -62,6 +67,32 @@ impl<'a> ParsedAccessCheck<'a> {
 }
 
 impl AccessService {
+    /// Returns a caller for each user and group that an ACL or a role names, from each address that its ACLs name, and one that nothing
+    /// names. Users in several groups are left out, because the cluster does not know them.
+    pub(crate) fn distinct_callers(&self) -> Vec<(Principal, IpAddr)> {
+        let (image, anywhere) = (self.local_shards.image.load(), IpAddr::from(Ipv4Addr::UNSPECIFIED));
+        let mut addresses = BTreeMap::<&str, BTreeSet<IpAddr>>::new();
+        for acl in image.acls().iter() {
+            let first_address = acl.host.split('/').next().and_then(|address| address.parse().ok());
+            addresses.entry(&acl.principal).or_default().insert(first_address.unwrap_or(anywhere));
+        }
+        let members = Vec::from_iter(image.roles().iter());
+        let of_members =
+            members.iter().filter_map(|one| Some((one.member.as_str(), addresses.get(one.role.as_str())?)));
+        let named = addresses
+            .iter()
+            .map(|(name, from)| (*name, from))
+            .filter(|(name, _)| !name.starts_with(ROLE_PREFIX));
+        let caller = |name: &str| match name.strip_prefix(GROUP_PREFIX) {
+            Some(group) => Principal::user(ANY).with_groups([group]),
+            None => Principal::named(name),
+        };
+        let all = named
+            .chain(of_members)
+            .flat_map(|(name, from)| from.iter().map(move |from| (caller(name), *from)));
+        all.chain([(Principal::user(ANY), anywhere)]).collect()
+    }
+
     /// Evaluates an access check. The caller must be allowed to describe the cluster. `caller_address` is used if the check names no host.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
-//! The user on whose behalf the broker continues work: an export, dead letters, a view, a fork or a mirror (`docs/adr/0089`).
+//! The user on whose behalf the broker continues work: an export, dead letters, a view or a mirror (`docs/adr/0089`).
 //!
-//! The work stores its owner as text, and checks the owner's current rights before each step. Work has no owner, and needs no rights, if it
-//! was started without ACLs, or at a format level that can't store one.
+//! The work stores its owner as text, and checks the owner's current rights before each step. Work stores none if it was started without
+//! ACLs, or at a format level that can't store one. It then has the rights of a client that has not logged in.
 
 use std::{
     fmt,
@@ -32,6 +32,9 @@ pub enum OwnerDenied {
         /// The operation that the work needs.
         operation: Operation,
     },
+    /// The work has no owner, and clients that have not logged in lack a right.
+    #[error("it has no owner, and needs the right {}; start it again as a user who has that", .0.name())]
+    NoOwner(Operation),
     /// The owner's access was revoked after the work began.
     #[error("its owner {0} was revoked")]
     Revoked(String),
@@ -41,6 +44,14 @@ impl Owner {
     /// Creates the owner of work that began before the cluster could revoke users.
     pub fn never_revoked(principal: Principal, address: IpAddr) -> Self {
         Self { principal, address, revoked_ms: None }
+    }
+
+    /// Returns the owner of work that has stored this text, or none.
+    pub fn of(stored: Option<&str>) -> Self {
+        stored.map_or_else(
+            || Self::never_revoked(Principal::anonymous(), Ipv4Addr::UNSPECIFIED.into()),
+            Self::parse,
+        )
     }
 
     /// Parses the stored form, which is `ADDRESS[@REVOKED_MS] PRINCIPAL`. Malformed text gives an owner without rights of its own.
@@ -110,6 +121,7 @@ impl AccessService {
         }
         match self.authorize(&owner.principal, owner.address(), operation, resource) {
             true => Ok(()),
+            false if owner.address.is_unspecified() => Err(OwnerDenied::NoOwner(operation)),
             false => Err(OwnerDenied::Right { owner: owner.principal.to_string(), operation }),
         }
     }

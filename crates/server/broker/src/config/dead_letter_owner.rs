@@ -50,7 +50,7 @@ pub(super) fn authorize_and_record_owner(
 }
 
 /// Returns the value of [`DEAD_LETTER_OWNER_KEY`] after a change. A user who only repeats the existing settings becomes the owner
-/// only if the letters wait for a right that this user has.
+/// only if the letters have no owner, or wait for a right that this user has.
 fn owner_after_change(
     incoming: &Incoming,
     group: &str,
@@ -63,11 +63,11 @@ fn owner_after_change(
     };
     let copies_records =
         |configs: &Configs| configs.get(DEAD_LETTER_COPY_RECORD.name).is_some_and(|value| value == "true");
-    let is_stuck = |text: &String| {
-        !incoming.requests.access.owner_may(&Owner::parse(text), Operation::Write, Resource::Topic(topic))
+    let works = |text: &String| {
+        incoming.requests.access.owner_may(&Owner::parse(text), Operation::Write, Resource::Topic(topic))
     };
     let takes_over = names_topic
-        && before.get(DEAD_LETTER_OWNER_KEY).is_some_and(is_stuck)
+        && !before.get(DEAD_LETTER_OWNER_KEY).is_some_and(works)
         && incoming.may(Operation::Write, Resource::Topic(topic));
     if !takes_over
         && before.get(DEAD_LETTER_TOPIC.name) == Some(topic)

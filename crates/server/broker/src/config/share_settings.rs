@@ -37,13 +37,10 @@ pub(crate) struct DeadLetterTopic {
 }
 
 impl DeadLetterTopic {
-    /// Whether the owner of the dead letters currently may perform the operation on a topic. True if there is no owner. A denial is written
-    /// to the audit log.
+    /// Whether the owner of the dead letters currently may perform the operation on a topic. A denial is written to the audit log.
     pub(crate) fn authorize_owner(&self, service: &AccessService, operation: Operation, topic: &str) -> bool {
-        let owner = self.group_configs.get(DEAD_LETTER_OWNER_KEY);
-        owner.is_none_or(|owner| {
-            service.authorize_owner(&Owner::parse(owner), operation, Resource::Topic(topic)).is_ok()
-        })
+        let owner = Owner::of(self.group_configs.get(DEAD_LETTER_OWNER_KEY).map(String::as_str));
+        service.authorize_owner(&owner, operation, Resource::Topic(topic)).is_ok()
     }
 }
 

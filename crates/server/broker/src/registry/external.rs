@@ -73,6 +73,23 @@ impl RegistryService {
                 )
         })
     }
+
+    /// Returns whether everybody who may both write and read a topic may read one of a schema's subjects. Otherwise such a user could name
+    /// the schema in a record, and read it in the topic's table. A denial is audited.
+    pub fn may_appear_in_table(&self, topic: &str, subjects: &[String]) -> bool {
+        let (access, topic) = (&self.access, Resource::Topic(topic));
+        let required = Vec::from_iter(
+            subjects.iter().map(|subject| (Operation::Describe, acl_resource_of_subject(subject))),
+        );
+        let (operation, resource) =
+            required.first().copied().unwrap_or((Operation::Alter, Resource::Cluster));
+        access.distinct_callers().iter().all(|(principal, from)| {
+            let may = |operation, resource| access.may(principal, *from, operation, resource);
+            !(may(Operation::Write, topic) && may(Operation::Read, topic))
+                || required.iter().any(|(operation, resource)| may(*operation, *resource))
+                || access.authorize(principal, (*from, 0).into(), operation, resource)
+        })
+    }
 }
 
 /// Returns the topic whose ACLs apply to a subject, regardless of the subject's context.
