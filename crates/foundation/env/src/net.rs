@@ -37,4 +37,9 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {
     fn peer_name(&self) -> Option<String> {
         None
     }
+    /// Returns a value that only the two ends of this TLS session share (RFC 9266), once the handshake is complete. Returns `None` without
+    /// TLS.
+    fn channel_binding(&self) -> Option<[u8; 32]> {
+        None
+    }
 }

@@ -147,9 +147,13 @@ pub(crate) enum HandshakeError {
     Io(String),
     #[error("no handshake within {0:?}")]
     Timeout(Duration),
-    /// The client closed the connection without sending anything, as a port check does.
-    #[error("it closed the connection without a hello")]
+    /// The client sent nothing, as a port check does, or tried TLS at a port without it.
+    #[error("it sent no hello")]
     Probe,
+    #[error(
+        "it requires TLS; give this side a certificate and a listener with TLS too, or set peer.ssl=optional there"
+    )]
+    TlsRequired,
     #[error("it speaks another protocol")]
     OtherProtocol,
     /// The server refused the hello. Holds the server's [`HelloError`], which arrives as text.

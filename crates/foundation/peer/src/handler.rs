@@ -1,6 +1,6 @@
 //! The handler of incoming calls, and the state that a server's connections share with it.
 
-use std::{future::Future, pin::Pin, sync::Arc};
+use std::{future::Future, net::SocketAddr, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use klamm_env::{Clock, Entropy, LogLimit};
@@ -40,6 +40,9 @@ pub trait PeerHandler: Send + Sync + 'static {
 
     /// A hook for auditing, which receives each call with the caller's address before the call is handled.
     fn audit(&self, _address: &str, _kind: u16, _body: &Bytes) {}
+
+    /// A hook for auditing, which receives the address of each caller that fails the handshake, and the reason.
+    fn audit_refusal(&self, _address: SocketAddr, _why: &str) {}
 }
 
 /// The state that all connections of a server share.

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! A proof covers everything that was sent before it, except for the other proof, and the side that computed it. So it is valid only for
-//! these two brokers and this connection. The cluster ids are sent from version 3 on. Later versions must start with the same hello.
+//! these two brokers and this connection. The cluster ids are sent from version 3 on. From version 4 on, a proof also covers the TLS
+//! session, so a relay with a session to each broker fails whatever certificate it has. Later versions must start with the same hello.
 
 use std::ops::RangeInclusive;
 
@@ -24,7 +25,9 @@ use crate::{
 };
 
 /// The supported versions of the protocol that follows the handshake. From version 2 on, frames have checksums.
-pub(crate) const PROTOCOL_VERSIONS: RangeInclusive<u16> = 1..=3;
+pub(crate) const PROTOCOL_VERSIONS: RangeInclusive<u16> = 1..=4;
+/// The first version whose proofs cover the TLS session.
+const CHANNEL_BINDING_VERSION_MIN: u16 = 4;
 /// The first version whose handshake has the cluster ids.
 const CLUSTER_IDS_VERSION_MIN: u16 = 3;
 /// The cluster id that an unbound side sends.
@@ -37,6 +40,10 @@ const HELLO_BYTES: usize = 4 + 2 + 2 + 4 + 4 + NONCE_BYTES;
 const WELCOME_BYTES: usize = 2 + NONCE_BYTES;
 const REFUSED_TAG: u8 = 0;
 const WELCOME_TAG: u8 = 1;
+/// The first byte of a TLS client's hello.
+const TLS_HANDSHAKE_TAG: u8 = 0x16;
+/// The first byte of a TLS server's response to plain text.
+const TLS_ALERT_TAG: u8 = 0x15;
 
 type Nonce = [u8; NONCE_BYTES];
 
@@ -76,6 +83,8 @@ struct Transcript {
     welcome: [u8; WELCOME_BYTES],
     /// The cluster ids that were sent so far.
     clusters: Vec<u8>,
+    /// The channel binding of the connection's TLS session. It is never sent.
+    session: Option<[u8; 32]>,
 }
 
 /// The authenticated caller of a connection.
@@ -94,8 +103,13 @@ enum Side {
 }
 
 impl Transcript {
-    fn new(hello: [u8; HELLO_BYTES]) -> Self {
-        Self { hello, welcome: [0; WELCOME_BYTES], clusters: Vec::new() }
+    fn new(hello: [u8; HELLO_BYTES], connection: &dyn Connection) -> Self {
+        Self {
+            hello,
+            welcome: [0; WELCOME_BYTES],
+            clusters: Vec::new(),
+            session: connection.channel_binding(),
+        }
     }
 
     fn version(&self) -> u16 {
@@ -130,7 +144,9 @@ impl Transcript {
             Side::Caller => b"klamm peer, caller",
             Side::Server => b"klamm peer, server",
         };
-        [label, &self.hello, &self.welcome, &self.clusters].concat()
+        let session = self.session.as_slice().as_flattened();
+        let session = if self.version() >= CHANNEL_BINDING_VERSION_MIN { session } else { &[] };
+        [label, &self.hello, &self.welcome, &self.clusters, session].concat()
     }
 
     fn prove(&self, secret: &Secret, side: Side) -> [u8; PROOF_BYTES] {
@@ -172,9 +188,10 @@ pub(crate) async fn client_handshake(
             connection.read_exact(&mut message).await?;
             return Err(HandshakeError::RefusedByServer(String::from_utf8_lossy(&message).into_owned()));
         }
+        TLS_ALERT_TAG => return Err(HandshakeError::TlsRequired),
         _ => return Err(HandshakeError::OtherProtocol),
     }
-    let mut transcript = Transcript::new(hello);
+    let mut transcript = Transcript::new(hello, connection);
     connection.read_exact(&mut transcript.welcome).await?;
     let (cluster, proof) = transcript.read_credentials(connection).await?;
     if !transcript.accepts(&me.secret, Side::Server, &proof) {
@@ -197,7 +214,8 @@ pub(crate) async fn client_handshake(
 pub(crate) async fn read_hello(connection: &mut dyn Connection) -> Result<[u8; HELLO_BYTES], HandshakeError> {
     let mut hello = [0; HELLO_BYTES];
     let read = connection.read(&mut hello).await?;
-    if read == 0 {
+    // A caller for which TLS is optional tries it first.
+    if read == 0 || hello[0] == TLS_HANDSHAKE_TAG {
         return Err(HandshakeError::Probe);
     }
     connection.read_exact(&mut hello[read..]).await?;
@@ -229,7 +247,7 @@ pub(crate) async fn authenticate(
     entropy: &dyn Entropy,
     versions: RangeInclusive<u16>,
 ) -> Result<Caller, HandshakeError> {
-    let mut transcript = Transcript::new(hello);
+    let mut transcript = Transcript::new(hello, connection);
     let Some(hello) = Hello::decode(&transcript.hello) else {
         return Err(HandshakeError::OtherProtocol);
     };
@@ -308,12 +326,20 @@ mod tests {
     fn proof_is_valid_for_one_transcript_and_one_side() {
         let secret = Secret::new([1; 32]);
         let hello = Hello { versions: PROTOCOL_VERSIONS, from: 1, to: 2, nonce: [7; NONCE_BYTES] };
-        let transcript =
-            Transcript { hello: hello.encode(), welcome: [3; WELCOME_BYTES], clusters: vec![4; 32] };
+        let transcript = Transcript {
+            hello: hello.encode(),
+            welcome: [3; WELCOME_BYTES],
+            clusters: vec![4; 32],
+            session: Some([6; 32]),
+        };
         let proof = transcript.prove(&secret, Side::Caller);
         assert!(transcript.accepts(&secret, Side::Caller, &proof));
         assert!(!transcript.accepts(&secret, Side::Server, &proof), "the other end");
         assert!(!transcript.accepts(&Secret::new([2; 32]), Side::Caller, &proof), "another secret");
+        for session in [None, Some([7; 32])] {
+            let other = Transcript { session, ..transcript.clone() };
+            assert!(!other.accepts(&secret, Side::Caller, &proof), "another TLS session");
+        }
         let other = Transcript { clusters: vec![5; 32], ..transcript };
         assert!(!other.accepts(&secret, Side::Caller, &proof), "other clusters");
         for at in 0..HELLO_BYTES {

@@ -3,7 +3,7 @@
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use klamm_env::{Backoff, Connection, Env, Listener, LogLimit};
+use klamm_env::{Backoff, Connection, Env, Listener, LogLimit, ReplayingConnection};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task::{JoinHandle, JoinSet},
@@ -17,7 +17,7 @@ use crate::{
     handler::{PeerHandler, ServerState},
     handshake::{Caller, PROTOCOL_VERSIONS, addressed_broker, authenticate, read_hello},
     serving,
-    shared_port::{ReplayingConnection, SharedPort},
+    shared_port::SharedPort,
 };
 
 /// The maximum number of connections that have not authenticated yet. Any further connection is closed at once.
@@ -137,14 +137,20 @@ async fn serve<H: PeerHandler>(
     handshake_permit: OwnedSemaphorePermit,
     shared: Arc<ServerState<H>>,
 ) {
-    let address = connection.peer_address().map_or_else(|error| error.to_string(), |peer| peer.to_string());
+    let peer = connection.peer_address();
+    let address = peer.as_ref().map_or_else(ToString::to_string, ToString::to_string);
     let connect_max = shared.me.limits.connect_max;
     let admitted = timeout(connect_max, accept_handshake(connection, &shared)).await;
     let AuthenticatedConnection { connection, caller } =
         match admitted.unwrap_or(Err(HandshakeError::Timeout(connect_max))) {
             Ok(Some(admitted)) => admitted,
             Ok(None) | Err(HandshakeError::Probe) => return,
-            Err(reason) => return shared.log_refused_connection(&format!("{address}: {reason}")),
+            Err(reason) => {
+                if let (Ok(peer), false) = (peer, matches!(reason, HandshakeError::NotReady)) {
+                    shared.handler.audit_refusal(peer, &reason.to_string());
+                }
+                return shared.log_refused_connection(&format!("{address}: {reason}"));
+            }
         };
     drop(handshake_permit);
     let from = caller.id;

@@ -1,23 +1,13 @@
 //! Two servers on one port. A hello contains the id of the broker that it is addressed to, so a server with `crate::UNASSIGNED_ID` can
 //! forward the connections for a real id to that broker's own server. Each server authenticates its callers with its own secret.
 
-use std::{
-    io::{self, IoSlice},
-    net::SocketAddr,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-};
+use std::{io, net::SocketAddr, sync::Arc};
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use klamm_env::{Connection, Listener, Net};
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    sync::{
-        Mutex,
-        mpsc::{self, error::TrySendError},
-    },
+use tokio::sync::{
+    Mutex,
+    mpsc::{self, error::TrySendError},
 };
 
 /// The maximum number of connections that wait for the second server. Any further connection is closed.
@@ -92,74 +82,5 @@ impl Net for SharedPortNet {
 
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {
         self.net.connect(address).await
-    }
-}
-
-/// A connection that replays the bytes that were already read from it, and then continues with the stream.
-pub(crate) struct ReplayingConnection {
-    pub(crate) read: Bytes,
-    pub(crate) connection: Box<dyn Connection>,
-}
-
-impl AsyncRead for ReplayingConnection {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.read.is_empty() {
-            return Pin::new(&mut self.connection).poll_read(context, buffer);
-        }
-        let bytes = self.read.len().min(buffer.remaining());
-        buffer.put_slice(&self.read.split_to(bytes));
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for ReplayingConnection {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.connection).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.connection).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.connection.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.connection).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.connection).poll_shutdown(context)
-    }
-}
-
-impl Connection for ReplayingConnection {
-    fn local_address(&self) -> io::Result<SocketAddr> {
-        self.connection.local_address()
-    }
-
-    fn peer_address(&self) -> io::Result<SocketAddr> {
-        self.connection.peer_address()
-    }
-
-    fn reset_at_end(&self, on: bool) {
-        self.connection.reset_at_end(on);
-    }
-
-    fn peer_name(&self) -> Option<String> {
-        self.connection.peer_name()
     }
 }

@@ -9,8 +9,8 @@ use rustls::ServerConfig;
 use tokio_rustls::TlsAcceptor;
 
 use crate::{
-    BadPem, CipherSuites, connection::TlsConnection, pem, refusal::HandshakeFailureLog,
-    trust_store::TrustStore, verifier::ClientVerifier,
+    BadPem, CipherSuites, connection::TlsConnection, optional::OptionalTls, pem,
+    refusal::HandshakeFailureLog, trust_store::TrustStore, verifier::ClientVerifier,
 };
 
 /// A certificate chain and its private key, both in PEM.
@@ -38,6 +38,7 @@ pub struct Acceptor {
     config: ArcSwap<ServerConfig>,
     suites: CipherSuites,
     refusals: Arc<HandshakeFailureLog>,
+    is_optional: bool,
 }
 
 impl Acceptor {
@@ -59,7 +60,18 @@ impl Acceptor {
         suites: CipherSuites,
     ) -> Result<Self, BadPem> {
         let config = ArcSwap::new(build_server_config(identity, clients, &suites)?);
-        Ok(Self { config, suites, refusals: Arc::new(HandshakeFailureLog::new()) })
+        Ok(Self { config, suites, refusals: Arc::new(HandshakeFailureLog::new()), is_optional: false })
+    }
+
+    /// Sets whether a client that does not begin with a TLS handshake is served in plain text.
+    #[must_use]
+    pub fn with_optional(self, is_optional: bool) -> Self {
+        Self { is_optional, ..self }
+    }
+
+    /// Whether clients may use plain text.
+    pub fn is_optional(&self) -> bool {
+        self.is_optional
     }
 
     /// Replaces the certificate and the client policy for new connections. Open connections are not affected.
@@ -86,8 +98,15 @@ impl Acceptor {
         if let Some(protocol) = protocol {
             Arc::make_mut(&mut config).alpn_protocols = vec![protocol.into()];
         }
-        let accept = TlsAcceptor::from(config).accept(inner);
-        Ok(Box::new(TlsConnection::accepting(accept, Arc::clone(&self.refusals), local, peer)))
+        let refusals = Arc::clone(&self.refusals);
+        let handshake = move |inner| -> Box<dyn Connection> {
+            Box::new(TlsConnection::accepting(TlsAcceptor::from(config).accept(inner), refusals, local, peer))
+        };
+        Ok(if self.is_optional {
+            Box::new(OptionalTls::new(inner, Box::new(handshake)))
+        } else {
+            handshake(inner)
+        })
     }
 
     /// Wraps a listener so that all its connections use TLS.

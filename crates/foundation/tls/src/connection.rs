@@ -14,6 +14,9 @@ use tokio_rustls::{Accept, TlsStream};
 
 use crate::{names, refusal::HandshakeFailureLog};
 
+/// The exporter label of the channel binding `tls-exporter` (RFC 9266).
+const CHANNEL_BINDING_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
+
 type InnerConnection = Box<dyn Connection>;
 
 /// A connection that is wrapped in TLS.
@@ -135,5 +138,15 @@ impl Connection for TlsConnection {
             HandshakeState::Open(stream) => names::subject(stream.get_ref().1.peer_certificates()?.first()?),
             _ => None,
         }
+    }
+
+    fn channel_binding(&self) -> Option<[u8; 32]> {
+        let HandshakeState::Open(stream) = &self.state else { return None };
+        let (output, label, context) = ([0; 32], CHANNEL_BINDING_LABEL, Some(&[][..]));
+        let exported = match &**stream {
+            TlsStream::Client(stream) => stream.get_ref().1.export_keying_material(output, label, context),
+            TlsStream::Server(stream) => stream.get_ref().1.export_keying_material(output, label, context),
+        };
+        Some(exported.expect("the handshake is complete"))
     }
 }

@@ -18,6 +18,8 @@ pub enum Trust<'a> {
     System,
     /// Only these certificates, in PEM.
     Only(&'a [u8]),
+    /// Any certificate. The protocol inside must authenticate the server, with a proof that covers [`Connection::channel_binding`].
+    ChannelBinding,
 }
 
 /// Wraps outgoing connections to brokers in TLS.
@@ -36,6 +38,9 @@ impl Connector {
             Trust::Only(text) => {
                 let verifier = server_verifier(Some(pem::certificates(text)?), true)?;
                 builder.dangerous().with_custom_certificate_verifier(verifier)
+            }
+            Trust::ChannelBinding => {
+                builder.dangerous().with_custom_certificate_verifier(server_verifier(None, false)?)
             }
             Trust::System => {
                 let mut roots = RootCertStore::empty();

@@ -11,6 +11,7 @@ mod key_store;
 mod leaf;
 mod names;
 mod net;
+mod optional;
 mod pem;
 mod provider;
 mod refusal;

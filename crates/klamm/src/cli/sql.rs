@@ -18,7 +18,6 @@ use futures_util::FutureExt as _;
 use klamm::sql::{DatabaseEngine, DbConfig};
 use klamm_sql::{Error, Limits, Renderer, ResultFormat, Session, Statement, terminal};
 use tokio::{io::AsyncReadExt as _, time::timeout};
-use url::Url;
 
 use self::{screen::TerminalWriter, server::Server};
 use super::{CliError, ConnectionArgs, registry::RegistryArgs, say::print_stderr, signals::Signals};
@@ -51,9 +50,9 @@ pub(crate) struct SqlArgs {
     #[arg(long, value_name = "DIR|URL", default_value = "memory:")]
     db: String,
     /// Run the statements in the broker, through its HTTP listener [default: http://127.0.0.1:8080]
-    #[arg(short, long, value_name = "URL", value_parser = server::url, num_args = 0..=1)]
+    #[arg(short, long, value_name = "URL", value_parser = server::ServerAddress::parse, num_args = 0..=1)]
     #[arg(default_missing_value = "127.0.0.1:8080", conflicts_with_all = ["db", "memory"])]
-    server: Option<Url>,
+    server: Option<server::ServerAddress>,
     /// The memory limit of queries, in MiB; beyond it, sorts and aggregations spill to temporary files
     #[arg(long, value_name = "MIB", default_value_t = 1024)]
     memory: usize,
@@ -76,9 +75,9 @@ async fn run_statements(args: SqlArgs, remote: &ConnectionArgs) -> Result<(), Cl
                 "with --server, statements use the broker's schema registry; its key registry.url names another",
             ));
         }
-        Some(url) => {
+        Some(address) => {
             let (options, token) = remote.settings().await?;
-            Engine::Server(Box::new(Server { url, options, token }))
+            Engine::Server(Box::new(Server { url: address.url(options.tls.is_some()), options, token }))
         }
         None => {
             let limits = Limits { memory_bytes: args.memory.saturating_mul(1 << 20), ..Limits::default() };

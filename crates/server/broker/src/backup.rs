@@ -150,12 +150,11 @@ impl Caller {
 
     /// Fails the call if the caller lacks a permission. A backup never silently omits resources that the caller can't access.
     fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Failure> {
-        if self.may(operation, resource) {
+        if self.service.access.authorize(&self.principal, self.peer, operation, resource) {
             return Ok(());
         }
         let resource_text = resource_name(resource);
         let reason = format!("{} lacks the right {} on {resource_text}", self.principal, operation.name());
-        self.service.audit.log_backup_denial(&self.principal, self.peer, &reason, &resource_text);
         Err(Failure::fatal(format!("{reason}; `klamm acl allow` grants it")))
     }
 

@@ -71,6 +71,7 @@ impl Service {
             .access
             .authenticate_header(authorization, peer.address)
             .await
+            .inspect_err(|error| self.broker.access.audit_missing_login(error, peer.address))
             .map_err(unauthenticated)?;
         peer.record_admitted_call();
         let options = Options {

@@ -62,7 +62,9 @@ pub(crate) async fn admit(
 /// Authenticates a request. Refuses it if it may come from another site's page, or if it is a change from a read-only console.
 pub(crate) async fn log_in(app: &AppState, head: &Parts) -> Result<Identity, Problem> {
     check_origin(app, head)?;
-    let identity = identify(app, head).await?;
+    let identity = identify(app, head).await;
+    let identity = identity
+        .inspect_err(|error| app.broker.access.audit_missing_login(error, client_address(app, head)))?;
     if !identity.is_authenticated() {
         check_host(app, head)?;
     }

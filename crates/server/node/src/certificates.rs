@@ -18,7 +18,10 @@ use klamm_tls::{Acceptor, BadPem, CipherSuites, ClientAuth, Connector, SecuredNe
 use tokio::{sync::Mutex, task::JoinHandle};
 
 use self::material::{PemMaterial, RawTlsMaterial, TlsMaterialConfig};
-use crate::{Config, config::Door};
+use crate::{
+    Config,
+    config::{Door, TlsMode},
+};
 
 /// How often the certificate files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(30);
@@ -35,6 +38,19 @@ struct TlsSettings {
     client_auth: String,
     protocols: String,
     cipher_suites: String,
+    /// Whether clients may also use plain text.
+    is_optional: bool,
+    /// For the certificate of the port for brokers: how the other brokers are verified.
+    peer_trust: Option<PeerTrust>,
+}
+
+/// The ways in which a broker knows that no relay is between it and another one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PeerTrust {
+    /// The proof of the cluster's secret covers the TLS session.
+    Secret,
+    /// In addition, the certificate must name the host, and have a trusted issuer.
+    SecretAndCertificate,
 }
 
 struct Certificate {
@@ -55,19 +71,29 @@ struct WatchedCertificates {
 pub(crate) struct Certificates {
     watched: Arc<WatchedCertificates>,
     by_listener: BTreeMap<String, Arc<Acceptor>>,
-    http_acceptor: Option<Arc<Acceptor>>,
+    /// The acceptors for HTTP, gRPC and the PostgreSQL protocol, by the address in the configuration.
+    by_http_address: BTreeMap<String, Arc<Acceptor>>,
     watch: Option<JoinHandle<()>>,
 }
 
 /// Returns an environment whose network can connect to the peer ports of a cluster's brokers, for a tool that is not itself a broker.
 ///
 /// # Errors
-/// If the brokers use TLS between them and the certificate can't be loaded.
+/// If the brokers verify each other's certificates, and those can't be loaded.
 pub async fn between_brokers(env: &Env, config: &Config) -> Result<Env, CertificateError> {
-    match config.peer_ssl {
-        true => Ok(Certificates::load(env, config, &[]).await?.peer_env()),
-        false => Ok(env.clone()),
+    if config.verifies_peer_certificates() {
+        return Ok(Certificates::for_peers(env, config).await?.peer_env());
+    } else if config.peer_ssl == "false" {
+        return Ok(env.clone());
     }
+    // A tool is often run without the brokers' configuration, so it finds out whether they use TLS.
+    let is_optional = config.peer_tls() != TlsMode::Required;
+    let connector =
+        Connector::new(Trust::ChannelBinding, None).map_err(|error| CertificateError(error.to_string()))?;
+    Ok(Env {
+        net: Arc::new(SecuredNet::outgoing(Arc::clone(&env.net), connector, is_optional)),
+        ..env.clone()
+    })
 }
 
 /// Returns the expiry times of the certificates of a broker and its listeners, in Unix seconds, by file name or configuration key. If a
@@ -99,7 +125,12 @@ impl CertificateError {
 }
 
 impl Certificates {
-    /// Loads the certificates of all listeners and peer connections that use TLS, and starts the reload task.
+    /// Loads only the certificate for connections between brokers, if they use TLS.
+    pub(crate) async fn for_peers(env: &Env, config: &Config) -> Result<Self, CertificateError> {
+        Self::load(env, &Config { http_ssl: "false".to_owned(), ..config.clone() }, &[]).await
+    }
+
+    /// Loads the certificates of all ports that use TLS, and starts the reload task.
     #[klamm_env::boxed]
     pub(crate) async fn load(
         env: &Env,
@@ -108,13 +139,28 @@ impl Certificates {
     ) -> Result<Self, CertificateError> {
         let mut watched =
             WatchedCertificates { env: env.clone(), all: Vec::new(), failed_reloads: Arc::default() };
-        if config.peer_ssl {
-            watched.all.push(Certificate::load(env, TlsSettings::of(config), true).await?);
+        let shared = config.with_shared_certificate();
+        let settings =
+            |mode| TlsSettings { is_optional: mode == TlsMode::Optional, ..TlsSettings::of(&shared) };
+        if config.peer_tls() != TlsMode::Off {
+            let trust = if config.verifies_peer_certificates() {
+                PeerTrust::SecretAndCertificate
+            } else {
+                PeerTrust::Secret
+            };
+            // Only the accepting broker presents a certificate.
+            let client_auth = "none".to_owned();
+            watched
+                .acceptor(TlsSettings { client_auth, peer_trust: Some(trust), ..settings(config.peer_tls()) })
+                .await?;
         }
-        let http_acceptor = match config.http_ssl {
-            true => Some(watched.acceptor(TlsSettings::of(config)).await?),
-            false => None,
-        };
+        let mut by_http_address = BTreeMap::new();
+        for (_, address) in config.http_ports() {
+            if config.http_tls(address) != TlsMode::Off {
+                by_http_address
+                    .insert(address.to_owned(), watched.acceptor(settings(config.http_tls(address))).await?);
+            }
+        }
         let mut by_listener = BTreeMap::new();
         for listener in listeners.iter().filter(|listener| listener.protocol.has_tls()) {
             let files = TlsSettings::of(&config.of_listener(&listener.name));
@@ -122,10 +168,10 @@ impl Certificates {
         }
         let watched = Arc::new(watched);
         let watch = (!watched.all.is_empty()).then(|| tokio::spawn(Arc::clone(&watched).watch()));
-        Ok(Self { watched, by_listener, http_acceptor, watch })
+        Ok(Self { watched, by_listener, by_http_address, watch })
     }
 
-    /// Returns the environment for connections between brokers, which uses TLS if `peer.ssl` is set.
+    /// Returns the environment for connections between brokers, which uses TLS if they do.
     pub(crate) fn peer_env(&self) -> Env {
         let WatchedCertificates { env, all, .. } = &*self.watched;
         match all.iter().find_map(|certificate| certificate.peers.clone()) {
@@ -139,9 +185,9 @@ impl Certificates {
         self.by_listener.get(name).cloned()
     }
 
-    /// Returns the TLS acceptor for HTTP, gRPC and the PostgreSQL protocol, if they use TLS.
-    pub(crate) fn http_acceptor(&self) -> Option<Arc<Acceptor>> {
-        self.http_acceptor.clone()
+    /// Returns the TLS acceptor of the port for HTTP, gRPC or the PostgreSQL protocol at this address, if it uses TLS.
+    pub(crate) fn http_acceptor(&self, address: &str) -> Option<Arc<Acceptor>> {
+        self.by_http_address.get(address).cloned()
     }
 
     /// Returns the counter of failed reloads.
@@ -170,7 +216,7 @@ impl WatchedCertificates {
         if let Some(existing) = self.all.iter().find(|existing| existing.settings == files) {
             return Ok(Arc::clone(&existing.acceptor));
         }
-        let new = Certificate::load(&self.env, files, false).await?;
+        let new = Certificate::load(&self.env, files).await?;
         let acceptor = Arc::clone(&new.acceptor);
         self.all.push(new);
         Ok(acceptor)
@@ -194,7 +240,7 @@ impl WatchedCertificates {
 }
 
 impl Certificate {
-    async fn load(env: &Env, settings: TlsSettings, is_for_peers: bool) -> Result<Self, CertificateError> {
+    async fn load(env: &Env, settings: TlsSettings) -> Result<Self, CertificateError> {
         let known = settings.material.read(env).await?;
         let pem = settings.open(&known)?;
         let suites = CipherSuites::select(&settings.protocols, &settings.cipher_suites).ok_or_else(|| {
@@ -202,18 +248,16 @@ impl Certificate {
                 "ssl.cipher.suites has no suite of a version in ssl.enabled.protocols".to_owned(),
             )
         })?;
-        let acceptor = Acceptor::with_suites(pem.own.identity(), pem.client_auth(&settings), suites.clone())
-            .map_err(|error| settings.invalid_pem_error(&error))?;
-        let peers = is_for_peers
-            .then(|| pem.peer_net(env, suites))
-            .transpose()
-            .map_err(|error| settings.invalid_pem_error(&error))?;
-        Ok(Self {
-            settings,
-            acceptor: Arc::new(acceptor),
-            peers: peers.map(Arc::new),
-            last_read: Mutex::new(known),
-        })
+        let invalid = |error| settings.invalid_pem_error(&error);
+        let acceptor =
+            Acceptor::with_suites(pem.own.identity(), pem.client_auth(&settings), suites).map_err(invalid)?;
+        let acceptor = Arc::new(acceptor.with_optional(settings.is_optional));
+        let connector =
+            settings.peer_trust.map(|trust| pem.peer_connector(trust)).transpose().map_err(invalid)?;
+        let peers = connector.map(|connector| {
+            Arc::new(SecuredNet::new(Arc::clone(&env.net), Arc::clone(&acceptor), connector))
+        });
+        Ok(Self { settings, acceptor, peers, last_read: Mutex::new(known) })
     }
 
     async fn reload(&self, env: &Env) -> Result<(), CertificateError> {
@@ -226,9 +270,11 @@ impl Certificate {
         *known = new;
         let invalid = |error| self.settings.invalid_pem_error(&error);
         let pem = self.settings.open(&known)?;
+        let connector =
+            self.settings.peer_trust.map(|trust| pem.peer_connector(trust)).transpose().map_err(invalid)?;
         self.acceptor.replace(pem.own.identity(), pem.client_auth(&self.settings)).map_err(invalid)?;
-        if let Some(peers) = &self.peers {
-            pem.replace_peer_certificate(peers).map_err(invalid)?;
+        if let Some((peers, connector)) = self.peers.as_ref().zip(connector) {
+            peers.replace_connector(connector);
         }
         tracing::info!(file = self.settings.material.names()[0], "new connections get the new certificate");
         Ok(())
@@ -236,16 +282,11 @@ impl Certificate {
 }
 
 impl PemMaterial {
-    /// Creates the TLS network between brokers. Only the accepting broker presents a certificate, because brokers authenticate each other
-    /// with the cluster's secret.
-    fn peer_net(&self, env: &Env, suites: CipherSuites) -> Result<SecuredNet, BadPem> {
-        let acceptor = Arc::new(Acceptor::with_suites(self.own.identity(), ClientAuth::Disabled, suites)?);
-        let connector = Connector::new(Trust::Only(&self.roots), None)?;
-        Ok(SecuredNet::new(Arc::clone(&env.net), acceptor, connector))
-    }
-
-    fn replace_peer_certificate(&self, peers: &SecuredNet) -> Result<(), BadPem> {
-        peers.replace(self.own.identity(), Connector::new(Trust::Only(&self.roots), None)?)
+    fn peer_connector(&self, trust: PeerTrust) -> Result<Connector, BadPem> {
+        match trust {
+            PeerTrust::Secret => Connector::new(Trust::ChannelBinding, None),
+            PeerTrust::SecretAndCertificate => Connector::new(Trust::Only(&self.roots), None),
+        }
     }
 
     fn client_auth(&self, files: &TlsSettings) -> ClientAuth<'_> {
@@ -264,6 +305,8 @@ impl TlsSettings {
             client_auth: config.ssl_client_auth.clone(),
             protocols: config.ssl_enabled_protocols.clone(),
             cipher_suites: config.ssl_cipher_suites.clone(),
+            is_optional: false,
+            peer_trust: None,
         }
     }
 

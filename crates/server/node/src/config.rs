@@ -7,10 +7,12 @@
 pub(crate) mod access;
 mod address;
 mod caveats;
+mod changed_defaults;
 mod changing;
 mod cleaner;
 mod console;
 mod consumer_groups;
+mod encryption;
 mod environment;
 mod error;
 mod file;
@@ -37,6 +39,7 @@ use std::{
 
 pub(crate) use address::is_loopback;
 pub(crate) use cleaner::CLEANABLE_RATIO_KEY;
+pub use encryption::TlsMode;
 pub use environment::variable_of;
 pub use error::ConfigError;
 pub use file::{Format, decode};

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use klamm_env::Env;
 
 use crate::{
-    Config, StartError, StoreError, between_brokers,
+    Config, StartError, StoreError,
+    certificates::Certificates,
     listen_hint::{PEER_SETTING, with_listen_hint},
     stores,
 };
@@ -20,7 +21,7 @@ impl Seed {
     /// If the address can't be bound, the directory can't be opened, or unauthenticated peers could join the cluster.
     pub async fn start(config: &Config, env: &Env) -> Result<Self, StartError> {
         let address = stores::seed_listen_address(config).map_err(StoreError::from)?;
-        let env = between_brokers(env, config).await?;
+        let env = Certificates::for_peers(env, config).await?.peer_env();
         let listener = env.net.listen(&address).await.map_err(|error| {
             let error = with_listen_hint(error, PEER_SETTING);
             StoreError::Refused(format!("can't listen for the brokers of the cluster on {address}: {error}"))

@@ -230,9 +230,15 @@ impl Stores {
         env
     }
 
-    /// Forwards operators' requests for membership changes to the broker's audit topic.
+    /// Forwards operators' requests for membership changes, and refused callers, to the broker's audit topic.
     pub(crate) fn audit_cluster_changes(&self, broker: &Arc<klamm_broker::Broker>) {
         let (Some(replicas), broker) = (&self.replicas, Arc::downgrade(broker)) else { return };
+        let audited = std::sync::Weak::clone(&broker);
+        replicas.on_refused_peer(Box::new(move |address, why| {
+            if let Some(broker) = audited.upgrade() {
+                broker.audit.log_refused_peer(address, why);
+            }
+        }));
         replicas.on_change_request(Box::new(move |request: klamm_store_raft::ChangeRequest| {
             if let Some(broker) = broker.upgrade() {
                 broker.audit.audit_cluster_change(

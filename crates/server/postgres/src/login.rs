@@ -63,8 +63,10 @@ impl Server {
         };
         wire.input.decode_context.awaiting_frontend_startup = false;
         let caller = match tls {
-            Some(_) => Err(user_error("28000", "this server needs TLS: connect with sslmode=verify-full")),
-            None => self.authenticate(&mut wire, &startup, peer).await,
+            Some(acceptor) if !acceptor.is_optional() => {
+                Err(user_error("28000", "this server needs TLS: connect with sslmode=verify-full"))
+            }
+            _ => self.authenticate(&mut wire, &startup, peer).await,
         };
         match caller {
             Ok(caller) => {
@@ -93,8 +95,9 @@ impl Server {
         let mut identity = self.broker.access.authenticate(Proof::None, peer).await;
         if identity.is_err() {
             wire.output.send(BackendMessage::Authentication(Authentication::CleartextPassword)).await?;
-            if let (FrontendMessage::PasswordMessageFamily(message), Some(user)) =
-                (wire.input.next().await?, startup.parameters.get("user"))
+            // A client without a password disconnects.
+            if let (Ok(FrontendMessage::PasswordMessageFamily(message)), Some(user)) =
+                (wire.input.next().await, startup.parameters.get("user"))
             {
                 let password = &message.into_password()?.password;
                 let proof = if user == BEARER_TOKEN_USER {
@@ -105,7 +108,9 @@ impl Server {
                 identity = self.broker.access.authenticate(proof, peer).await;
             }
         }
-        identity.map_err(|error| user_error("28P01", error.to_string()))
+        identity
+            .inspect_err(|error| self.broker.access.audit_missing_login(error, peer))
+            .map_err(|error| user_error("28P01", error.to_string()))
     }
 
     async fn complete_login(

@@ -48,7 +48,7 @@ impl DecodeContext {
 
     /// Fetches a schema from the registry. The outer error fails the statement; the inner error means that only this record is invalid.
     fn schema(&self, topic: &str, side: Side, id: SchemaId) -> Result<Result<Arc<Schema>, Mismatch>> {
-        if !self.shared.host.allows(&self.caller, Access::Read, topic) {
+        if !self.shared.host.authorize(&self.caller, Access::Read, topic) {
             let who = self.caller.name();
             return Err(
                 ErrorKind::Denied.with_message(format!("{who} lacks the right Read for the topic {topic}"))

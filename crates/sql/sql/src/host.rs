@@ -61,6 +61,11 @@ pub trait Host: Send + Sync + 'static {
     /// Returns true if the caller has this permission on the table or topic.
     fn allows(&self, caller: &Caller, access: Access, name: &str) -> bool;
 
+    /// Like [`Self::allows`], for an operation that the caller attempts. A host with an audit log records a denial there.
+    fn authorize(&self, caller: &Caller, access: Access, name: &str) -> bool {
+        self.allows(caller, access, name)
+    }
+
     /// Returns what a materialized view stores about a caller who becomes its owner now, if the host can revoke users.
     fn new_owner(&self, _caller: &Caller) -> Option<String> {
         None

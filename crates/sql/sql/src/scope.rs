@@ -123,7 +123,7 @@ impl Scope {
 
     pub(crate) fn check_access(&self, access: Access, name: &str) -> Result<()> {
         let principal = self.caller.name();
-        match self.is_allowed(access, name) {
+        match self.shared.host.authorize(&self.caller, access, name) {
             true => Ok(()),
             false => Err(ErrorKind::Denied.with_message(format!(
                 "{principal} lacks the right {access:?} for the topic or table {name}"

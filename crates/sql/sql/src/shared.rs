@@ -90,7 +90,7 @@ impl Shared {
         access: Access,
         location: &str,
     ) -> Result<ListingTableUrl> {
-        if !self.host.allows(caller, access, FILE_ACL_TOPIC) {
+        if !self.host.authorize(caller, access, FILE_ACL_TOPIC) {
             let principal = caller.name();
             let message = format!(
                 "{principal} lacks the right {access:?} for files: allow it on topic:{FILE_ACL_TOPIC}"

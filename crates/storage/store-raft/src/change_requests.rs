@@ -1,4 +1,6 @@
-//! Passes operators' requests to change the cluster to the broker's audit trail.
+//! Passes operators' requests to change the cluster, and refused callers, to the broker's audit trail.
+
+use std::{net::SocketAddr, sync::OnceLock};
 
 use klamm_model::BrokerId;
 use parking_lot::Mutex;
@@ -20,20 +22,34 @@ pub struct ChangeRequest {
 }
 
 type Subscriber = Box<dyn Fn(ChangeRequest) + Send>;
+pub(crate) type RefusalSubscriber = Box<dyn Fn(SocketAddr, &str) + Send + Sync>;
 
 /// Passes requests to a subscriber. `init` and `join` arrive before the broker can subscribe, so they wait in a backlog.
 #[derive(Default)]
-pub(crate) struct ChangeRequests(Mutex<(Option<Subscriber>, Vec<ChangeRequest>)>);
+pub(crate) struct ChangeRequests {
+    requests: Mutex<(Option<Subscriber>, Vec<ChangeRequest>)>,
+    refusals: OnceLock<RefusalSubscriber>,
+}
 
 impl ChangeRequests {
     pub(crate) fn subscribe(&self, new: Subscriber) {
-        let (subscriber, backlog) = &mut *self.0.lock();
+        let (subscriber, backlog) = &mut *self.requests.lock();
         backlog.drain(..).for_each(&new);
         *subscriber = Some(new);
     }
 
+    pub(crate) fn subscribe_to_refusals(&self, subscriber: RefusalSubscriber) {
+        self.refusals.get_or_init(|| subscriber);
+    }
+
+    pub(crate) fn report_refusal(&self, address: SocketAddr, why: &str) {
+        if let Some(subscriber) = self.refusals.get() {
+            subscriber(address, why);
+        }
+    }
+
     pub(crate) fn publish(&self, request: ChangeRequest) {
-        match &mut *self.0.lock() {
+        match &mut *self.requests.lock() {
             (Some(subscriber), _) => subscriber(request),
             (None, backlog) if backlog.len() < BACKLOG_MAX => backlog.push(request),
             (None, _) => {}

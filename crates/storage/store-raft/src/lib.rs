@@ -325,6 +325,12 @@ impl Replicas {
         self.node.change_requests.subscribe(subscriber);
     }
 
+    /// Calls `subscriber` with the address of each caller that fails to authenticate at the port for brokers from now on, and the reason.
+    /// The subscriber must not block.
+    pub fn on_refused_peer(&self, subscriber: change_requests::RefusalSubscriber) {
+        self.node.change_requests.subscribe_to_refusals(subscriber);
+    }
+
     /// Changes [`Settings::copy_rate`], the rate limit for building new replicas on this broker.
     pub fn set_copy_rate(&self, rate: u64) {
         self.node.throttle.set_rate(rate);

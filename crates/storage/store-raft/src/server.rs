@@ -2,7 +2,10 @@
 
 mod group;
 
-use std::sync::{Arc, Weak, atomic::Ordering};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Weak, atomic::Ordering},
+};
 
 use bytes::Bytes;
 use klamm_machine::{Format as _, PayloadReader};
@@ -28,6 +31,12 @@ pub(crate) struct RpcHandler(pub(crate) Weak<Node>);
 impl PeerHandler for RpcHandler {
     fn audit(&self, address: &str, kind: u16, body: &Bytes) {
         audit::record_if_change_request(&self.0, address, kind, body);
+    }
+
+    fn audit_refusal(&self, address: SocketAddr, why: &str) {
+        if let Some(node) = self.0.upgrade() {
+            node.change_requests.report_refusal(address, why);
+        }
     }
 
     /// The fast path for AppendEntries to a running replica, which preserves the connection's order. All other calls, and all errors, are

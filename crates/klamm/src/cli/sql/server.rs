@@ -9,7 +9,7 @@ use klamm_client::{Options, TokenSource};
 use klamm_http_client::{self as http, Body, Client, ProxySettings, Request, Response, header};
 use klamm_sql::{ResultFormat, Statement};
 use serde_json::{Value, json};
-use url::Url;
+use url::{Host, Url};
 
 use crate::cli::CliError;
 
@@ -30,10 +30,34 @@ pub(super) struct Server {
 #[error("expected a URL such as http://127.0.0.1:8080")]
 pub(super) struct InvalidServerUrl;
 
-/// Parses the value of `--server`: `HOST:PORT`, or a URL.
-pub(super) fn url(text: &str) -> Result<Url, InvalidServerUrl> {
-    let url = Url::parse(&if text.contains("://") { text.to_owned() } else { format!("http://{text}") });
-    url.ok().filter(|url| ["http", "https"].contains(&url.scheme())).ok_or(InvalidServerUrl)
+/// The value of `--server`: `HOST:PORT`, or a URL.
+#[derive(Debug, Clone)]
+pub(super) struct ServerAddress {
+    url: Url,
+    has_scheme: bool,
+}
+
+impl ServerAddress {
+    pub(super) fn parse(text: &str) -> Result<Self, InvalidServerUrl> {
+        let has_scheme = text.contains("://");
+        let url = Url::parse(&if has_scheme { text.to_owned() } else { format!("http://{text}") });
+        let url = url.ok().filter(|url| ["http", "https"].contains(&url.scheme())).ok_or(InvalidServerUrl)?;
+        Ok(Self { url, has_scheme })
+    }
+
+    /// Returns the URL. Without a scheme, it has the one that a broker with TLS serves, if the command `has_tls`.
+    pub(super) fn url(self, has_tls: bool) -> Url {
+        let Self { mut url, has_scheme } = self;
+        let is_loopback = match url.host() {
+            Some(Host::Ipv4(address)) => address.is_loopback(),
+            Some(Host::Ipv6(address)) => address.is_loopback(),
+            _ => url.host_str() == Some("localhost"),
+        };
+        if has_tls && !has_scheme && !is_loopback {
+            url.set_scheme("https").expect("both schemes have hosts");
+        }
+        url
+    }
 }
 
 impl Server {

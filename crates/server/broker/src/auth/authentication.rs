@@ -14,9 +14,9 @@ use klamm_security::{Credential, Mechanism, session::LIFETIME_MS_MAX};
 use klamm_shard::Image;
 
 use crate::{
-    AccessService, Principal, Sasl,
+    AccessService, Principal, ReservedName, Sasl,
     auth::sasl::{BearerTokenError, FAILED_LOGIN_DELAY, lifetime},
-    observability::audit_queue::AuditQueue,
+    observability::{audit, audit_queue::AuditQueue},
 };
 
 /// The credentials of a caller that does not speak Kafka's protocol.
@@ -139,6 +139,7 @@ impl Identity {
             Some(remaining) if remaining.is_zero() => {}
             Some(remaining) => _ = tokio::time::timeout(remaining, revoked).await,
         }
+        audit::login_ended(self);
         LoginError::Expired
     }
 }
@@ -191,6 +192,14 @@ impl AccessService {
             }
         }
         identity
+    }
+
+    /// Audits that a request was refused because it had no credentials. [`Self::authenticate`] leaves that to its caller, which may only
+    /// be finding out whether there is a login.
+    pub fn audit_missing_login(&self, error: &LoginError, address: SocketAddr) {
+        if *error == LoginError::Required {
+            self.audit.log_failed_login(None, address, "the request has no valid login");
+        }
     }
 
     /// Logs in a user whom the console's OpenID provider has authenticated. Both success and failure are written to the audit log.

@@ -57,6 +57,7 @@ impl AccessService {
 }
 
 impl AuditService {
+    /// Audits a denied operation. Every interface's denials come here.
     pub(crate) fn log_denial(
         &self,
         requester: &DeniedCaller<'_>,
@@ -85,53 +86,9 @@ impl AuditService {
         }
     }
 
-    /// Audits a backup or restore call that was denied. `why` names the missing permission.
-    pub(crate) fn log_backup_denial(
-        &self,
-        principal: &Principal,
-        address: SocketAddr,
-        why: &str,
-        resource: &str,
-    ) {
-        if self
-            .should_log_audit_event(principal.as_str(), &format!("{why}, for a backup from {}", address.ip()))
-        {
-            report!(
-                self.queue,
-                warn,
-                Denial,
-                "backup or restore denied",
-                why,
-                resource,
-                principal = display(&principal),
-                address = display(&address)
-            );
-        }
-    }
-
-    /// Audits a schema registry request that was denied. `why` names the missing permission.
-    pub(crate) fn log_registry_denial(
-        &self,
-        principal: &Principal,
-        address: SocketAddr,
-        why: &str,
-        resource: &str,
-    ) {
-        if self.should_log_audit_event(
-            principal.as_str(),
-            &format!("{why}, for the registry from {}", address.ip()),
-        ) {
-            report!(
-                self.queue,
-                warn,
-                Denial,
-                "schema registry request denied",
-                why,
-                resource,
-                principal = display(&principal),
-                address = display(&address)
-            );
-        }
+    /// Audits a caller that failed to authenticate at the port for brokers.
+    pub fn log_refused_peer(&self, address: SocketAddr, why: &str) {
+        self.log_failed_login(None, address, &format!("at the port for brokers: {why}"));
     }
 
     pub(crate) fn log_login(&self, principal: &Principal, address: SocketAddr, mechanism: &str) {

@@ -243,6 +243,12 @@ pub(crate) fn disks_balanced(service: &AuditService, principal: &Principal, addr
     );
 }
 
+/// Audits that a request, a stream or a connection was ended because its login expired or was revoked.
+pub(crate) fn login_ended(of: &Identity) {
+    let (why, user) = ("the login has expired or was revoked", truncate_name(of.principal.name()));
+    report!(of.audit, warn, FailedLogin, "login failed", why, user, address = display(&of.address));
+}
+
 /// Audits a user's logout from the console.
 pub(crate) fn logged_out(service: &AuditService, principal: &Principal, address: SocketAddr) {
     report!(

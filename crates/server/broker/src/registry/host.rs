@@ -14,7 +14,10 @@ use tokio::sync::oneshot;
 
 use crate::{
     Operation, Principal, RegistryService, Resource,
-    observability::{access_log::resource_name, audit},
+    observability::{
+        access_log::{DeniedCaller, resource_name},
+        audit,
+    },
     request::restoring,
 };
 
@@ -139,7 +142,8 @@ impl Host for Caller {
             required_permission(action, subject).unwrap_or((Operation::Describe, Resource::Cluster));
         let on = resource_name(resource);
         let reason = format!("{} lacks the right {} on {on}", self.principal, operation.name());
-        self.service.audit.log_registry_denial(&self.principal, self.address, &reason, &on);
+        let caller = DeniedCaller { principal: &self.principal, address: self.address, request: None };
+        self.service.audit.log_denial(&caller, operation, resource);
         format!("{reason}; `klamm acl allow` grants it")
     }
 

@@ -408,6 +408,7 @@ impl Session {
             self.login.select_kerberos_without_handshake();
         }
         if self.login.is_revoked(&self.broker.local_shards.image.load()) {
+            self.audit_missing_login();
             return (false, Either::Left(future::ready(self.refuse(REVOKED_MESSAGE.to_owned())).boxed()));
         }
         if self.login.is_raw() {
@@ -436,6 +437,9 @@ impl Session {
     /// Starts a call of a private API.
     fn call_private_api(&self, api: &PrivateApi, frame: Bytes) -> BoxFuture<'static, ResponseAction> {
         let principal = self.login.principal(&*self.broker.env.clock);
+        if principal.is_none() {
+            self.audit_missing_login();
+        }
         let caller = principal.map(|principal| Caller {
             broker: Arc::clone(&self.broker),
             principal,
@@ -499,6 +503,7 @@ impl Session {
         }
         let principal = self.login.principal(&*self.broker.env.clock);
         if principal.is_none() && !APIS_ALLOWED_BEFORE_LOGIN.contains(&api) {
+            self.audit_missing_login();
             return Err(self.refuse(format!("{api} came before the client logged in")));
         }
         let incoming = Incoming {
@@ -553,6 +558,16 @@ impl Session {
             self.activity.set_client_id(&client.name);
             self.client = Arc::new(client);
         }
+    }
+
+    /// Audits a request of a client that has not logged in, or whose login has ended.
+    fn audit_missing_login(&self) {
+        let earlier = self.login.last_principal();
+        self.broker.audit.log_failed_login(
+            earlier.as_ref().map(Principal::name),
+            self.peer,
+            "the request has no valid login",
+        );
     }
 
     /// Logs a request that is rejected before it reaches a handler, and returns the action that closes the connection.

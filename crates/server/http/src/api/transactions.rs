@@ -64,7 +64,7 @@ pub(super) async fn abort(
         }
         // The caller may be unable to see the transactional id, and its coordinator could still commit the transaction in the other
         // partitions.
-        (None, _) if !caller.may(Operation::Describe, Resource::TransactionalId(ANY)) => {
+        (None, _) if !caller.authorize(Operation::Describe, Resource::TransactionalId(ANY)) => {
             let message = format!("not authorized to describe the transactional id of producer {producer}");
             return Err(Problem::new(StatusCode::FORBIDDEN, message));
         }

@@ -1,6 +1,6 @@
 //! Serves the calls of other brokers.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use klamm_broker::CALL_KIND_MIN;
@@ -42,6 +42,10 @@ impl Drop for WatcherGuard {
 pub(super) struct CallHandler(pub(super) Arc<State>);
 
 impl PeerHandler for CallHandler {
+    fn audit_refusal(&self, address: SocketAddr, why: &str) {
+        self.0.common.broker.audit.log_refused_peer(address, why);
+    }
+
     fn connection_guard(&self, from: BrokerId, kind: u16, body: &Bytes) -> Option<Box<dyn Send>> {
         if !failover::is_keepalive(kind, body) {
             return None;

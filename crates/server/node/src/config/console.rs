@@ -32,7 +32,7 @@ impl Config {
 
     /// Returns the console's URL for a browser on this machine, given the HTTP listener's `address`. Returns `None` if the console is off.
     pub(crate) fn console_url(&self, address: SocketAddr) -> Option<String> {
-        let scheme = if self.http_ssl { "https" } else { "http" };
+        let scheme = self.http_scheme(&self.http);
         let host = match address.ip().is_unspecified() {
             true => format!("localhost:{}", address.port()),
             false => address.to_string(),

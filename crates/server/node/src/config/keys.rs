@@ -76,6 +76,7 @@ const MIB: i64 = 1 << 20;
 const MILLIS_MAX: i64 = 10 * 365 * 86_400_000;
 const FORMAT_LEVELS: Kind = Kind::Int { min: FormatLevel::FIRST.0 as i64, max: FormatLevel::NEWEST.0 as i64 };
 const STORE_TYPES: Kind = Kind::Word(&["JKS", "PKCS12", "PEM"]);
+const TLS_MODES: Kind = Kind::Word(&["auto", "true", "false", "optional"]);
 /// Kafka accepts the short names of its assignors, and their class names.
 const ASSIGNORS: Kind = Kind::Words(&[
     "uniform",
@@ -267,8 +268,8 @@ keys! {
     iceberg_catalog_sigv4_service: String, "iceberg.catalog.sigv4.service" = "", Kind::Text;
     /// The AWS region of those signatures. Empty: the region in iceberg.catalog.url.
     iceberg_catalog_sigv4_region: String, "iceberg.catalog.sigv4.region" = "", Kind::Text;
-    /// Whether HTTP, gRPC and PostgreSQL's protocol use TLS, with the broker's certificate.
-    http_ssl: bool, "http.ssl" = "false", Kind::Bool;
+    /// Whether HTTP, gRPC and PostgreSQL's protocol use TLS. auto: beyond loopback, if a listener does.
+    http_ssl: String, "http.ssl" = "auto", TLS_MODES;
     /// The data directory.
     data: PathBuf, "data" = "./klamm-data", Kind::Folder;
     /// The stores for all data, such as s3://BUCKET/PREFIX. Empty: the data directory.
@@ -320,8 +321,8 @@ keys! {
     peer_listen: String, "peer.listen" = "", Kind::Optional(&Kind::Address);
     /// The host advertised to other brokers. Empty: the one advertised to clients.
     peer_host: String, "peer.host" = "", Kind::Text;
-    /// Whether brokers use TLS between them. Their certificates are verified with ssl.ca.location.
-    peer_ssl: bool, "peer.ssl" = "false", Kind::Bool;
+    /// Whether brokers use TLS between them. auto: if a listener does. true: also verified with ssl.ca.location.
+    peer_ssl: String, "peer.ssl" = "auto", TLS_MODES;
     /// How long a broker, a link between brokers or a disk may be silent before shards move.
     klamm_fencing_timeout_ms: u64, "klamm.fencing.timeout.ms" = "3000", Kind::Millis { min: 2000, max: 50_000 };
     /// When a lost broker's replicas are rebuilt; 0 for never. Empty: 15 minutes, but 0 in upgraded clusters.

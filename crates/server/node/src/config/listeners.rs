@@ -116,12 +116,7 @@ impl Config {
             self.of_listener(&listener.name)
                 .check_tls_sources(&format!("the listener {} uses TLS", listener.name), false)?;
         }
-        if self.http_ssl {
-            self.check_tls_sources("http.ssl is true", false)?;
-        }
-        if self.peer_ssl {
-            self.check_tls_sources("peer.ssl is true", true)?;
-        }
+        self.check_encryption()?;
         if !(self.postgres.is_empty() || cfg!(feature = "sql") && self.sql_enable) {
             return Err(bad_value(
                 "postgres",
@@ -185,6 +180,17 @@ impl Config {
         CipherSuites::select(&self.ssl_enabled_protocols, &self.ssl_cipher_suites).ok_or_else(|| {
             let problem = "no client could connect: it needs a suite of a version in";
             self.conflict("ssl.cipher.suites", problem, "ssl.enabled.protocols")
+        })
+    }
+
+    /// Returns the name of the first listener with TLS.
+    pub(super) fn first_tls_listener(&self) -> Option<&str> {
+        let map =
+            self.listener_security_protocol_map.split(',').filter_map(|entry| entry.trim().split_once(':'));
+        split_listener_list(&self.listen).map(|(name, _)| name).find(|name| {
+            let protocol =
+                map.clone().rfind(|(mapped, _)| mapped == name).map_or(*name, |(_, protocol)| protocol);
+            Protocol::named(protocol).is_some_and(Protocol::has_tls)
         })
     }
 

@@ -43,6 +43,11 @@ impl Config {
         })
     }
 
+    /// Whether any source of the broker's own key is configured.
+    pub(super) fn has_certificate(&self) -> bool {
+        IDENTITY_SOURCES.into_iter().flatten().any(|key| self.has_value(key))
+    }
+
     /// Clears the alternative sources that a listener's override of `key` replaces.
     pub(super) fn clear_other_tls_sources(&mut self, key: &str) {
         let is_named = |keys: &&[&str]| keys.contains(&key);

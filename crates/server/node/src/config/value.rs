@@ -93,6 +93,9 @@ impl Kind {
             }
             Self::Folder => text_if(!text.is_empty() && !text.contains('\0')),
             Self::Text | Self::Stores | Self::Secret => text_if(!text.contains('\0')),
+            Self::Word(words) if words.contains(&"true") && Self::Bool.read(text).is_some() => {
+                Some(Value::Text(text.to_ascii_lowercase()))
+            }
             Self::Word(words) => text_if(words.contains(&text)),
             Self::Words(words) => {
                 text_if(text.is_empty() || text.split(',').all(|word| words.contains(&word.trim())))

@@ -59,7 +59,9 @@ impl Cluster {
             return Err(error);
         }
         if let Some(first) = cluster.brokers[0].klamm() {
-            let url = |address| format!("{}://{address}", if config.http_ssl { "https" } else { "http" });
+            let url = |address: std::net::SocketAddr| {
+                format!("{}://{address}", config.http_scheme(&address.to_string()))
+            };
             cluster.urls = DevState {
                 http: first.http_address().map(url),
                 registry: first.registry_address().or(first.http_address()).map(url),

@@ -22,7 +22,7 @@ use super::{
 use crate::sql::served::SqlService;
 use crate::{
     certificates::Certificates,
-    config::{Config, Door},
+    config::{Config, Door, TlsMode},
     dynamic_config::DynamicConfig,
     faults::{FaultInjector, Faults},
     filter_schemas::FilterSchemas,
@@ -314,7 +314,7 @@ impl Klamm {
             external_registry,
             allowed_hosts: config.allowed_hosts(&config.http),
             trusted_proxies,
-            has_tls: config.http_ssl,
+            has_tls: config.http_tls(&config.http) == TlsMode::Required,
             refusal_log_limit: Arc::new(LogLimit::for_client_events()),
             metrics_partitions_max: config.klamm_metrics_partitions_max,
             console,
@@ -401,7 +401,7 @@ async fn listen_for_http(
         Err(error) if !is_explicit => return Ok((None, Some(error))),
         listener => listener.map_err(listen_error)?,
     };
-    let listener = match certificates.http_acceptor() {
+    let listener = match certificates.http_acceptor(address) {
         Some(tls) => tls.secure(listener),
         None => listener,
     };
@@ -423,7 +423,7 @@ impl StartContext<'_> {
         }
         let listen_error = |error| StartError::listen(address, "--grpc or the key grpc", error);
         let listener = env.net.listen(address).await.map_err(listen_error)?;
-        let listener = match certificates.http_acceptor() {
+        let listener = match certificates.http_acceptor(address) {
             Some(tls) => tls.secure_http2(listener),
             None => listener,
         };

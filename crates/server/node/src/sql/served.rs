@@ -73,7 +73,7 @@ impl SqlService {
         if let Some(address) = non_empty(&config.postgres) {
             let listen_error = |error| StartError::listen(&address, "--postgres or the key postgres", error);
             let listener = env.net.listen(&address).await.map_err(listen_error)?;
-            let tls = certificates.http_acceptor();
+            let tls = certificates.http_acceptor(&address);
             postgres = Some(
                 Postgres::start(listener, Arc::clone(broker), Arc::clone(&database), tls, env.clone())
                     .map_err(listen_error)?,
@@ -133,6 +133,17 @@ fn principal(caller: &Caller) -> Principal {
     caller.principal.as_deref().map_or_else(Principal::program, Principal::from_text)
 }
 
+fn operation(access: Access) -> Operation {
+    match access {
+        Access::Describe => Operation::Describe,
+        Access::Read => Operation::Read,
+        Access::Write => Operation::Write,
+        Access::Create => Operation::Create,
+        Access::Alter => Operation::Alter,
+        Access::Delete => Operation::Delete,
+    }
+}
+
 impl Host for BrokerHost {
     fn client(&self, caller: &Caller) -> Option<Client> {
         let mut env = self.broker.in_process_env(principal(caller), caller.from);
@@ -155,16 +166,19 @@ impl Host for BrokerHost {
     }
 
     fn allows(&self, caller: &Caller, access: Access, name: &str) -> bool {
-        let operation = match access {
-            Access::Describe => Operation::Describe,
-            Access::Read => Operation::Read,
-            Access::Write => Operation::Write,
-            Access::Create => Operation::Create,
-            Access::Alter => Operation::Alter,
-            Access::Delete => Operation::Delete,
-        };
-        let may = |resource| self.broker.access.may(&principal(caller), caller.from, operation, resource);
+        let may =
+            |resource| self.broker.access.may(&principal(caller), caller.from, operation(access), resource);
         may(Resource::Topic(name)) || access == Access::Create && may(Resource::Cluster)
+    }
+
+    fn authorize(&self, caller: &Caller, access: Access, name: &str) -> bool {
+        self.allows(caller, access, name)
+            || self.broker.access.authorize(
+                &principal(caller),
+                (caller.from, 0).into(),
+                operation(access),
+                Resource::Topic(name),
+            )
     }
 
     fn new_owner(&self, caller: &Caller) -> Option<String> {

@@ -368,15 +368,25 @@ impl<'a> NodeTranslator<'a> {
     /// Requires TLS and a cluster secret where Kafka's nodes use TLS or SASL, so that traffic between nodes stays as well protected.
     fn secure_peer_traffic(&mut self, key: &'static str) {
         let map = self.kafka_value("listener.security.protocol.map").unwrap_or_default().to_ascii_uppercase();
-        let protocols = [self.controller_listener(), self.inter_broker_listener()].map(|name| {
+        let protocol_of = |name: &str| {
             let name = name.to_ascii_uppercase();
             let pairs = map.split(',').filter_map(|entry| entry.split_once(':'));
             let mapped = pairs.into_iter().find(|(other, _)| other.trim() == name);
             mapped.map_or(name.clone(), |(_, protocol)| protocol.trim().to_owned())
-        });
-        let has_tls = protocols.iter().any(|protocol| matches!(protocol.as_str(), "SSL" | "SASL_SSL"));
+        };
+        let is_tls = |protocol: &String| matches!(protocol.as_str(), "SSL" | "SASL_SSL");
+        let protocols = [self.controller_listener(), self.inter_broker_listener()].map(protocol_of);
+        let has_tls = protocols.iter().any(is_tls);
         if has_tls && self.klamm_value("peer.ssl").is_none() {
             self.apply(key, "peer.ssl", true);
+        }
+        // A dedicated controller then has no certificate, and its brokers must not require one of it.
+        let has_only_client_tls = !has_tls
+            && split_listener_list(self.kafka_value("listeners").unwrap_or_default())
+                .any(|(name, _)| is_tls(&protocol_of(name)));
+        let is_explicit = self.listener("listeners", self.inter_broker_listener()).is_some();
+        if has_only_client_tls && is_explicit && self.klamm_value("peer.ssl").is_none() {
+            self.apply(key, "peer.ssl", false);
         }
         let has_secret =
             self.klamm_value("cluster.secret").is_some_and(|secret| secret.len() >= SECRET_BYTES_MIN);

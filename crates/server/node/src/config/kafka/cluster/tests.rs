@@ -98,8 +98,12 @@ fn klamms_own_seeds_keep_tls_between_nodes() {
     let node = "KAFKA_SECURITY_INTER_BROKER_PROTOCOL=SSL KAFKA_SSL_KEYSTORE_LOCATION=a KAFKA_SSL_TRUSTSTORE_LOCATION=b";
     for kafka_settings in ["KAFKA_ZOOKEEPER_CONNECT=z:2181", VOTERS] {
         assert_refused(&[node, kafka_settings, "KLAMM_CLUSTER_SEEDS=a:9093"], "cluster.secret");
-        assert!(load(&[node, kafka_settings, "KLAMM_CLUSTER_SEEDS=a:9093", SECRET]).unwrap().peer_ssl);
-        assert!(!load(&[node, kafka_settings, "KLAMM_CLUSTER_SEEDS="]).unwrap().peer_ssl);
+        assert!(
+            load(&[node, kafka_settings, "KLAMM_CLUSTER_SEEDS=a:9093", SECRET])
+                .unwrap()
+                .verifies_peer_certificates()
+        );
+        assert!(!load(&[node, kafka_settings, "KLAMM_CLUSTER_SEEDS="]).unwrap().verifies_peer_certificates());
     }
 }
 
@@ -181,7 +185,11 @@ fn protection_between_nodes_is_never_lost() {
         let map = format!("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP={map}");
         assert_refused(&[COMBINED, VOTERS, &map, more, pem], "cluster.secret");
         assert_refused(&[COMBINED, VOTERS, &map, more, pem, "KLAMM_CLUSTER_SECRET=short"], "cluster.secret");
-        assert_eq!(load(&[COMBINED, VOTERS, &map, more, pem, SECRET]).unwrap().peer_ssl, has_tls, "{map}");
+        assert_eq!(
+            load(&[COMBINED, VOTERS, &map, more, pem, SECRET]).unwrap().verifies_peer_certificates(),
+            has_tls,
+            "{map}"
+        );
     }
 }
 

@@ -139,6 +139,6 @@ fn production_file_loads_once_blocking_settings_are_resolved() {
     let environment = vec![("KLAMM_CLUSTER_SECRET".to_owned(), "0123456789abcdefghij".to_owned())];
     let container = Container::new(Some((Path::new("server.properties"), &decided)), &[]);
     let config = container.load(&crate::config::Inputs { environment, ..Default::default() }).unwrap();
-    assert!(config.peer_ssl && config.cluster_bootstrap_expect == 3 && config.caveats().is_empty());
+    assert!(config.peer_ssl == "true" && config.cluster_bootstrap_expect == 3 && config.caveats().is_empty());
     assert_eq!(config.cluster_data_dirs, "/data/2/kafka");
 }
