@@ -38,7 +38,7 @@ def proxy(broker, prefix, strips):
 
 
 def token(broker, user, seconds):
-    return sign(broker.folder / "key.pem", {"sub": user, "exp": int(time.time()) + seconds})
+    return sign(broker.folder / "key.pem", {"iss": "me", "sub": user, "exp": int(time.time()) + seconds})
 
 
 @pytest.fixture(scope="module")
@@ -47,6 +47,7 @@ def guarded(tmp_path_factory):
     folder = tmp_path_factory.mktemp("guarded")
     (folder / "jwks.json").write_text(json.dumps(create_key(folder / "key.pem")))
     tokens = ["sasl.enabled.mechanisms=SCRAM-SHA-256,OAUTHBEARER", f"sasl.oauthbearer.jwks.endpoint.url=file://{folder}/jwks.json"]
+    tokens += ["sasl.oauthbearer.expected.issuer=me", "sasl.oauthbearer.shared.users=admin"]
     with ExitStack() as stack:
         settings = ["http.console=read-only", "http.path.prefix=/kafka/prod/"]
         yield Broker(folder, *SECURED, *tokens, *settings, login="admin:admin-secret", stack=stack)

@@ -314,8 +314,8 @@ def test_a_user_needs_a_verified_address_and_the_required_group(forger, start):
 
 
 def test_a_valid_token_is_not_refused_while_its_key_is_unknown(forger, start, tmp_path):
-    keys, token = tmp_path / "keys.json", sign(forger.key, {"sub": "dave", "exp": int(time.time()) + 3600})
-    broker = start(*SECURED, f"sasl.oauthbearer.jwks.endpoint.url={keys.as_uri()}")
+    keys, token = tmp_path / "keys.json", sign(forger.key, {"iss": "me", "sub": "dave", "exp": int(time.time()) + 3600})
+    broker = start(*SECURED, f"sasl.oauthbearer.jwks.endpoint.url={keys.as_uri()}", "sasl.oauthbearer.expected.issuer=me")
 
     def status():
         return send(broker, "GET", "/api/v1/topics", {"Authorization": f"Bearer {token}"}).status

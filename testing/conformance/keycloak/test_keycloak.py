@@ -7,7 +7,7 @@ from confluent_kafka import Consumer, KafkaError
 from klamm_harness import wait_for
 from provider import MANY_GROUPS
 
-BY_EMAIL = {"sasl.oauthbearer.sub.claim.name": "email", "sasl.oauthbearer.require.verified.email": "true"}
+BY_EMAIL = {"sasl.oauthbearer.sub.claim.name": "email"}
 FALLBACK = {"sasl.oauthbearer.fallback.claim.name": "client_id", "sasl.oauthbearer.fallback.prefix": "service/"}
 
 
@@ -102,6 +102,10 @@ def test_prefix_separates_provider_admin_from_local_admin(start, provider):
     del broker.configs["sasl.oauthbearer.sub.prefix"]
     broker.restart()
     assert browser.session()["user"] is None
+    assert_sign_on_refused(broker, "admin", "belongs to a user of this cluster")
+
+    broker.configs["sasl.oauthbearer.shared.users"] = "admin"
+    broker.restart()
     assert broker.signed_on("admin").topics() == broker.kafka_topics(provider.token("admin")) == ["billing", "shipping"]
 
 

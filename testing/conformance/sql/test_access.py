@@ -123,7 +123,7 @@ def by_token(folder, start):
         return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
     def token(seconds, **claims):
-        parts = [{"alg": "RS256", "kid": "one"}, {"sub": "admin", "aud": "klamm", "exp": int(time.time()) + seconds} | claims]
+        parts = [{"alg": "RS256", "kid": "one"}, {"iss": "me", "sub": "admin", "aud": "klamm", "exp": int(time.time()) + seconds} | claims]
         signed = ".".join(encoded(json.dumps(part).encode()) for part in parts)
         return signed + "." + encoded(openssl("dgst", "-sha256", "-sign", "key.pem", input=signed.encode()))
 
@@ -137,6 +137,7 @@ def by_token(folder, start):
     modulus = bytes.fromhex(openssl("rsa", "-in", "key.pem", "-noout", "-modulus").decode().split("=")[1])
     (folder / "keys").write_text(json.dumps({"keys": [{"kty": "RSA", "kid": "one", "n": encoded(modulus), "e": "AQAB"}]}))
     broker = start(*SECURED, "sasl.enabled.mechanisms=OAUTHBEARER", f"sasl.oauthbearer.jwks.endpoint.url=file://{folder}/keys",
+                   "sasl.oauthbearer.expected.issuer=me", "sasl.oauthbearer.shared.users=admin",
                    "sasl.oauthbearer.expected.audience=klamm", "sasl.oauthbearer.groups.claim.name=groups", "sql.files=files")
     broker.token = token
     eventually(has_keys)

@@ -26,6 +26,9 @@ impl Default for Issuer {
 }
 
 impl Issuer {
+    /// The broker's setting that names the issuer of [`Self::token`].
+    pub const SETTING: &str = "sasl.oauthbearer.expected.issuer=me";
+
     /// Its public key, as a set of keys (JWKS).
     pub fn keys(&self) -> String {
         let point = &self.key.public_key().as_ref()[1..];
@@ -33,8 +36,13 @@ impl Issuer {
         format!(r#"{{"keys":[{{"kty":"EC","crv":"P-256","kid":"one","use":"sig","x":"{x}","y":"{y}"}}]}}"#)
     }
 
-    /// A token with these claims (JSON).
+    /// A token with these claims (JSON), and the issuer of [`Self::SETTING`].
     pub fn token(&self, claims: &str) -> String {
+        self.sign(&claims.replacen('{', r#"{"iss":"me","#, 1))
+    }
+
+    /// A token with exactly these claims (JSON).
+    pub fn sign(&self, claims: &str) -> String {
         let output = format!("{}.{}", encode(r#"{"alg":"ES256","kid":"one","typ":"JWT"}"#), encode(claims));
         let signature = self.key.sign(&self.random, output.as_bytes()).expect("it signs");
         format!("{output}.{}", encode(signature))

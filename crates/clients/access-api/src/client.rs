@@ -78,6 +78,11 @@ impl AccessClient {
         self.call(&Request::Check(check)).await
     }
 
+    /// Returns whether ACLs have no effect on a principal. It is false if the cluster does not say, as Kafka doesn't.
+    pub async fn is_super_user(&self, principal: &str) -> bool {
+        self.call(&Request::IsSuperUser(principal.to_owned())).await.unwrap_or(false)
+    }
+
     /// Returns the caller's identity.
     pub async fn identify(&self) -> Result<Identity, Error> {
         self.call(&Request::Identify).await

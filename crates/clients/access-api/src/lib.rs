@@ -48,6 +48,8 @@ pub enum Request {
     ListConnections(ConnectionQuery),
     /// Returns the caller's own [`Identity`]. It needs no right.
     Identify,
+    /// Returns whether `super.users` names this principal, or one of its roles.
+    IsSuperUser(String),
 }
 
 impl Request {
@@ -55,7 +57,12 @@ impl Request {
     pub fn is_change(&self) -> bool {
         !matches!(
             self,
-            Self::ListRoles | Self::Check(_) | Self::ListTeams | Self::ListConnections(_) | Self::Identify
+            Self::ListRoles
+                | Self::Check(_)
+                | Self::ListTeams
+                | Self::ListConnections(_)
+                | Self::Identify
+                | Self::IsSuperUser(_)
         )
     }
 }

@@ -37,11 +37,6 @@ impl Claims {
         Err(defect.into())
     }
 
-    /// Whether the user is named by an email address that the provider has not verified. Anyone can claim such an address.
-    pub fn has_unverified_user(&self, rules: &TokenRules) -> bool {
-        rules.user_claim == "email" && self.is_email_verified() == Some(false)
-    }
-
     /// Returns None if the claims do not say. Some providers send the value as text.
     pub(crate) fn is_email_verified(&self) -> Option<bool> {
         let value = Some(&self.values["email_verified"]).filter(|value| !value.is_null())?;

@@ -22,8 +22,8 @@ pub const ANY_AUDIENCE: &str = "*";
 /// The validation rules for tokens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenRules {
-    /// The required issuer (`iss`). `None` accepts any token that a known key has signed.
-    pub issuer: Option<String>,
+    /// The required issuer (`iss`). One key set can sign the tokens of many issuers.
+    pub issuer: String,
     /// The accepted audiences (`aud`); a token must name one of them. If the list is empty, a token must have no audience (RFC 7519,
     /// 4.1.3).
     pub audiences: Vec<String>,

@@ -13,13 +13,13 @@ fn accepts_only_tokens_with_a_valid_signature_and_claims() {
     let (issuer, other_issuer) = (Issuer::default(), Issuer::default());
     let keys = KeySet::read(issuer.keys().as_bytes()).unwrap();
     let rules = TokenRules {
-        issuer: Some("me".to_owned()),
+        issuer: "me".to_owned(),
         audiences: vec!["kafka".to_owned()],
         user_claim: "sub".to_owned(),
         groups_claim: None,
         skew_ms: 1000,
     };
-    let check = |issuer: &Issuer, claims: &str| keys.check(&issuer.token(claims), &rules, NOW_MS);
+    let check = |issuer: &Issuer, claims: &str| keys.check(&issuer.sign(claims), &rules, NOW_MS);
     let good = r#"{"sub":"alice","iss":"me","aud":["kafka"],"exp":1000500}"#;
     let bearer = check(&issuer, good).unwrap();
     assert_eq!((bearer.user.as_str(), bearer.expires_ms), ("alice", 1_000_500_000));

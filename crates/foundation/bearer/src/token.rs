@@ -91,10 +91,8 @@ fn verify(token: &str, algorithm: &str, key: &DecodingKey, rules: &TokenRules) -
         validation.set_audience(&rules.audiences);
         validation.required_spec_claims.insert("aud".to_owned());
     }
-    if let Some(issuer) = &rules.issuer {
-        validation.set_issuer(&[issuer]);
-        validation.required_spec_claims.insert("iss".to_owned());
-    }
+    validation.set_issuer(&[&rules.issuer]);
+    validation.required_spec_claims.insert("iss".to_owned());
     if algorithm == "ES512" {
         return es512::decode(token, key, &validation);
     }

@@ -1,6 +1,8 @@
 //! Finds ACLs that apply to no request, although their author surely meant them to.
 
-use crate::{ANY, Acl, GROUP_PREFIX, Operation, Pattern, ROLE_PREFIX, ResourceType, hosts};
+use std::net::IpAddr;
+
+use crate::{ANY, Acl, GROUP_PREFIX, Operation, Pattern, Permission, ROLE_PREFIX, ResourceType, hosts};
 
 /// The reason why an ACL has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -24,13 +26,36 @@ pub enum AclDefect {
     /// No request needs this operation on this type of resource.
     #[error("this type of resource has no such operation")]
     Operation,
+    /// The principal is a super user. Only the brokers know that, so [`Acl::defect`] never returns it.
+    #[error("the principal is a super user, to whom no ACL applies")]
+    SuperUser,
 }
 
+/// A deny rule that Klamm's own tools refuse, because its author would rely on it.
+#[derive(Debug, thiserror::Error)]
+#[error("the rule would deny nothing, so no rule was added: {0}")]
+pub struct UselessDenial(AclDefect);
+
 impl Acl {
+    /// Checks that this ACL, if it is a deny rule, can match a request.
+    ///
+    /// # Errors
+    /// If it has a [defect](Self::defect), or if its principal `is_super_user`.
+    pub fn check_denial(&self, is_super_user: bool) -> Result<(), UselessDenial> {
+        let defect = self.defect().or(is_super_user.then_some(AclDefect::SuperUser));
+        defect
+            .filter(|_| self.permission == Permission::Deny)
+            .map_or(Ok(()), |defect| Err(UselessDenial(defect)))
+    }
+
     /// Returns the reason why this ACL has no effect, unless somebody has a very unusual name.
     pub fn defect(&self) -> Option<AclDefect> {
         if self.host != ANY && hosts::parse(&self.host).is_none() {
             return Some(if self.host.contains('/') { AclDefect::Range } else { AclDefect::Host });
+        }
+        // No client connects from the unspecified address, which people write for "any".
+        if self.host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
+            return Some(AclDefect::Host);
         }
         let mut types = ["User:", GROUP_PREFIX, ROLE_PREFIX].into_iter();
         let is_wildcard = self.pattern == Pattern::Literal && self.name == ANY;

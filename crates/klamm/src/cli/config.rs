@@ -148,6 +148,7 @@ pub(super) async fn run(command: ConfigCommand, remote: &ConnectionArgs) -> Resu
             let config = load(&serve).await?;
             check_plan(&config).map_err(CliError::failed)?;
             config.caveats().iter().for_each(|caveat| print_stderr(format!("note: {caveat}")));
+            print_changed_defaults(&config);
             for (key, reason) in serve.ignored_kafka_settings(&*Env::os().disk, &config).await {
                 print_stderr(format!("{} has no effect: {reason}", key.escape_debug()));
             }
@@ -218,7 +219,14 @@ async fn check_translated_config(mut serve: ServeArgs) -> Result<(), CliError> {
         check_plan(&config).map_err(CliError::failed)?;
         print_stderr(format!("note: {insecure_error}"));
     }
+    print_changed_defaults(&config);
     Ok(())
+}
+
+fn print_changed_defaults(config: &Config) {
+    for change in config.changed_defaults() {
+        print_stderr(format!("note: changed in 0.2.0: {change}"));
+    }
 }
 
 fn print_translated_properties(text: &str) -> Result<(), CliError> {

@@ -111,25 +111,6 @@ pub(super) async fn run(args: &DoctorArgs, remote: &ConnectionArgs) -> Result<()
     for finding in check_certificates(&env, &config).await {
         report(finding)?;
     }
-    if !config.sasl_oauthbearer_jwks_endpoint_url.is_empty() {
-        report(check_token_audience(&config.sasl_oauthbearer_expected_audience))?;
-    }
-    if !config.sasl_oauthbearer_jwks_endpoint_url.is_empty() && config.klamm_delegation_tokens == "enabled" {
-        let message = "a provider's token can be traded for a login of up to 7 days; set klamm.delegation.tokens=no-bearer";
-        report(Finding {
-            subject: "delegation".to_owned(),
-            severity: Severity::Advice,
-            message: message.to_owned(),
-        })?;
-    }
-    if config.sasl_oauthbearer_sub_claim_name == "email" && !config.sasl_oauthbearer_require_verified_email {
-        let message = "a token with an unverified address can log in as its owner; set sasl.oauthbearer.require.verified.email=true";
-        report(Finding {
-            subject: "token users".to_owned(),
-            severity: Severity::Advice,
-            message: message.to_owned(),
-        })?;
-    }
     for reached in storage::reach(&config, &env).await.map_err(CliError::failed)? {
         let (severity, message) = match reached.took {
             Ok(took) => (Severity::Good, format!("it answers in {}", format_ms(took))),
@@ -281,21 +262,6 @@ async fn check_certificates(env: &Env, config: &Config) -> Vec<Finding> {
         findings.push(Finding { subject: format!("certificate {file}"), severity, message });
     }
     findings
-}
-
-/// Checks whether tokens that were issued for other services can log in.
-fn check_token_audience(expected: &str) -> Finding {
-    let mut audiences = expected.split(',').map(str::trim);
-    let (severity, message) = if audiences.clone().all(str::is_empty) {
-        let message = "none is expected, so a cluster from before the audience check accepts tokens for any service, \
-            and a newer one refuses all tokens with an audience; set sasl.oauthbearer.expected.audience";
-        (Severity::Advice, message)
-    } else if audiences.any(|audience| audience == klamm_bearer::ANY_AUDIENCE) {
-        (Severity::Good, "not checked, as configured")
-    } else {
-        (Severity::Good, expected)
-    };
-    Finding { subject: "token audience".to_owned(), severity, message: message.to_owned() }
 }
 
 /// Checks whether a put budget would lower the running cluster's cost, or limits a client. The finding is never [`Severity::Bad`].

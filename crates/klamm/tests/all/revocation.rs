@@ -101,8 +101,8 @@ fn a_revoked_user_loses_all_logins_on_all_brokers() {
     let (issuer, folder, site) = (Issuer::default(), TempDir::new(), Site::replicated(3));
     fs::write(folder.file("keys"), issuer.keys()).unwrap();
     let keys = format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", folder.file("keys").display());
-    let flags =
-        format!("{LOGINS} -c {keys} -c klamm.delegation.tokens=no-bearer -c klamm.fencing.timeout.ms=30s");
+    let tokens = format!("-c {keys} -c {} -c sasl.oauthbearer.shared.users=alice", Issuer::SETTING);
+    let flags = format!("{LOGINS} {tokens} -c klamm.fencing.timeout.ms=30s");
     let brokers = [1, 2, 3].map(|id| site.launch(id, &flags)).map(Launched::ready);
     let new_token = || {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
@@ -128,10 +128,11 @@ fn a_revoked_user_loses_all_logins_on_all_brokers() {
     wait_for_text("200", || status(&brokers[1], &format!("Authorization: Bearer {}", new_token())));
 
     assert_eq!(bob[2].create_token(), ErrorCode::NONE);
-    admin("user delete bob");
-    assert_eq!(bob.each_mut().map(Connection::create_token), [NOT_ALLOWED; 3]);
     brokers[0].run("echo other | klamm --as admin:pw user set bob");
     assert_eq!(bob.each_mut().map(Connection::create_token), [NOT_ALLOWED; 3]);
+    admin("user delete bob");
+    assert!(bob.into_iter().all(|connection| connection.read_until_closed().is_empty()));
+    assert!(admin("user delete admin 2>&1 || true").contains("lock yourself out"));
 }
 
 #[test]
@@ -155,7 +156,7 @@ fn new_settings_end_sessions_and_turn_delegation_tokens_off() {
 fn the_log_has_no_secret_of_a_url_and_does_not_grow_with_client_ids() {
     let site = Site::new(LOGINS);
     let url = format!("http://hunter2@127.0.0.1:{}/keys", free_port());
-    let broker = site.start(1, &format!("-c sasl.oauthbearer.jwks.endpoint.url={url}?api_key=hunter2 -c klamm.mirror.allowed.token.urls={url}"));
+    let broker = site.start(1, &format!("-c sasl.oauthbearer.jwks.endpoint.url={url}?api_key=hunter2 -c klamm.mirror.allowed.token.urls={url} -c {}", Issuer::SETTING));
     wait_for_text("can't read the token issuer's keys", || site.log(1));
     let described =
         http(&broker, "GET /api/v1/configs/details?broker=1", "Authorization: Basic YWRtaW46cHc=", "");

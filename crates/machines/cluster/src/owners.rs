@@ -12,12 +12,14 @@ use crate::{
     topic_config::{CONFIGS_BYTES_MAX, Configs, InvalidConfigs, configs_bytes, configs_memory_bytes},
 };
 
-/// The feature that makes a cluster check the audience of tokens by default. Clients can't change it, and older brokers ignore it.
+/// Release 0.1.4 checks the audience of tokens only in a cluster with this feature. Clients can't see or change it.
 const AUDIENCE_CHECK_FEATURE: &str = "klamm.audience.check";
 /// The feature that gives a cluster a put budget by default. It is hidden in the same way.
 const PUT_BUDGET_FEATURE: &str = "klamm.put.budget";
 /// The feature that makes the default budget yield to clients.
 const PUT_YIELD_FEATURE: &str = "klamm.put.yield";
+/// The feature that is 0 in a new cluster, and 1 for good once the cluster has run with logins or ACLs.
+const SECURED_FEATURE: &str = "klamm.secured";
 
 /// A resource, other than a topic, that has a dynamic configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,13 +54,26 @@ impl Cluster {
     pub fn initial_features(&self) -> Option<Command> {
         let enable = |feature: &str| (feature.to_owned(), ConfigChange::Set("1".to_owned()));
         let features = [AUDIENCE_CHECK_FEATURE, PUT_BUDGET_FEATURE, PUT_YIELD_FEATURE];
-        let change = ConfigsChange::Incremental(features.map(enable).into());
+        let unsecured = (SECURED_FEATURE.to_owned(), ConfigChange::Set("0".to_owned()));
+        let change =
+            ConfigsChange::Incremental(features.map(enable).into_iter().chain([unsecured]).collect());
         self.id().is_none().then_some(Command::Configure { owner: ConfigOwner::Features, change })
     }
 
-    /// Whether the cluster was created by a version that accepted tokens for any audience when none was configured.
-    pub fn predates_audience_check(&self) -> bool {
-        self.id().is_some() && !self.configs_of(&ConfigOwner::Features).contains_key(AUDIENCE_CHECK_FEATURE)
+    /// Whether the cluster has run with logins or ACLs. A cluster from before this was recorded counts as secured if it has users.
+    pub fn was_secured(&self) -> bool {
+        self.configs_of(&ConfigOwner::Features)
+            .get(SECURED_FEATURE)
+            .map_or(self.has_users(), |value| value == "1")
+    }
+
+    /// Returns the command that records that the cluster runs with logins or ACLs, or None if that is recorded.
+    pub fn mark_as_secured(&self) -> Option<Command> {
+        let is_marked =
+            self.configs_of(&ConfigOwner::Features).get(SECURED_FEATURE).is_some_and(|value| value == "1");
+        let change =
+            ConfigsChange::Incremental(vec![(SECURED_FEATURE.to_owned(), ConfigChange::Set("1".to_owned()))]);
+        (!is_marked).then_some(Command::Configure { owner: ConfigOwner::Features, change })
     }
 
     /// Whether the cluster was created by a version that has a put budget by default.

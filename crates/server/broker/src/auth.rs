@@ -11,6 +11,7 @@ mod initial_users;
 pub(crate) mod owner;
 pub(crate) mod plain_users;
 pub(crate) mod principal;
+pub(crate) mod reserved_names;
 pub(crate) mod revocation;
 pub(crate) mod roles;
 pub(crate) mod sasl;

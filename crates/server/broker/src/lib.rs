@@ -43,6 +43,7 @@ pub use auth::delegation_tokens::DelegationTokens;
 pub use auth::owner::{Owner, OwnerDenied};
 pub use auth::plain_users::PlainUsers;
 pub use auth::principal::Principal;
+pub use auth::reserved_names::ReservedName;
 pub use auth::service::AccessService;
 pub use auth::sessions::LogoutError;
 pub use backup::service::BackupService;

@@ -61,6 +61,8 @@ pub enum Source {
     Default,
     /// The default was lowered to fit this limit on open files.
     OpenFiles(u64),
+    /// A Kafka configuration lacks the key, and Kafka's default differs from Klamm's.
+    KafkaDefault,
     /// The configuration file.
     File {
         /// The file's path.
@@ -88,6 +90,7 @@ impl fmt::Display for Source {
         match self {
             Self::Default => write!(f, "default"),
             Self::OpenFiles(limit) => write!(f, "default, fitted to the limit of {limit} open files"),
+            Self::KafkaDefault => write!(f, "Kafka's default"),
             Self::File { path, line } => write!(f, "{}, line {line}", path.display()),
             Self::Environment(name) => write!(f, "environment variable {name}"),
             Self::Client => write!(f, "a client"),
@@ -208,7 +211,9 @@ impl Config {
         self.check_secret_placeholders()?;
         self.plain_users()?;
         self.initial_users()?;
-        for listener in self.listeners()? {
+        let listeners = self.listeners()?;
+        self.check_token_issuers(&listeners)?;
+        for listener in listeners {
             let listener_config = self.of_listener(&listener.name);
             listener_config.principal_mapper()?;
             if listener_config.sasl_enabled_mechanisms.contains("GSSAPI") {

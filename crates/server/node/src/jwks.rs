@@ -6,9 +6,8 @@ use std::{fmt, io, sync::Arc, time::Duration};
 use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
 use bytes::Bytes;
-use klamm_bearer::{ANY_AUDIENCE, BadToken, Bearer, KeySet, NamingRules, TokenRules};
+use klamm_bearer::{BadToken, Bearer, KeySet, NamingRules, TokenRules};
 use klamm_broker::TokenValidator;
-use klamm_cluster::Cluster;
 use klamm_env::{Backoff, Env};
 use tokio::{
     sync::{Notify, watch},
@@ -17,7 +16,11 @@ use tokio::{
 };
 use url::Url;
 
-use crate::{Config, config::secrets::shown_url, http_client};
+use crate::{
+    Config,
+    config::{ConfigError, secrets::shown_url},
+    http_client,
+};
 
 /// The timeout for fetching the keys.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,6 +40,8 @@ pub(crate) enum IssuerError {
     MalformedUrl { url: String, cause: url::ParseError },
     #[error("sasl.oauthbearer.jwks.endpoint.url {url}: expected https://, http:// or file://")]
     UnsupportedScheme { url: String },
+    #[error(transparent)]
+    MissingIssuer(#[from] Box<ConfigError>),
 }
 
 struct JwksValidator {
@@ -60,8 +65,8 @@ impl TokenIssuer {
     /// Starts fetching the keys. Returns `None` if no JWKS URL is configured, so that no tokens are accepted.
     ///
     /// # Errors
-    /// If the URL is invalid, or OAUTHBEARER was explicitly enabled without one.
-    pub(crate) fn start(env: &Env, config: &Config, cluster: &Cluster) -> Result<Option<Self>, IssuerError> {
+    /// If the URL is invalid, the issuer is missing, or OAUTHBEARER was explicitly enabled without a URL.
+    pub(crate) fn start(env: &Env, config: &Config) -> Result<Option<Self>, IssuerError> {
         let text = &config.sasl_oauthbearer_jwks_endpoint_url;
         if text.is_empty() {
             let default = Config::default().sasl_enabled_mechanisms;
@@ -74,10 +79,9 @@ impl TokenIssuer {
         if !["http", "https", "file"].contains(&url.scheme()) {
             return Err(IssuerError::UnsupportedScheme { url: shown_url(text) });
         }
-        let rules = config.token_rules(
-            Some(config.sasl_oauthbearer_expected_issuer.clone()).filter(|issuer| !issuer.is_empty()),
-            accepted_audiences(&config.sasl_oauthbearer_expected_audience, cluster.predates_audience_check()),
-        );
+        let audiences = config.sasl_oauthbearer_expected_audience.split(',').map(str::trim);
+        let audiences = audiences.filter(|name| !name.is_empty()).map(str::to_owned).collect();
+        let rules = config.token_rules(config.token_issuer().map_err(Box::new)?, audiences);
         let validator = Arc::new(JwksValidator {
             env: env.clone(),
             rules,
@@ -136,20 +140,6 @@ impl TokenValidator for JwksValidator {
     }
 }
 
-/// Returns the audiences that tokens may have. An upgrade must not lock out the clients of an older cluster that never configured one.
-fn accepted_audiences(configured: &str, predates_check: bool) -> Vec<String> {
-    let named: Vec<_> =
-        configured.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
-    if named.is_empty() && predates_check {
-        tracing::warn!(
-            "INSECURE: tokens that were issued for other services can log in; \
-             set sasl.oauthbearer.expected.audience to this cluster's audience, or to * to allow that"
-        );
-        return vec![ANY_AUDIENCE.to_owned()];
-    }
-    named
-}
-
 async fn refresh_keys_forever(validator: Arc<JwksValidator>, url: Url, refresh: Duration) {
     loop {
         let started_at = validator.env.clock.monotonic();
@@ -183,12 +173,4 @@ async fn fetch_jwks(env: &Env, url: &Url) -> io::Result<Bytes> {
         return env.disk.read_input(&path).await.map(crate::byte_order_mark::without_mark).map(Bytes::from);
     }
     http_client::get(env, url).await
-}
-
-#[cfg(test)]
-#[test]
-fn only_older_clusters_default_to_any_audience() {
-    assert_eq!(accepted_audiences("", true), [ANY_AUDIENCE]);
-    assert_eq!(accepted_audiences("a, b", true), ["a", "b"]);
-    assert!(accepted_audiences("", false).is_empty());
 }

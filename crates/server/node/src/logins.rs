@@ -6,7 +6,6 @@ pub(crate) mod kerberos;
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use klamm_broker::{PlainUsers, TokenValidator};
-use klamm_cluster::Cluster;
 use klamm_env::Env;
 use klamm_kerberos::Acceptor;
 
@@ -135,7 +134,6 @@ pub(crate) fn start_token_issuers(
     env: &Env,
     config: &Config,
     listener_configs: &[&Door],
-    cluster: &Cluster,
 ) -> Result<(Vec<TokenIssuer>, TokenValidatorsByListener), IssuerError> {
     let settings = |config: &Config| -> Vec<_> {
         let keys = LISTENER_KEYS.into_iter().filter(|key| key.starts_with("sasl.oauthbearer."));
@@ -145,7 +143,7 @@ pub(crate) fn start_token_issuers(
     let mut tokens_of = |config: &Config| -> Result<_, IssuerError> {
         let settings = settings(config);
         if !started.contains_key(&settings)
-            && let Some(issuer) = TokenIssuer::start(env, config, cluster)?
+            && let Some(issuer) = TokenIssuer::start(env, config)?
         {
             started.insert(settings.clone(), issuer);
         }

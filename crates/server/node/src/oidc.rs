@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use hyper::{Request, header};
-use klamm_bearer::{BadToken, Bearer, KeySet, NamingRules, TokenDefect, TokenRules};
+use klamm_bearer::{BadToken, Bearer, KeySet, NamingRules, TokenRules};
 use klamm_env::Env;
 use klamm_http::{IdentityProvider, LoginAttempt, SignOnError};
 use oauth2::{
@@ -75,7 +75,7 @@ struct Metadata {
 pub(crate) struct OidcProvider {
     env: Env,
     settings: OidcSettings,
-    /// The token rules, without the issuer. That comes from [`Metadata::issuer`], which may differ from the configured one by a trailing
+    /// The token rules. The issuer is replaced by [`Metadata::issuer`], which may differ from the configured one by a trailing
     /// slash.
     rules: TokenRules,
     naming: NamingRules,
@@ -99,7 +99,7 @@ fn bad_token(error: BadToken) -> SignOnError {
 
 impl OidcProvider {
     pub(crate) fn new(env: Env, config: &Config, settings: OidcSettings) -> Self {
-        let rules = config.token_rules(None, vec![settings.client_id.clone()]);
+        let rules = config.token_rules(settings.issuer.clone(), vec![settings.client_id.clone()]);
         Self {
             env,
             settings,
@@ -184,7 +184,7 @@ impl OidcProvider {
             .await
             .map_err(|error| provider_error("keys", error))?;
         let keys = KeySet::read(&keys).map_err(|error| provider_error("keys", error))?;
-        let rules = TokenRules { issuer: Some(metadata.issuer.clone()), ..self.rules.clone() };
+        let rules = TokenRules { issuer: metadata.issuer.clone(), ..self.rules.clone() };
         let now_ms = self.env.clock.wall_ms();
         let mut claims = keys
             .id_token_claims(&id_token, &rules, (&self.settings.client_id, &attempt.nonce), now_ms)
@@ -194,9 +194,6 @@ impl OidcProvider {
             let userinfo =
                 self.userinfo(url, &access_token).await.map_err(|error| provider_error("userinfo", error))?;
             claims.add_userinfo(userinfo).map_err(bad_token)?;
-        }
-        if claims.has_unverified_user(&rules) {
-            return Err(SignOnError::Refused(TokenDefect::UnverifiedEmail.to_string()));
         }
         // A person needs the user claim, because the fallback claim would name the console.
         claims.identity(&rules).map_err(bad_token)?;

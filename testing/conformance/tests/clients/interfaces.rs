@@ -45,6 +45,8 @@ impl Fixture {
         let keys = format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", folder.file("keys").display());
         let common = [
             keys.as_str(),
+            Issuer::SETTING,
+            "sasl.oauthbearer.shared.users=admin,alice",
             "sasl.oauthbearer.expected.audience=klamm",
             "sasl.first.user=admin:secret",
             "http=127.0.0.1:0",

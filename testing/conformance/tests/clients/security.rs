@@ -56,6 +56,10 @@ impl Secure {
                 &format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", file("keys.json")),
                 "-c",
                 "sasl.oauthbearer.expected.audience=klamm",
+                "-c",
+                Issuer::SETTING,
+                "-c",
+                "sasl.oauthbearer.shared.users=alice",
             ],
         );
         let addresses: Vec<_> = server.addr().split(',').map(str::to_owned).collect();

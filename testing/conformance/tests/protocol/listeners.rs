@@ -75,7 +75,7 @@ fn jwks_keys_are_fetched_and_rotated() {
     );
     let server = Server::start_on(
         "SASL_PLAINTEXT://127.0.0.1:0",
-        &[&url, "-csasl.oauthbearer.jwks.endpoint.refresh.ms=1000"],
+        &[&url, "-c", Issuer::SETTING, "-csasl.oauthbearer.jwks.endpoint.refresh.ms=1000"],
     );
     let is_trusted = |issuer: &Issuer| {
         let token = issuer.token(r#"{"sub": "alice", "exp": 9000000000}"#);

@@ -33,7 +33,7 @@ fn published(keys: Value) -> KeySet {
 fn accepts(keys: &KeySet, token: &str, audiences: &str) -> bool {
     let audiences = audiences.split_whitespace().map(str::to_owned).collect();
     let rules = TokenRules {
-        issuer: Some("me".to_owned()),
+        issuer: "me".to_owned(),
         audiences,
         user_claim: "sub".to_owned(),
         groups_claim: None,
@@ -61,7 +61,7 @@ fn check_audiences(keys: &KeySet, issue: impl Fn(&str) -> String) {
 #[test]
 fn checks_the_audience_against_the_configured_list() {
     let issuer = Issuer::default();
-    check_audiences(&KeySet::read(issuer.keys().as_bytes()).unwrap(), |claims| issuer.token(claims));
+    check_audiences(&KeySet::read(issuer.keys().as_bytes()).unwrap(), |claims| issuer.sign(claims));
 }
 
 #[test]

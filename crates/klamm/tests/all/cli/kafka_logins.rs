@@ -182,6 +182,7 @@ async fn each_listener_checks_its_own_audience() {
             "KAFKA_SASL_OAUTHBEARER_JWKS_ENDPOINT_URL",
             &format!("file://{}", container.folder.file("keys.json").display()),
         ),
+        ("KAFKA_SASL_OAUTHBEARER_EXPECTED_ISSUER", "me"),
         ("KAFKA_LISTENER_NAME_A_OAUTHBEARER_SASL_OAUTHBEARER_EXPECTED_AUDIENCE", "a"),
         ("KAFKA_LISTENER_NAME_B_SASL_OAUTHBEARER_EXPECTED_AUDIENCE", "a,b"),
         ("KAFKA_LISTENER_NAME_C_SASL_OAUTHBEARER_EXPECTED_AUDIENCE", "a,b"),

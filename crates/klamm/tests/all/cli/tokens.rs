@@ -16,7 +16,7 @@ fn commands_log_in_with_the_token_in_a_file() {
     let keys = format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", folder.file("keys.json").display());
     let broker = serve()
         .args(["--http", "", "--listen", "SASL_PLAINTEXT://127.0.0.1:0"])
-        .set(["super.users=User:alice", &keys])
+        .set(["super.users=User:alice", &keys, Issuer::SETTING])
         .data(folder.file("data"))
         .start();
     let address = broker.address.clone();

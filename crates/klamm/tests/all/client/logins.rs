@@ -30,6 +30,8 @@ async fn start(issuer: &Issuer, folder: &TempDir) -> (MessageBroker, Options) {
     std::fs::write(&keys, issuer.keys()).unwrap();
     let settings = [
         ("sasl.oauthbearer.jwks.endpoint.url", format!("file://{}", keys.display())),
+        ("sasl.oauthbearer.expected.issuer", "me".to_owned()),
+        ("sasl.oauthbearer.shared.users", "alice".to_owned()),
         ("sasl.first.user", "alice:wonderland".to_owned()),
         ("connections.max.reauth.ms", LIFETIME.as_millis().to_string()),
     ];

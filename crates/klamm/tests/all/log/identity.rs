@@ -77,7 +77,7 @@ fn logs_in(broker: &Broker, token: &str) -> bool {
 }
 
 #[test]
-fn a_new_cluster_refuses_unexpected_audiences_across_restarts() {
+fn a_cluster_refuses_unexpected_audiences_across_restarts() {
     let issuer = Issuer::default();
     let keys = serve_keys(issuer.keys());
     let unaddressed = issuer.token(r#"{"sub":"alice","exp":9000000000}"#);
@@ -87,6 +87,7 @@ fn a_new_cluster_refuses_unexpected_audiences_across_restarts() {
         broker.address = "SASL_PLAINTEXT://127.0.0.1:0".to_owned();
         broker.launch(&[
             &keys,
+            Issuer::SETTING,
             "http=127.0.0.1:0",
             "super.users=User:alice",
             &format!("sasl.oauthbearer.expected.audience={audience}"),
@@ -99,9 +100,4 @@ fn a_new_cluster_refuses_unexpected_audiences_across_restarts() {
         broker.stop();
     }
     broker.wait_for_line(&["login failed", "set sasl.oauthbearer.expected.audience"]);
-
-    let mut doctor = command(KLAMM);
-    doctor.args(["doctor", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "-c", &keys]);
-    let findings = doctor.arg("--data").arg(broker.folder.file("data")).output().unwrap().stdout;
-    assert!(String::from_utf8_lossy(&findings).contains("advice  token audience: none is expected"));
 }

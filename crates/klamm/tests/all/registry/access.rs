@@ -38,8 +38,14 @@ fn subjects_use_the_permissions_of_their_topics() {
     let issuer = Issuer::default();
     fs::write(site.0.file("keys"), issuer.keys()).unwrap();
     let keys = format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", site.0.file("keys").display());
-    let tokens = ["-c", &keys, "-c", "sasl.oauthbearer.expected.audience=klamm"];
-    let broker = site.launch(1, "--http", &[FLAGS, tokens].concat()).ready();
+    let tokens = [
+        &keys,
+        Issuer::SETTING,
+        "sasl.oauthbearer.expected.audience=klamm",
+        "sasl.oauthbearer.shared.users=alice",
+    ];
+    let tokens = tokens.map(|setting| ["-c", setting]);
+    let broker = site.launch(1, "--http", &[&FLAGS, tokens.as_flattened()].concat()).ready();
     let connect = |authorization| {
         let mut connection = Connection::open(&broker.http).unwrap();
         connection.authorization = Some(authorization);
@@ -100,7 +106,7 @@ fn subjects_use_the_permissions_of_their_topics() {
     for words in [
         &["schema registry changed", "orders-value", "User:alice", "http"][..],
         &["schema registry changed", "orders-key", "User:alice", "billing"],
-        &["schema registry request denied", "User:alice", "topic:orders"],
+        &["access denied", "User:alice", "topic:orders"],
     ] {
         let is_logged = |line: &str| words.iter().all(|word| line.contains(word));
         eventually(|| {

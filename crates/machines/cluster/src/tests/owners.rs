@@ -54,17 +54,14 @@ fn a_group_configuration_requires_its_format_level() {
 }
 
 #[test]
-fn only_new_clusters_get_the_audience_check() {
-    let existing = Harness::initialized().0;
-    assert!(existing.predates_audience_check());
-    assert!(existing.initial_features().is_none());
-
+fn a_cluster_remembers_that_it_was_secured() {
     let mut harness = Harness::default();
-    let begin = Command::Initialize { id: [1; 16], classes: Vec::new(), groups: 1 };
-    for command in [harness.0.initial_features().unwrap(), begin] {
-        harness.submit(command);
-        let mut restored = Cluster::default();
-        harness.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
-        assert!(!restored.predates_audience_check());
-    }
+    harness.submit(harness.0.initial_features().unwrap());
+    harness.submit(Command::Initialize { id: [1; 16], classes: Vec::new(), groups: 1 });
+    assert!(harness.0.initial_features().is_none() && !harness.0.was_secured());
+
+    harness.submit(harness.0.mark_as_secured().unwrap());
+    let mut restored = Cluster::default();
+    harness.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
+    assert!(restored.was_secured() && restored.mark_as_secured().is_none());
 }

@@ -73,6 +73,9 @@ pub enum SignOnError {
     /// The user has groups, which the cluster's format level does not allow.
     #[error(transparent)]
     LevelTooLow(#[from] LevelTooLow),
+    /// The user's name belongs to a user with a password.
+    #[error(transparent)]
+    ReservedName(#[from] ReservedName),
     /// The login has already expired.
     #[error(transparent)]
     Login(#[from] LoginError),
@@ -130,7 +133,7 @@ impl Identity {
         self.image.load().revocations().is_revoked_since(self.principal.as_str(), self.known_revocation)
     }
 
-    /// Waits until the login expires, or its user is revoked.
+    /// Waits until the login expires, or its user is revoked, and audits that.
     pub async fn expired(&self) -> LoginError {
         let mut changes = self.image.changes();
         let revoked = async { while !self.is_revoked() && changes.changed().await.is_ok() {} };
@@ -212,6 +215,7 @@ impl AccessService {
         address: SocketAddr,
     ) -> Result<Identity, SignOnError> {
         let identity = outcome.and_then(|bearer| {
+            self.check_provider_name(&bearer.user)?;
             let verified = VerifiedCredential::SingleSignOn { expires_ms: bearer.expires_ms };
             self.create_identity(self.principal_of(&bearer)?, address, verified, self.last_revocation())
                 .map_err(SignOnError::Login)
@@ -285,6 +289,11 @@ impl AccessService {
         known_revocation: u64,
     ) -> Result<Identity, LoginError> {
         let (clock, limit) = (Arc::clone(&self.env.clock), self.config.logins.valid_for);
+        // A session or a cached login can be older than the user who has taken its name.
+        if let VerifiedCredential::Token { .. } | VerifiedCredential::SingleSignOn { .. } = verified {
+            self.check_provider_name(principal.name())
+                .map_err(|error| LoginError::BadToken(error.to_string()))?;
+        }
         let valid_for = match verified {
             VerifiedCredential::Anonymous => None,
             VerifiedCredential::Password(..) | VerifiedCredential::PlainUser => limit,

@@ -149,11 +149,41 @@ impl AccessService {
         let allows = |resource| self.authorizer.allows(principal, from, operation, resource);
         match operation {
             _ if !self.is_audit_topic(resource) => allows(resource),
-            Operation::Read | Operation::Describe | Operation::DescribeConfigs => allows(resource),
+            Operation::Describe | Operation::DescribeConfigs => allows(resource),
+            // A team's prefix may match the topic's name by accident.
+            Operation::Read => {
+                allows(resource)
+                    && (!self.reads_only_by_prefix(principal, from, resource)
+                        || self.authorizer.allows(principal, from, Operation::Describe, Resource::Cluster))
+            }
             // A short retention would erase the audit trail, so a permission on a matching topic prefix is not enough.
             Operation::AlterConfigs => allows(resource) && allows(Resource::Cluster),
             _ => false,
         }
+    }
+
+    /// Whether some ACLs let the principal read a topic, and all of them are on prefixes.
+    fn reads_only_by_prefix(&self, principal: &Principal, from: IpAddr, topic: Resource<'_>) -> bool {
+        let Resource::Topic(name) = topic else { return false };
+        let (image, host) = (self.local_shards.image.load(), from.to_canonical().to_string());
+        let rules = image.acls().applicable_acls(
+            principal.subject(&image, &host),
+            Operation::Read,
+            ResourceType::Topic,
+            name,
+        );
+        !rules.is_empty() && rules.iter().all(|acl| acl.pattern == Pattern::Prefixed)
+    }
+
+    /// Whether `super.users` names the principal of an ACL, or one of its roles. No deny rule applies to it then.
+    pub fn bypasses_acls(&self, principal: &str) -> bool {
+        let image = self.local_shards.image.load();
+        let subject = Subject { principal, groups: &[], roles: Some(image.roles()), host: "" };
+        subject
+            .role_principals()
+            .into_iter()
+            .chain([principal])
+            .any(|name| self.authorizer.is_super_user(name))
     }
 
     /// Whether the resource is the audit topic. A handler that accepts a cluster permission in place of a topic permission must not do so

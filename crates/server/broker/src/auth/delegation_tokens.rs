@@ -18,9 +18,9 @@ pub(crate) const APIS: [ApiKey; 4] = [
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum DelegationTokens {
     /// All logins.
-    #[default]
     Enabled,
     /// Not those with an identity provider's token, which a delegation token would outlast.
+    #[default]
     NoBearer,
     /// None, and existing tokens don't log in.
     Disabled,

@@ -1,10 +1,10 @@
-//! Creates the users that the configuration names, in a cluster that has none.
+//! Creates the users that the configuration names, in a cluster that has none, and records that the cluster is secured.
 
 use std::{sync::Arc, time::Duration};
 
-use klamm_cluster::{Command, SecurityChange};
+use klamm_cluster::{Command, Reply, SecurityChange};
 use klamm_security::{Credential, Mechanism};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::AccessService;
 
@@ -20,6 +20,20 @@ impl AccessService {
         while users.iter().any(|(name, _)| image.load().accepts_as_first_user(name)) {
             self.create_initial_users(&users).await;
             let _ = timeout(RETRY_INTERVAL, changes.changed()).await;
+        }
+    }
+
+    /// Records that the cluster runs with logins or ACLs, if this broker is the controller. Returns whether that is recorded.
+    pub async fn mark_as_secured(&self) -> bool {
+        let Some(command) = self.local_shards.image.load().mark_as_secured() else { return true };
+        let Ok(cluster) = self.local_shards.cluster() else { return false };
+        matches!(cluster.submit_one(command).await, Ok(Reply::Configured(Ok(()))))
+    }
+
+    /// Repeats [`Self::mark_as_secured`] until it succeeds. The controller may still run without logins.
+    pub async fn ensure_marked_as_secured(self: Arc<Self>) {
+        while !self.mark_as_secured().await {
+            sleep(RETRY_INTERVAL).await;
         }
     }
 

@@ -10,7 +10,10 @@ use klamm_model::{FormatLevel, LevelTooLow};
 use klamm_security::{Credential, Mechanism, plain, scram};
 use parking_lot::Mutex;
 
-use crate::{AccessService, DelegationTokens, Listener, Principal, TokenValidator, request::listener::Sasl};
+use crate::{
+    AccessService, DelegationTokens, Listener, Principal, ReservedName, TokenValidator,
+    request::listener::Sasl,
+};
 
 /// The delay after each failed authentication, which slows down password guessing.
 pub(crate) const FAILED_LOGIN_DELAY: Duration = Duration::from_millis(100);
@@ -26,6 +29,8 @@ pub(crate) enum BearerTokenError {
     Invalid(BadToken),
     #[error("it was issued before its user was revoked")]
     Revoked,
+    #[error(transparent)]
+    ReservedName(#[from] ReservedName),
     /// The token has groups, which the cluster's format level does not allow.
     #[error(transparent)]
     LevelTooLow(#[from] LevelTooLow),
@@ -426,6 +431,7 @@ impl LoginState {
                 }
                 // As in Kafka, the ticket's lifetime does not limit the login's.
                 ServerStep::Authenticated(user) => {
+                    service.check_issued_name(&user).map_err(|error| SaslError::Failed(error.to_string()))?;
                     Ok((Vec::new(), Some(AuthenticatedUser::without_expiry(&user, LoginSource::Other))))
                 }
             },
@@ -460,6 +466,7 @@ impl AccessService {
             .check_with_current_keys(token)
             .await
             .map_err(BearerTokenError::Invalid)?;
+        self.check_provider_name(&bearer.user)?;
         let principal = self.principal_of(&bearer)?;
         if self.is_token_revoked(&principal, token, bearer.expires_ms) {
             return Err(BearerTokenError::Revoked);

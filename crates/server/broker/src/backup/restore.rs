@@ -110,6 +110,15 @@ fn check_backup_contents(service: &BackupService, request: &api::BeginRestore) -
         return Err(Failure::fatal("the backup's producer ids are out of range"));
     }
     check_part_size(service, request.part_bytes_max)?;
+    let has_acls = decode_security_changes(&request.catalog.security)?
+        .iter()
+        .any(|change| matches!(change, SecurityChange::AddAcl(_)));
+    if has_acls && !service.access.authorizer.has_acls() && !service.config.logins.is_open_on_purpose {
+        return Err(Failure::fatal(
+            "the backup has ACLs, and this cluster would serve its records to everybody; start the brokers with a listener that \
+             authenticates clients, or with authorization=none if that is meant",
+        ));
+    }
     if request.has_share_groups {
         share_groups::check_level(service)?;
     }

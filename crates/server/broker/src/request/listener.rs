@@ -1,7 +1,7 @@
 //! The configuration of listeners: their advertised addresses, and how their clients authenticate.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
@@ -86,6 +86,12 @@ pub struct LoginConfig {
     pub delegation_tokens: crate::DelegationTokens,
     /// A digest of `cluster.secret`, or nothing if that is not set. The signatures of console sessions cover it.
     pub session_secret: Vec<u8>,
+    /// The name in `sasl.first.user`, unless `super.users` names that user too. Only its password may make somebody a super user.
+    pub first_user: Option<String>,
+    /// The users who may log in both with a password and through the identity provider (`sasl.oauthbearer.shared.users`).
+    pub shared_users: BTreeSet<String>,
+    /// Whether the administrator has set `authorization=none`.
+    pub is_open_on_purpose: bool,
 }
 
 /// The configuration of one Kafka listener.
@@ -138,6 +144,14 @@ impl Listeners {
     pub fn named(&self, name: &str) -> Arc<Listener> {
         let known = self.0.get(name).cloned();
         known.unwrap_or_else(|| Arc::new(Listener { name: name.to_owned(), ..Listener::default() }))
+    }
+
+    /// Returns whether the configuration of any listener has a password for this user.
+    pub(crate) fn has_plain_user(&self, user: &str) -> bool {
+        self.0
+            .values()
+            .flat_map(|listener| &listener.plain_users)
+            .any(|users| users.digest_of(user).is_some())
     }
 }
 

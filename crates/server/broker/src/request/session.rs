@@ -351,6 +351,10 @@ impl Session {
             self.broker.audit.log_failed_login(Some(subject), self.peer, &reason);
             return self.login.reject_certificate();
         };
+        if let Err(error) = self.broker.access.check_issued_name(&name) {
+            self.broker.audit.log_failed_login(Some(&name), self.peer, &error.to_string());
+            return self.login.reject_certificate();
+        }
         if name.is_empty()
             && self.broker.access.empty_name_log_limit.allows(self.broker.env.clock.monotonic())
         {

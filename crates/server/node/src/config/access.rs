@@ -7,7 +7,7 @@ use klamm_model::TopicName;
 use klamm_security::KerberosRules;
 use url::Url;
 
-use super::{Config, ConfigError, Door, is_loopback};
+use super::{Config, ConfigError, Door, Source, is_loopback};
 
 /// The console's settings as a client of an OpenID provider.
 pub(crate) struct OidcSettings {
@@ -34,7 +34,7 @@ fn non_empty(text: &str) -> Option<String> {
 impl Config {
     /// Returns the validation rules for an issuer's tokens. OAUTHBEARER and single sign-on read the same claims, so a user has one
     /// principal.
-    pub(crate) fn token_rules(&self, issuer: Option<String>, audiences: Vec<String>) -> TokenRules {
+    pub(crate) fn token_rules(&self, issuer: String, audiences: Vec<String>) -> TokenRules {
         TokenRules {
             issuer,
             audiences,
@@ -42,6 +42,46 @@ impl Config {
             groups_claim: non_empty(&self.sasl_oauthbearer_groups_claim_name),
             skew_ms: self.sasl_oauthbearer_clock_skew_seconds * 1000,
         }
+    }
+
+    /// Returns the issuer that tokens must have. Providers sign the tokens of all their tenants with one key set, so there is no default.
+    pub(crate) fn token_issuer(&self) -> Result<String, ConfigError> {
+        non_empty(&self.sasl_oauthbearer_expected_issuer).ok_or_else(|| {
+            let expected =
+                "the claim iss of your provider's tokens, since sasl.oauthbearer.jwks.endpoint.url is set";
+            self.bad_value_error("sasl.oauthbearer.expected.issuer", "", expected)
+        })
+    }
+
+    /// Fails if a listener, or else HTTP, would accept tokens without knowing their issuer.
+    pub(super) fn check_token_issuers(&self, listeners: &[Door]) -> Result<(), ConfigError> {
+        let with_sasl = listeners.iter().filter(|listener| listener.protocol.has_sasl());
+        let mut offering = Vec::from_iter(with_sasl.map(|listener| self.of_listener(&listener.name)));
+        offering.retain(|config| config.sasl_enabled_mechanisms.contains("OAUTHBEARER"));
+        if offering.is_empty() {
+            offering.push(self.clone());
+        }
+        let mut with_keys =
+            offering.iter().filter(|config| !config.sasl_oauthbearer_jwks_endpoint_url.is_empty());
+        with_keys.try_for_each(|config| config.token_issuer().map(drop))
+    }
+
+    /// Returns the principals in `super.users`.
+    pub(crate) fn named_super_users(&self) -> impl Iterator<Item = String> {
+        self.super_users.split(';').filter_map(non_empty)
+    }
+
+    /// Returns the name in `sasl.first.user`, if only that key makes it a super user.
+    pub(crate) fn reserved_first_user(&self) -> Option<&str> {
+        let (name, _) = self.sasl_first_user.split_once(':')?;
+        self.named_super_users()
+            .all(|principal| principal.strip_prefix("User:") != Some(name))
+            .then_some(name)
+    }
+
+    /// Whether the administrator has set `authorization=none`, and has not just left out Kafka's authorizer.
+    pub(crate) fn is_open_on_purpose(&self) -> bool {
+        self.authorization == "none" && *self.sources.of("authorization") != Source::KafkaDefault
     }
 
     pub(crate) fn naming_rules(&self) -> NamingRules {

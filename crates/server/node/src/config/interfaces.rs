@@ -30,9 +30,16 @@ impl Config {
             mechanisms,
             delegation_tokens: match self.klamm_delegation_tokens.as_str() {
                 "disabled" => DelegationTokens::Disabled,
-                "no-bearer" => DelegationTokens::NoBearer,
-                _ => DelegationTokens::Enabled,
+                "enabled" => DelegationTokens::Enabled,
+                _ => DelegationTokens::NoBearer,
             },
+            first_user: self.reserved_first_user().map(str::to_owned),
+            shared_users: self
+                .sasl_oauthbearer_shared_users
+                .split(',')
+                .map(|name| name.trim().to_owned())
+                .collect(),
+            is_open_on_purpose: self.is_open_on_purpose(),
             session_secret: match self.cluster_secret.as_bytes() {
                 [] => Vec::new(),
                 secret => klamm_security::session::sign(secret, &[], &[]),

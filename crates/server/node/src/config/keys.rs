@@ -152,7 +152,7 @@ keys! {
     /// How often the JWKS is refreshed.
     sasl_oauthbearer_jwks_endpoint_refresh_ms: u64, "sasl.oauthbearer.jwks.endpoint.refresh.ms" = "3600000",
         Kind::Millis { min: 1000, max: MILLIS_MAX };
-    /// The issuer that tokens must have. Empty: not checked.
+    /// The issuer that tokens must have. It is required with a JWKS URL.
     sasl_oauthbearer_expected_issuer: String, "sasl.oauthbearer.expected.issuer" = "", Kind::Text;
     /// The accepted token audiences, or * for any. Empty: tokens must have no audience.
     sasl_oauthbearer_expected_audience: String, "sasl.oauthbearer.expected.audience" = "", Kind::Text;
@@ -164,14 +164,16 @@ keys! {
     sasl_oauthbearer_fallback_claim_name: String, "sasl.oauthbearer.fallback.claim.name" = "", Kind::Text;
     /// The start of names from the fallback claim. No other token may have such a name.
     sasl_oauthbearer_fallback_prefix: String, "sasl.oauthbearer.fallback.prefix" = "", Kind::Text;
-    /// Whether a user name from the claim email needs email_verified to be true.
-    sasl_oauthbearer_require_verified_email: bool, "sasl.oauthbearer.require.verified.email" = "false", Kind::Bool;
+    /// Users with a password who may also log in through the identity provider, comma-separated.
+    sasl_oauthbearer_shared_users: String, "sasl.oauthbearer.shared.users" = "", Kind::Text;
+    /// Whether a user name from the claim email needs the claim email_verified. If present, that must be true.
+    sasl_oauthbearer_require_verified_email: bool, "sasl.oauthbearer.require.verified.email" = "true", Kind::Bool;
     /// The claim that lists the user's groups, such as groups or realm_access.roles. Empty: no groups.
     sasl_oauthbearer_groups_claim_name: String, "sasl.oauthbearer.groups.claim.name" = "", Kind::Text;
     /// The allowed clock skew between the token issuer and the broker, in seconds.
     sasl_oauthbearer_clock_skew_seconds: i64, "sasl.oauthbearer.clock.skew.seconds" = "30", Kind::Int { min: 0, max: 3600 };
     /// Who may use delegation tokens. no-bearer: all but those who log in with OAUTHBEARER.
-    klamm_delegation_tokens: String, "klamm.delegation.tokens" = "enabled", Kind::Word(&["enabled", "no-bearer", "disabled"]);
+    klamm_delegation_tokens: String, "klamm.delegation.tokens" = "no-bearer", Kind::Word(&["enabled", "no-bearer", "disabled"]);
     /// How long a SASL session lasts before the client must reauthenticate. 0: no limit.
     connections_max_reauth_ms: u64, "connections.max.reauth.ms" = "0", Kind::Millis { min: 0, max: MILLIS_MAX };
     /// How requests are authorized: acls, or none. auto: acls if a listener authenticates clients.

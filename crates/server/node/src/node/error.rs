@@ -30,6 +30,17 @@ pub enum StartError {
     /// The keys that verify tokens can't be loaded.
     #[error("{0}")]
     Tokens(String),
+    /// The cluster is secured, and no listener authenticates clients.
+    #[error(
+        "this cluster has run with logins or ACLs, but now no listener authenticates clients; start it with its configuration, or set \
+         authorization=none to serve everybody"
+    )]
+    LoginsDropped,
+    /// The cluster has ACLs, and a Kafka configuration has no authorizer.
+    #[error(
+        "this cluster has ACLs, but the configuration has no authorizer; set authorizer.class.name, or authorization=none to ignore them"
+    )]
+    AclsDropped,
     /// The SQL settings are invalid.
     #[error("can't serve SQL: {0}")]
     Sql(String),

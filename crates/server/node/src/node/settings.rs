@@ -106,26 +106,36 @@ impl StartContext<'_> {
     }
 
     /// Creates the authorizer: one that enforces ACLs, or one that allows all clients.
+    ///
+    /// # Errors
+    /// If the cluster is secured, and the configuration would open it only because a setting is missing.
     pub(super) fn authorizer(
         &self,
         listeners: &[(Door, Box<dyn Listener>)],
         parts: &LocalShards,
-    ) -> Arc<dyn Authorizer> {
+    ) -> Result<Arc<dyn Authorizer>, StartError> {
         let config = self.config;
         let authenticates_clients =
             listeners.iter().any(|(listener_config, _)| config.authenticates_clients(listener_config));
         if config.authorization == "none" || config.authorization == "auto" && !authenticates_clients {
-            if parts.image.load().acls().iter().next().is_some() {
+            let image = parts.image.load();
+            let has_acls = image.acls().iter().next().is_some();
+            if !config.is_open_on_purpose() {
+                if !authenticates_clients && (has_acls || image.was_secured()) {
+                    return Err(StartError::LoginsDropped);
+                } else if has_acls {
+                    return Err(StartError::AclsDropped);
+                }
+            } else if has_acls {
                 tracing::warn!(
                     "INSECURE: the cluster has ACLs, and they are not enforced; set authorization=acls"
                 );
             }
-            return Arc::new(NoAclAuthorizer);
+            return Ok(Arc::new(NoAclAuthorizer));
         }
-        let named = config.super_users.split(';').map(|user| user.trim().to_owned());
-        let first = config.sasl_first_user.split_once(':').map(|(user, _)| format!("User:{user}"));
-        let super_users = named.chain(first).filter(|user| !user.is_empty()).collect();
-        Arc::new(AclAuthorizer::new(parts.clone(), super_users, config.allow_everyone_if_no_acl_found))
+        let first = config.reserved_first_user().map(|user| format!("User:{user}"));
+        let super_users = config.named_super_users().chain(first).collect();
+        Ok(Arc::new(AclAuthorizer::new(parts.clone(), super_users, config.allow_everyone_if_no_acl_found)))
     }
 
     pub(super) fn broker_config(

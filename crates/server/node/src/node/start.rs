@@ -169,12 +169,12 @@ impl Klamm {
         let (id, parts) = (joined.id, joined.local_shards.clone());
         let mut tasks = JoinSet::new();
         folder_format::start_format_level_updates(&stores, &parts, &mut tasks).await;
-        let authorizer = start.authorizer(&listeners, &parts);
+        let authorizer = start.authorizer(&listeners, &parts)?;
+        let has_acls = authorizer.has_acls();
         let first_listener = listener_configs.first().map(|listener_config| (*listener_config).clone());
         let tunables = DynamicConfig::tunables(config, id, &parts, &stores);
-        let (issuers, tokens) =
-            logins::start_token_issuers(&env, config, &listener_configs, &parts.image.load())
-                .map_err(|error| StartError::Tokens(error.to_string()))?;
+        let (issuers, tokens) = logins::start_token_issuers(&env, config, &listener_configs)
+            .map_err(|error| StartError::Tokens(error.to_string()))?;
         let broker_config =
             start.broker_config(id, &listener_configs, &CredentialVerifiers { users, tokens, kerberos })?;
         let logins = broker_config.logins.clone();
@@ -237,6 +237,9 @@ impl Klamm {
         #[cfg(not(feature = "iceberg"))]
         let iceberg_metrics: klamm_http::IcebergMetrics = Arc::new(Vec::new);
 
+        if (has_acls || logins.http_requires_login) && !broker.access.mark_as_secured().await {
+            tasks.spawn(Arc::clone(&broker.access).ensure_marked_as_secured());
+        }
         await_initial_users(&broker, config.initial_users()?, &mut tasks).await;
 
         let mirror_tokens = Arc::new(MirrorTokens::new(&env, config));

@@ -90,23 +90,14 @@ impl<'a> SaslTranslator<'a> {
             return Vec::new();
         };
         let mut all = Vec::new();
+        let has_authorizer = self.get("authorizer.class.name").or(self.get("authorization")).is_some();
+        if !has_authorizer && listeners.iter().any(|(_, protocol)| protocol != "PLAINTEXT") {
+            let (key, fate) = ("authorizer.class.name".to_owned(), fate("authorization", "none"));
+            all.push((Translated { key, value: String::new(), fate }, Source::KafkaDefault));
+        }
         let mut add = |key: &str, value: &str, fate| {
             all.push((Translated { key: key.to_owned(), value: value.to_owned(), fate }, source.clone()));
         };
-        let has_authorizer = self.get("authorizer.class.name").or(self.get("authorization")).is_some();
-        if !has_authorizer && listeners.iter().any(|(_, protocol)| protocol != "PLAINTEXT") {
-            add("authorizer.class.name", "", fate("authorization", "none"));
-        }
-        // Without a secret key, Kafka issues no delegation tokens, so none outlasts a provider's token.
-        let jwks = "sasl.oauthbearer.jwks.endpoint.url";
-        let has_provider = listeners.iter().any(|(name, _)| {
-            [jwks.to_owned(), join(name, jwks), join(name, &format!("oauthbearer.{jwks}"))]
-                .iter()
-                .any(|key| self.get(key).is_some())
-        });
-        if has_provider && self.get("klamm.delegation.tokens").is_none() {
-            add("delegation.token.secret.key", "", fate("klamm.delegation.tokens", "no-bearer"));
-        }
         // On a SASL listener, only the listener's own key requests client certificates (KIP-684).
         if let Some(client_auth) =
             self.get(CLIENT_AUTH_KEY).filter(|value| !value.eq_ignore_ascii_case("none"))
