@@ -104,7 +104,7 @@ def test_the_operator_mounts_a_keytab(ns):
 
 def test_the_chart_waits_for_a_keytab_and_a_certificate_without_a_ca(ns):
     values = {"kerberos": {"secret": "kerberos"}, "tls": {"secret": "tls", "caKey": "tls.crt"}, "config": {"peer.ssl": True}}
-    assert "WARNING" not in upgrade(ns, {"replicas": 2, **values}).stdout
+    upgrade(ns, {"replicas": 2, **values})
     ns.wait("the pods", lambda: len(ns.pods()) == 2)
     files = ns.certificates(f"*.demo-brokers.{ns.name}.svc", "demo-0.demo-brokers", "demo-1.demo-brokers", intermediate=True)
     ns.secret("tls", {key: files[key] for key in ("tls.crt", "tls.key")})

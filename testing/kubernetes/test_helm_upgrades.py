@@ -51,17 +51,24 @@ def release(plane, tmp_path):
     ("commit", "apply", "flag"),
     [("d0f5763", PATCH, "--reuse-values"), ("4b6aa4b1", "--server-side=true", "--reset-values")],
 )
-def test_keeps_the_secret_claims_and_account_and_warns_of_ignored_values(release, commit, apply, flag):
-    values = {"team": "data", "tls": True, "env": {"A": "b"}, "disk": {"size": 21474836480, "class": '""'}}
+def test_keeps_the_secret_claims_and_account(release, commit, apply, flag):
+    values = {"disk": {"size": 21474836480, "class": '""'}}
     release.install(commit, values, apply)
     secret, source = release.get("Secret", "demo-cluster")["data"], release.variables()["KLAMM_CLUSTER_SECRET"]
     for _ in range(2):
-        notes = release.upgrade(values, flag)
-        assert [key for key in ("team", "tls", "env") if f'WARNING: "{key}" is ignored' not in notes] == []
+        release.upgrade(values, flag)
         assert (release.get("Secret", "demo-cluster")["data"], release.variables()["KLAMM_CLUSTER_SECRET"]) == (secret, source)
     assert "serviceAccountName" not in release.pod()
     assert list(release.pod()["affinity"]["podAntiAffinity"]) == ["preferredDuringSchedulingIgnoredDuringExecution"]
     assert release.pod()["containers"][0]["name"] == "klamm"
+
+
+def test_refuses_values_that_an_earlier_chart_ignored(release):
+    release.install("d0f5763", {"team": "data", "tls": True, "env": {"A": "b"}}, PATCH)
+    with pytest.raises(AssertionError, match=r'(?s)"env": .*"team": .*"tls": '):
+        release.upgrade({}, "--reuse-values")
+    release.upgrade({}, "--reset-values")
+    release.upgrade({}, "--reuse-values")
 
 
 def test_moves_the_store_into_a_secret_that_is_not_the_users(release):

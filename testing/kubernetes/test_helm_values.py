@@ -90,8 +90,7 @@ JOURNAL = "postgres://klamm:hunter2@db/klamm"
 @pytest.mark.parametrize("url", [JOURNAL, "postgres://db/klamm?password=hunter2", "rediss://:hunter2@cache"])
 def test_the_journal_is_only_in_a_secret(url):
     for values in ({"store": "s3://bucket", "journal": url}, {"store": "s3://bucket", "config": {"store.journal": url}}):
-        rendered = template(values).stdout
-        assert "hunter2" not in rendered and warnings(rendered) == []
+        assert "hunter2" not in template(values).stdout
         assert secret_value(render(values), "KLAMM_STORE_JOURNAL") == url
 
 
@@ -242,11 +241,13 @@ def test_values_of_the_first_chart_still_work():
     assert "limits" not in broker(objects)["resources"]
 
 
-def warnings(text):
-    return re.findall(r'WARNING: "(.*?)" is ignored', text)
+def refused_paths(values):
+    done = template(values, check=False)
+    assert done.returncode != 0 and "hunter2" not in done.stderr
+    return re.findall(r'^  "(.*?)": ', done.stderr, re.MULTILINE)
 
 
-def test_values_that_the_first_chart_ignored_only_warn():
+def test_refuses_unknown_and_malformed_values_all_at_once():
     values = {
         "replica": 5,
         "image": {"digest": "hunter2"},
@@ -259,28 +260,41 @@ def test_values_that_the_first_chart_ignored_only_warn():
         "two\nlines": 1,
     }
     paths = "antiAffinity env image.digest imagePullSecrets podLabels.app replica serviceAccount.automountToken serviceAccount.create tls"
-    rendered = template(values).stdout
-    assert warnings(rendered) == [*paths.split(), r"two\nlines"]
-    assert "hunter2" not in rendered
-    assert list(yaml.safe_load_all(rendered)) == list(render({}).values())
+    assert refused_paths(values) == [*paths.split(), r"two\nlines"]
 
 
-def test_empty_values_and_those_of_a_parent_chart_do_not_warn():
+@pytest.mark.parametrize(
+    ("values", "path"),
+    [
+        ({"tsl": {"secret": "tls"}}, "tsl"),
+        ({"tls": {"secretName": "tls"}}, "tls.secretName"),
+        ({"tls": {"enabled": True}}, "tls.enabled"),
+        ({"tls": "tls"}, "tls"),
+        ({"tls": {"secret": 1}}, "tls.secret"),
+        ({"antiAffinity": False}, "antiAffinity"),
+    ],
+)
+def test_refuses_a_mistyped_value(values, path):
+    assert refused_paths(values) == [path]
+
+
+def test_accepts_empty_values_and_those_of_a_parent_chart():
     values = {"store": "s3://bucket", "disk": {"size": ""}, "image": {"pullPolicy": ""}, "secret": False, "config": [], "env": {}}
-    assert warnings(template({**values, "global": {"a": 1}, "enabled": True}).stdout) == []
+    assert render({**values, "global": {"a": 1}, "enabled": True})
+
+
+def test_null_removes_an_unknown_value():
+    assert render({"team": "data"}, "--set", "team=null") == render({})
 
 
 def test_a_null_does_not_stop_the_brokers():
     assert render({"store": "s3://bucket", "replicas": None})["StatefulSet", "demo"]["spec"]["replicas"] != 0
 
 
-def test_settings_without_effect_warn():
+def test_refuses_settings_without_effect():
     config = {"klamm.log": "info", "log": "debug", "log.retention.ms": 9223372036854775807, "cluster.secret": "hunter2"}
     values = {"config": config, "env": [{"name": "KLAMM_LOG", "value": "warn"}], "tls": {"caKey": "ca.crt"}, "clusterSecret": {"name": "a"}}
-    paths = ["clusterSecret", "config.klamm.log", "env.KLAMM_LOG", "the precision of config.log.retention.ms", "tls.caKey"]
-    assert warnings(template(values).stdout) == paths
-    variables = env(render(values))
-    assert (variables["KLAMM_LOG"], variables["KLAMM_LOG_RETENTION_MS"]) == ("debug", "9223372036854775807")
+    assert refused_paths(values) == ["clusterSecret", "config.klamm.log", "config.log.retention.ms", "env.KLAMM_LOG", "tls.caKey"]
 
 
 @pytest.mark.parametrize(
@@ -295,10 +309,6 @@ def test_refuses_bad_values(values, message):
     done = template(values, check=False)
     assert done.returncode != 0
     assert message in done.stderr
-
-
-def test_the_chart_knows_its_own_values():
-    assert warnings(template({}).stdout) == []
 
 
 def test_the_manual_has_every_value():

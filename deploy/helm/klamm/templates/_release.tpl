@@ -7,7 +7,7 @@
 {{- define "klamm.podLabels" -}}
   {{- $labels := include "klamm.texts" .Values.podLabels | fromJson -}}
   {{- if ne (dig "app" .Release.Name $labels) .Release.Name -}}
-    {{- $_ := set .ignored "podLabels.app" "the chart selects its pods by that label; use another one" -}}
+    {{- $_ := set .problems "podLabels.app" "the chart selects its pods by that label; use another one" -}}
   {{- end -}}
   {{- merge (omit $labels "app") (include "klamm.labels" . | fromJson) | toJson -}}
 {{- end -}}
@@ -40,7 +40,7 @@ Brokers with different secrets can't talk to each other, so a release that has t
     {{- $_ := set $found "kept" $old.data -}}
   {{- end -}}
   {{- if or .Values.store (hasKey $settings.secret "KLAMM_CLUSTER_SECRET") (hasKey $settings.plain "KLAMM_CLUSTER_SECRET") -}}
-    {{- if (.Values.clusterSecret).name }}{{ $_ := set .ignored "clusterSecret" "store is set, or cluster.secret in config" }}{{ end -}}
+    {{- if (.Values.clusterSecret).name }}{{ $_ := set .problems "clusterSecret" "it has no effect with store, or with cluster.secret in config" }}{{ end -}}
   {{- else if (.Values.clusterSecret).name -}}
     {{- $_ := set $found "reference" (dict "name" .Values.clusterSecret.name "key" (.Values.clusterSecret.key | default "secret")) -}}
   {{- else if dig "data" "secret" "" $old -}}
@@ -62,7 +62,7 @@ have a cloud role or pull secrets.
     {{- toJson (dict "name" ($values.name | default .Release.Name) "isCreated" true) -}}
   {{- else -}}
     {{- range $key := list "annotations" "automountToken" -}}
-      {{- if get $values $key }}{{ $_ := set $.ignored (print "serviceAccount." $key) "it needs serviceAccount.create=true" }}{{ end -}}
+      {{- if get $values $key }}{{ $_ := set $.problems (print "serviceAccount." $key) "it needs serviceAccount.create=true" }}{{ end -}}
     {{- end -}}
     {{- toJson (dict "name" $values.name) -}}
   {{- end -}}

@@ -24,16 +24,14 @@
     {{- $key := print $.prefix $part -}}
     {{- $variable := print "KLAMM_" ($key | trimPrefix "klamm." | upper | replace "." "_") -}}
     {{- if kindIs "map" $value -}}
-      {{- include "klamm.flatten" (dict "config" $value "prefix" (print $key ".") "into" $.into "keys" $.keys "ignored" $.ignored) -}}
+      {{- include "klamm.flatten" (dict "config" $value "prefix" (print $key ".") "into" $.into "keys" $.keys "problems" $.problems) -}}
     {{- else if not (kindIs "invalid" $value) -}}
-      {{- with get $.keys $variable }}{{ $_ := set $.ignored (print "config." .) (printf "another key of config sets %q too" $variable) }}{{ end -}}
+      {{- with get $.keys $variable }}{{ $_ := set $.problems (print "config." .) (printf "another key of config sets %q too" $variable) }}{{ end -}}
       {{- $_ := set $.keys $variable $key -}}
       {{- $_ := set $.into $variable (include "klamm.text" $value) -}}
       {{- if kindIs "float64" $value -}}
         {{- if ge (maxf $value (mulf $value -1)) 9007199254740992.0 -}}
-          {{- $_ := set $.ignored (print "the precision of config." $key) "Helm rounds numbers from 2^53 on; put it in quotes" -}}
-          {{- /* The largest 64-bit number is rounded up, and would not fit any more. */ -}}
-          {{- $_ := set $.into $variable (ge $value 9223372036854775807.0 | ternary "9223372036854775807" (printf "%.0f" $value)) -}}
+          {{- $_ := set $.problems (print "config." $key) "Helm rounds numbers from 2^53 on; put it in quotes" -}}
         {{- end -}}
       {{- end -}}
     {{- end -}}
@@ -59,7 +57,7 @@
     {{- $_ := set $all "KLAMM_HTTP_SSL" "true" -}}
     {{- with .Values.tls.caKey }}{{ $_ := set $all "KLAMM_SSL_CA_LOCATION" (print "/etc/klamm/tls/" .) }}{{ end -}}
   {{- else if (.Values.tls).caKey -}}
-    {{- $_ := set .ignored "tls.caKey" "it needs tls.secret, the Secret that has this key" -}}
+    {{- $_ := set .problems "tls.caKey" "it needs tls.secret, the Secret that has this key" -}}
   {{- end -}}
   {{- if (.Values.kerberos).secret -}}
     {{- $_ := set $all "KRB5_CONFIG" "/etc/klamm/kerberos/krb5.conf" -}}
@@ -67,7 +65,7 @@
     {{- $_ := set $all "KRB5RCACHEDIR" "/var/lib/klamm" -}}
   {{- end -}}
   {{- $given := dict -}}
-  {{- include "klamm.flatten" (dict "config" .Values.config "prefix" "" "into" $given "keys" dict "ignored" .ignored) -}}
+  {{- include "klamm.flatten" (dict "config" .Values.config "prefix" "" "into" $given "keys" dict "problems" .problems) -}}
   {{- range $variable, $text := $given }}{{ $_ := set $all $variable $text }}{{ end -}}
   {{- /* The chart can't see what $(NAME) stands for, and leaves that to the broker. */ -}}
   {{- $log := coalesce $all.KLAMM_STORE_LOG $all.KLAMM_STORE $all.KLAMM_STORE_META | default "" -}}
@@ -107,7 +105,7 @@
   {{- $env := list (dict "name" "POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name"))) -}}
   {{- range .Values.env -}}
     {{- if or (eq .name "POD_NAME" "KLAMM_HTTP_SSL") (hasKey $sources .name) (hasKey $settings.plain .name) -}}
-      {{- $_ := set $.ignored (print "env." .name) "that variable belongs to the chart or to config; set its key in config" -}}
+      {{- $_ := set $.problems (print "env." .name) "that variable belongs to the chart or to config; set its key in config" -}}
     {{- else if hasKey . "value" -}}
       {{- $env = append $env (set (omit . "value") "value" (include "klamm.text" .value)) -}}
     {{- else -}}

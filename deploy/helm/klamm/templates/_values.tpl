@@ -1,6 +1,6 @@
 {{- /*
-Checks the values. Chart 0.1.0 ignored what it did not know, and its values files must still install. So an unknown value, or a later
-one in another form, is left out with a warning. Warnings name keys only: a value may be a password.
+Checks the values. One that is unknown, malformed or without effect is refused, since it may be a mistyped security setting. Templates
+collect these in the map .problems, so that one error lists them all. It names keys only: a value may be a password.
 With --reuse-values, a release of chart 0.1.0 has no defaults for later values, so each of those may be missing.
 */ -}}
 
@@ -57,39 +57,44 @@ global: any
   {{- end -}}
 {{- end -}}
 
-{{- /* Removes from .values what does not fit .forms. The map .ignored gets its path and the reason. */ -}}
+{{- /*
+Removes from .values what does not fit .forms. The map .problems gets its path and the reason, unless it is empty.
+An unknown value may only be null, which is how --set drops it from a file.
+*/ -}}
 {{- define "klamm.prune" -}}
   {{- range $key, $value := .values -}}
     {{- $form := get $.forms $key -}}
     {{- $path := print $.prefix $key -}}
     {{- if not $form -}}
-      {{- $_ := set $.ignored $path "the chart has no such value" -}}
+      {{- if not (kindIs "invalid" $value) }}{{ $_ := set $.problems $path "the chart has no such value" }}{{ end -}}
       {{- $_ := unset $.values $key -}}
     {{- else if ne (include "klamm.hasForm" (dict "value" $value "form" $form)) "true" -}}
-      {{- if $value }}{{ $_ := set $.ignored $path (print "it must be " (kindIs "map" $form | ternary "a map" $form)) }}{{ end -}}
+      {{- if not (has (toJson $value) (list "null" `""` "[]" "{}")) -}}
+        {{- $_ := set $.problems $path (print "it must be " (kindIs "map" $form | ternary "a map" $form)) -}}
+      {{- end -}}
       {{- $_ := unset $.values $key -}}
     {{- else if kindIs "map" $form -}}
-      {{- include "klamm.prune" (dict "values" $value "forms" $form "prefix" (print $path ".") "ignored" $.ignored) -}}
+      {{- include "klamm.prune" (dict "values" $value "forms" $form "prefix" (print $path ".") "problems" $.problems) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
 
 {{- /*
-Fills the map .into with what the other templates read: Release, the Values that fit, the brokers' settings, and what is ignored.
+Fills the map .into with what the other templates read: Release, the Values that fit, the brokers' settings, and the problems.
 It is passed and not returned, since JSON would round the 64-bit numbers of --set.
 */ -}}
 {{- define "klamm.context" -}}
   {{- $values := deepCopy (omit .root.Values) -}}
-  {{- $ignored := dict -}}
-  {{- include "klamm.prune" (dict "values" $values "forms" (include "klamm.forms" . | fromYaml) "prefix" "" "ignored" $ignored) -}}
-  {{- range $key, $value := dict "Release" .root.Release "Values" $values "ignored" $ignored }}{{ $_ := set $.into $key $value }}{{ end -}}
+  {{- $problems := dict -}}
+  {{- include "klamm.prune" (dict "values" $values "forms" (include "klamm.forms" . | fromYaml) "prefix" "" "problems" $problems) -}}
+  {{- range $key, $value := dict "Release" .root.Release "Values" $values "problems" $problems }}{{ $_ := set $.into $key $value }}{{ end -}}
   {{- $_ := set .into "settings" (include "klamm.settings" .into | fromJson) -}}
 {{- end -}}
 
-{{- /* A line for each value that has no effect. Templates note these as they go, so this runs those that do. */ -}}
-{{- define "klamm.warnings" -}}
+{{- /* Fails if any value has a problem. Templates note these as they go, so this runs those that do. */ -}}
+{{- define "klamm.checkValues" -}}
   {{- range list "klamm.env" "klamm.serviceAccount" "klamm.podLabels" }}{{ $_ := include . $ }}{{ end -}}
-  {{- $lines := list -}}
-  {{- range $path, $reason := .ignored }}{{ $lines = append $lines (printf "WARNING: %q is ignored: %s." $path $reason) }}{{ end -}}
-  {{- toJson $lines -}}
+  {{- $lines := "" -}}
+  {{- range $path, $reason := .problems }}{{ $lines = printf "%s\n  %q: %s" $lines $path $reason }}{{ end -}}
+  {{- with $lines }}{{ fail (print "correct or remove these values (--reuse-values keeps old ones: pass a corrected copy of `helm get values -o yaml` instead):" .) }}{{ end -}}
 {{- end -}}

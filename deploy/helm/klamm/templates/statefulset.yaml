@@ -1,5 +1,6 @@
 {{- $context := dict }}{{ include "klamm.context" (dict "root" . "into" $context) -}}
 {{- with $context -}}
+{{- include "klamm.checkValues" . -}}
 {{- include "klamm.checkScaleIn" . -}}
 {{- $name := .Release.Name -}}
 {{- $settings := .settings -}}
@@ -22,9 +23,6 @@
 {{- with (.Values.tls).secret -}}
   {{- $volumes = append $volumes (dict "name" "tls" "secret" (dict "secretName" .)) -}}
   {{- $mounts = append $mounts (dict "name" "tls" "mountPath" "/etc/klamm/tls" "readOnly" true) -}}
-{{- end }}
-{{- range include "klamm.warnings" . | fromJsonArray }}
-# {{ . }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
