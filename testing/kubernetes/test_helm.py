@@ -1,6 +1,7 @@
 """The chart and the plain manifests in a cluster, under load, with the checker's verdict."""
 
 import json
+import ssl
 
 import pytest
 import yaml
@@ -137,15 +138,15 @@ def test_applying_rendered_manifests_again_keeps_the_cluster_secret(ns):
 
 def test_serves_tls_and_logins_in_a_restricted_namespace(ns):
     ns.patch("Namespace", ns.name, {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
-    ns.secret("tls", ns.certificates(f"demo.{ns.name}.svc", f"*.demo-brokers.{ns.name}.svc", *(f"demo-{n}.demo-brokers" for n in range(3))))
+    ns.secret("tls", ns.certificates(f"demo.{ns.name}.svc", f"*.demo-brokers.{ns.name}.svc"))
     config = {
         "listen": "SASL_SSL://0.0.0.0:9092",
-        "peer.ssl": True,
         "sasl.first.user": "admin:hunter2",
         "log.cleaner.min.cleanable.ratio": 0.25,
     }
-    upgrade(ns, {"tls": {"secret": "tls", "caKey": "ca.crt"}, "config": config})
+    upgrade(ns, {"tls": {"secret": "tls"}, "config": config})
     rolled_out(ns, 3)
+    assert ssl.get_server_certificate((f"demo-0.demo-brokers.{ns.name}.svc", 9093), timeout=60)
     ca = ns.folder / "ca.crt"
     url = f"https://{ns.address('demo', 8080)}/api/v1/cluster"
     assert [ns.http(url, user=user, ca=ca)[0] for user in (None, "admin:hunter2")] == [401, 200]
@@ -153,6 +154,34 @@ def test_serves_tls_and_logins_in_a_restricted_namespace(ns):
     assert "hunter2" not in json.dumps([ns.get("StatefulSet", "demo"), ns.pods(), ns.list("ConfigMap")])
     login = {"sasl.mechanism": "SCRAM-SHA-256", "sasl.username": "admin", "sasl.password": "hunter2"}
     ns.load(ns.address("demo", 9092), {"security.protocol": "SASL_SSL", "ssl.ca.location": str(ca), **login}).check()
+
+
+def test_turns_tls_on_under_load(ns):
+    ns.secret("tls", ns.certificates(f"demo.{ns.name}.svc", f"*.demo-brokers.{ns.name}.svc"))
+    upgrade(ns, {})
+    rolled_out(ns, 3)
+    plain = ns.load(ns.address("demo", 9092))
+    start, tls, domain = len(ns.kubelet.journal), {"tls": {"secret": "tls"}}, f"demo-brokers.{ns.name}.svc"
+    assert "peer.ssl: optional" in upgrade(ns, tls, check=False).stderr
+
+    def listeners(first):
+        return {
+            "listen": f"{first}://0.0.0.0:9092,TLS://0.0.0.0:9094",
+            "listener.security.protocol.map": "TLS:SSL",
+            "advertised.address": f"{first}://$(POD_NAME).{domain}:9092,TLS://$(POD_NAME).{domain}:9094",
+        }
+
+    upgrade(ns, {**tls, "config": {"peer.ssl": "optional", "http.ssl": "optional", **listeners("PLAINTEXT")}})
+    rolled_out(ns, 3)
+    plain.progress()
+    plain.check()
+    client = {"security.protocol": "SSL", "ssl.ca.location": str(ns.folder / "ca.crt")}
+    encrypted = ns.load(",".join(f"demo-{n}.{domain}:9094" for n in range(3)), client, topic="encrypted")
+    upgrade(ns, {**tls, "config": {"peer.ssl": "auto", "http.ssl": "auto", **listeners("SSL")}})
+    rolled_out(ns, 3)
+    encrypted.progress()
+    assert ns.kubelet.most_down(start) == 1
+    encrypted.check()
 
 
 def test_probes_pass_where_clients_need_certificates(ns):

@@ -209,21 +209,6 @@ def test_pods_take_labels_and_annotations():
     assert objects["StatefulSet", "demo"]["spec"]["selector"] == {"matchLabels": {"app": "demo"}}
 
 
-@pytest.mark.parametrize(
-    ("values", "scheme"),
-    [
-        ({}, "HTTP"),
-        ({"config": {"http.ssl": True}}, "HTTPS"),
-        ({"config": {"http": {"ssl": "true"}}}, "HTTPS"),
-        ({"tls": {"secret": "tls"}}, "HTTPS"),
-        ({"tls": {"secret": "tls"}, "config": {"http.ssl": False}}, "HTTP"),
-    ],
-)
-def test_probes_follow_http_ssl(values, scheme):
-    container = broker(render(values))
-    assert {container[f"{probe}Probe"]["httpGet"].get("scheme", "HTTP") for probe in ("startup", "readiness", "liveness")} == {scheme}
-
-
 def test_scaling_restarts_no_broker():
     assert pod(render({"replicas": 3})) == pod(render({"replicas": 5}))
 

@@ -21,7 +21,8 @@ clusterSecret: { name: "", key: secret }
 # Configuration keys, such as: num.partitions: 6
 config: {}
 
-# A Secret with tls.crt and tls.key. It turns TLS on for Kafka clients and HTTP. caKey names its key with trusted certificates, such as ca.crt.
+# A Secret with tls.crt and tls.key. It turns TLS on for Kafka clients, for HTTP and between brokers.
+# caKey names its key with trusted certificates, such as ca.crt. Only client certificates and peer.ssl: true need it.
 tls: { secret: "", caKey: "" }
 
 # A Secret with krb5.keytab and optionally krb5.conf. In config, set sasl.kerberos.keytab: /etc/klamm/kerberos/krb5.keytab

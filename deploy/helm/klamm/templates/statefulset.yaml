@@ -4,11 +4,10 @@
 {{- include "klamm.checkScaleIn" . -}}
 {{- $name := .Release.Name -}}
 {{- $settings := .settings -}}
-{{- $scheme := get $settings.plain "KLAMM_HTTP_SSL" | lower | eq "true" | ternary "HTTPS" "HTTP" -}}
-{{- if and (eq $scheme "HTTPS") (get $settings.plain "KLAMM_SSL_CLIENT_AUTH" | lower | eq "required") -}}
-  {{- fail "with http.ssl, ssl.client.auth=required refuses the probes, which have no certificate; set it for the Kafka listener only, as listener.name.ssl.ssl.client.auth" -}}
-{{- end -}}
-{{- $annotations := include "klamm.texts" .Values.podAnnotations | fromJson -}}
+{{- $tls := include "klamm.tls" . | fromJson -}}
+{{- include "klamm.checkPeerSwitch" (dict "Release" .Release "replicas" .Values.replicas "peerMode" $tls.peerMode) -}}
+{{- $scheme := $tls.scheme -}}
+{{- $annotations := set (include "klamm.texts" .Values.podAnnotations | fromJson) "klamm.io/peer-ssl" $tls.peerMode -}}
 {{- with $settings.secret -}}
   {{- /* Restarts the brokers when a secret setting changes. derivePassword is salted scrypt: a plain hash would let readers guess passwords. */ -}}
   {{- $_ := set $annotations "checksum/settings" (derivePassword 1 "maximum" (toJson .) $name $.Release.Namespace | sha256sum) -}}
@@ -35,9 +34,7 @@ spec:
   template:
     metadata:
       labels: {{ include "klamm.podLabels" . }}
-      {{- with $annotations }}
-      annotations: {{ toJson . }}
-      {{- end }}
+      annotations: {{ toJson $annotations }}
     spec:
       # A broker that stops gives its partitions to the others first.
       terminationGracePeriodSeconds: 115
