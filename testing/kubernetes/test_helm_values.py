@@ -209,6 +209,11 @@ def test_pods_take_labels_and_annotations():
     assert objects["StatefulSet", "demo"]["spec"]["selector"] == {"matchLabels": {"app": "demo"}}
 
 
+@pytest.mark.parametrize("values", [{}, {"podSecurityContext": None}])
+def test_the_kubelet_does_not_reopen_private_files_to_the_group(values):
+    assert pod(render(values))["spec"]["securityContext"]["fsGroupChangePolicy"] == "OnRootMismatch"
+
+
 def test_scaling_restarts_no_broker():
     assert pod(render({"replicas": 3})) == pod(render({"replicas": 5}))
 

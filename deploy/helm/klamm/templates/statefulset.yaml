@@ -41,7 +41,7 @@ spec:
       {{- with (include "klamm.serviceAccount" . | fromJson).name }}
       serviceAccountName: {{ quote . }}
       {{- end }}
-      securityContext: {{ .Values.podSecurityContext | default (dict "runAsNonRoot" true "runAsUser" 10001 "fsGroup" 10001) | toJson }}
+      securityContext: {{ .Values.podSecurityContext | default (dict "runAsNonRoot" true "runAsUser" 10001 "fsGroup" 10001 "fsGroupChangePolicy" "OnRootMismatch") | toJson }}
       {{- with include "klamm.affinity" . | fromJson }}
       affinity: {{ toJson . }}
       {{- end }}
