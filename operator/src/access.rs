@@ -36,6 +36,9 @@ pub trait PrincipalResource: ManagedResource {
         ledger: &mut ManagedNamesLedger,
     ) -> kube::Result<Option<NotReadyReason>>;
 
+    /// Returns true if reconciling the resource deletes a password, which also removes the user from its roles.
+    fn deletes_password(&self, access: &ObservedPrincipals) -> bool;
+
     /// Removes a principal from the cluster after its resource was deleted.
     async fn remove(rest: &RestClient, access: &ObservedPrincipals, name: &str)
     -> Result<(), NotReadyReason>;

@@ -60,6 +60,10 @@ impl PrincipalResource for KlammRole {
         Ok(result.err())
     }
 
+    fn deletes_password(&self, _access: &ObservedPrincipals) -> bool {
+        false
+    }
+
     async fn remove(
         rest: &RestClient,
         _access: &ObservedPrincipals,

@@ -54,6 +54,13 @@ impl PrincipalResource for KlammUser {
         Ok(result.err())
     }
 
+    /// True if the user has switched to External authentication, and still has the password that the operator set.
+    fn deletes_password(&self, access: &ObservedPrincipals) -> bool {
+        self.secret_name().is_none()
+            && self.status.as_ref().is_some_and(|status| status.secret_version.is_some())
+            && access.mechanism_counts.contains_key(self.claimed_name())
+    }
+
     async fn remove(
         rest: &RestClient,
         access: &ObservedPrincipals,
@@ -107,10 +114,7 @@ async fn apply(
                 false => PasswordAction::Set,
             }
         }
-        // The user has switched to External authentication, and still has the password that the operator set.
-        None if secret_problem.is_none() && status.secret_version.is_some() && mechanism_count > 0 => {
-            PasswordAction::Delete
-        }
+        None if resource.deletes_password(access) => PasswordAction::Delete,
         None => PasswordAction::Keep,
     };
     let user = Principal::User(name);

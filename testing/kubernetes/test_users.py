@@ -214,6 +214,32 @@ def test_a_role_gives_its_members_rights(ns):
     assert as_admin(ns, "quotas")["quotas"] == []
 
 
+def test_a_revoked_user_returns_to_the_roles_that_list_it(ns):
+    """The operator never resyncs here, so the deletion of the password must trigger the repair."""
+    start_operator(ns)
+    start_cluster(ns)
+    names = ("alice", "bob")
+    Resource(ns, "KlammRole", "shop", members=[f"User:{name}" for name in names], acls=[WRITE]).ready()
+    alice, bob = (user(ns, name).ready() for name in names)
+    as_admin(ns, "roles/by-hand/members", "POST", ["User:alice", "User:bob", "User:carol"])
+
+    alice.change(authentication="External").ready()
+    await_event(ns, "shop", "DriftRepaired", "added User:alice")
+    bob.delete()
+    await_event(ns, "shop", "DriftRepaired", "added User:bob")
+    assert as_admin(ns, "roles/shop")["members"] == ["User:alice", "User:bob"]
+    assert as_admin(ns, "roles/by-hand")["members"] == ["User:carol"]
+
+
+def test_reports_a_deny_rule_that_can_never_match(ns):
+    start_operator(ns)
+    start_cluster(ns)
+    deny = {**WRITE, "name": "orders,payroll", "permission": "Deny"}
+    alice = user(ns, "alice", acls=[{**WRITE, "name": "*"}, deny]).reaches("Refused", "the cluster refuses the spec")
+    assert held_by(ns, "alice") == (False, [], {})
+    alice.change(acls=[WRITE]).ready()
+
+
 def test_the_api_server_refuses_bad_users(ns):
     ns.operator(start=False)
     own = {"secretKeyRef": {"name": "a", "key": "b"}}

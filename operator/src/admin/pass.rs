@@ -85,6 +85,8 @@ struct ReconcilePass<'a> {
     ledger: ManagedNamesLedger,
     work: &'a mut PendingWork,
     needs_retry: bool,
+    /// True if the pass may have deleted a password. The cluster then revokes the user, which removes it from its roles.
+    has_revoked: bool,
 }
 
 pub async fn run(context: &Context, key: ClusterKey, mut work: PendingWork) -> PassOutcome {
@@ -126,14 +128,16 @@ async fn reconcile(
             ),
         )),
     };
-    let mut pass = ReconcilePass { context, cluster, rest, ledger, work, needs_retry: false };
+    let mut pass =
+        ReconcilePass { context, cluster, rest, ledger, work, needs_retry: false, has_revoked: false };
     // Reconcile roles first, because a role may deny an operation that a new user's own ACLs allow.
     pass.reconcile_principals(&roles).await?;
     pass.reconcile_principals(&users).await?;
     pass.reconcile_topics(&topics).await?;
     pass.ledger.save().await?;
-    (pass.work.is_resync, pass.work.changed_uids) = (false, BTreeSet::new());
-    Ok((pass.needs_retry, !has_resources && pass.cluster.is_none()))
+    // After a revocation, resync at once: the user may need a KlammRole's rights, or be restricted by its deny rules.
+    (pass.work.is_resync, pass.work.changed_uids) = (pass.has_revoked, BTreeSet::new());
+    Ok((pass.needs_retry || pass.has_revoked, !has_resources && pass.cluster.is_none()))
 }
 
 async fn list<K: ManagedResource>(context: &Context, key: &ClusterKey) -> kube::Result<Vec<K>> {
@@ -212,6 +216,7 @@ impl ReconcilePass<'_> {
         self.handle_problem(access.as_ref().err().cloned()).await;
         for name in unclaimed {
             let (Ok(rest), Ok(access)) = (&self.rest, &access) else { break };
+            self.has_revoked |= access.mechanism_counts.contains_key(&name);
             let result = K::remove(rest, access, &name).await;
             match &result {
                 Ok(()) => {
@@ -232,6 +237,7 @@ impl ReconcilePass<'_> {
                 let access = access.as_ref().map_err(Clone::clone)?;
                 Ok((self.rest.as_ref().map_err(Clone::clone)?, access))
             });
+            self.has_revoked |= target.as_ref().is_ok_and(|(_, access)| resource.deletes_password(access));
             let reporter = StatusReporter { context: self.context, resource };
             let problem = K::reconcile(&reporter, target, &mut self.ledger).await?;
             self.handle_problem(problem).await;
