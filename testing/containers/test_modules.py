@@ -2,6 +2,7 @@
 
 import contextlib
 import shutil
+import ssl
 import subprocess
 from pathlib import Path
 
@@ -97,6 +98,7 @@ def test_nodes_sasl_listener_admits_only_its_user(start, tmp_path):
             "sasl.username": "app",
         }
         use(config | {"sasl.password": "app-password"})
+        assert ssl.get_server_certificate((container.address, 8080), timeout=DEADLINE_S) == (tmp_path / "cert.pem").read_text()
         errors = []
         stranger = Producer(config | {"sasl.password": "wrong", "error_cb": lambda error: errors.append(error.code())})
         wait_for("the login is refused", lambda: stranger.poll(0.1) is not None and KafkaError._AUTHENTICATION in errors)

@@ -71,3 +71,14 @@ def test_users_log_in_after_a_restart(shell):
     for name, password in [("alice", "a:b=c"), ("bob", "bob-password"), ("carol", "carol-password")]:
         login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": name, "sasl.password": password}
         assert len(brokers({"bootstrap.servers": address} | login)) == 1
+
+
+def test_secured_data_is_not_served_with_the_images_defaults(shell):
+    """The image sets KLAMM_INSECURE, which must not count as consent to drop the logins."""
+    logins = "KLAMM_LISTEN=SASL_PLAINTEXT://0.0.0.0:9092 KLAMM_SASL_FIRST_USER=admin:admin-password"
+    container = shell(f"if [ ! -e started ]; then touch started; export {logins}; fi; exec klamm serve")
+    container.wait_for("Klamm is ready")
+    assert container.stop(60) == 0
+    container.start()
+    assert container.wait() != 0
+    assert "authorization" in container.log().partition("Klamm is ready")[2] and container.log().count("Klamm is ready") == 1
