@@ -29,6 +29,8 @@ pub(crate) struct PrincipalWork {
     pub(crate) steps: Vec<Step>,
     pub(crate) rate_changes: Vec<(Quota, Option<f64>)>,
     pub(crate) caps: Option<CapsSpec>,
+    /// Whether the user loses its password and is revoked.
+    deletes_user: bool,
 }
 
 /// Returns the name of a user, or None for `User:*` and other principals.
@@ -67,6 +69,14 @@ impl Observed<'_> {
             || !self.rates(principal).is_empty()
     }
 
+    /// Whether the cluster certainly knows nothing of this user.
+    fn is_new_user(&self, principal: &str) -> bool {
+        self.users.is_some()
+            && !self.exists(principal)
+            && !self.has_password(principal)
+            && !self.rules.members.values().flatten().any(|member| member == principal)
+    }
+
     /// Returns the change of a principal, unless it has the desired state.
     fn change(
         &self,
@@ -74,6 +84,7 @@ impl Observed<'_> {
         principal: &str,
         desired: &PrincipalSettings,
         caps: Option<&CapsSpec>,
+        deletes_user: bool,
     ) -> Option<(Change, PrincipalWork)> {
         let steps = plan(desired, &self.settings(principal), PasswordAction::Keep);
         let rate_changes = rate_changes(&rates_of(desired.limits), &self.rates(principal));
@@ -97,11 +108,11 @@ impl Observed<'_> {
             }
         }
         details.extend(caps.as_ref().map(|caps| format!("set caps {}", serde_json::json!(caps))));
-        if action == Action::Delete && user_name(principal).is_some() {
+        if deletes_user {
             let password = if self.has_password(principal) { "delete its password, and " } else { "" };
             details.push(format!("{password}end its logins and memberships"));
         }
-        let work = PrincipalWork { principal: principal.to_owned(), steps, rate_changes, caps };
+        let work = PrincipalWork { principal: principal.to_owned(), steps, rate_changes, caps, deletes_user };
         (!details.is_empty()).then(|| (Change::new(action, label(principal), details), work))
     }
 }
@@ -200,13 +211,17 @@ pub(crate) fn plan_principals(
         let PrincipalSettings { rules, limits, members } = &resource.settings;
         let mut keys = Vec::from_iter(rules.iter().map(rule_label).chain(members.iter().cloned()));
         keys.extend(rates_of(*limits).iter().map(rate_label));
-        draft.entries.insert(key.clone(), Entry { created, keys, ..Entry::default() });
+        let owns_user = match draft.stored.get(&key) {
+            Some(entry) => entry.owns_user,
+            None => resource.is_user && user_name(principal).is_some() && observed.is_new_user(principal),
+        };
+        draft.entries.insert(key.clone(), Entry { created, keys, owns_user, ..Entry::default() });
         let user = principal.strip_prefix(USER_PREFIX).filter(|_| resource.needs_password);
         without_password
             .extend(user.filter(|user| observed.users.as_ref().is_some_and(|users| !users.contains(*user))));
         let action = if exists { Action::Update } else { Action::Create };
         if let Some((change, work)) =
-            observed.change(action, principal, &resource.settings, resource.caps.as_ref())
+            observed.change(action, principal, &resource.settings, resource.caps.as_ref(), false)
         {
             items.push(Item { key, change, work, document: Some(document.clone()) });
         }
@@ -233,10 +248,15 @@ pub(crate) fn plan_principals(
             rest.limits = (&quotas_of(&rates)).into();
             let has_rest = !(rest.rules.is_empty() && rest.members.is_empty() && rates.is_empty());
             draft.note_rest(&label(&principal), has_rest);
-            let removal = match has_rest {
-                true => observed.change(Action::Update, &principal, &rest, None),
-                false => observed.change(Action::Delete, &principal, &rest, Some(&CapsSpec::default())),
-            };
+            let is_member = resources.values().any(|(role, _)| role.settings.members.contains(&principal));
+            let deletes_user = entry.owns_user && !is_member;
+            if !deletes_user && observed.has_password(&principal) {
+                let user = label(&principal);
+                draft.notes.push(format!("{user} keeps its password; `klamm user delete` ends its access"));
+            }
+            let action = if has_rest && !deletes_user { Action::Update } else { Action::Delete };
+            let no_caps = (!has_rest).then(CapsSpec::default);
+            let removal = observed.change(action, &principal, &rest, no_caps.as_ref(), deletes_user);
             items.extend(removal.map(|(change, work)| Item { key, change, work, document: None }));
         }
     }
@@ -274,6 +294,20 @@ pub(crate) fn plan_principals(
     items
 }
 
+/// Returns the new deny rules that can never match, for reasons that only the brokers know.
+pub(crate) async fn useless_denials(client: &Client, items: &[Item<PrincipalWork>]) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for Item { work, document, .. } in items {
+        let denial = work.added_rules().filter_map(acl_of).find(|acl| acl.permission == Permission::Deny);
+        if let Some((acl, document)) = denial.zip(document.as_ref()) {
+            let exemption = AccessClient::of(client).exemption(&work.principal).await;
+            let error = acl.check_denial(exemption).err().filter(|_| acl.defect().is_none());
+            problems.extend(error.map(|error| document.problem("acls", error)));
+        }
+    }
+    problems
+}
+
 impl PrincipalWork {
     pub(crate) async fn change_quotas(
         &self,
@@ -296,7 +330,7 @@ impl PrincipalWork {
         if let Some(role) = role.filter(|_| action == Action::Delete) {
             return Ok(access.delete_role(role).await?);
         }
-        if let Some(user) = user_name(&self.principal).filter(|_| action == Action::Delete) {
+        if let Some(user) = user_name(&self.principal).filter(|_| self.deletes_user) {
             // Kafka can't revoke a user, but can delete its password.
             match client.users().await?.iter().find(|listed| listed.name == user) {
                 Some(listed) => client.delete_user(listed).await?,

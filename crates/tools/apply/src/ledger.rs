@@ -38,6 +38,9 @@ pub(crate) struct Entry {
     pub(crate) keys: Vec<String>,
     /// Whether the resource's `deletionPolicy` was `Retain`.
     pub(crate) retains: bool,
+    /// Whether the set has declared a user of whom the cluster knew nothing: no password, rule, quota or membership.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) owns_user: bool,
 }
 
 impl Entry {

@@ -104,6 +104,7 @@ impl Plan {
                 &Observed { rules: &rules, quotas: &rates, users },
                 &mut draft,
             );
+            draft.problems.extend(Box::pin(access::useless_denials(client, &principals)).await);
             Box::pin(lockout::mark(client, &rules, &mut principals)).await?;
         }
         draft.problems.extend(caps::check(resources, &client.known(), &topics));

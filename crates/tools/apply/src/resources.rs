@@ -32,6 +32,8 @@ pub(crate) struct PrincipalResource {
     /// The caps of a KlammTeam.
     pub(crate) caps: Option<CapsSpec>,
     pub(crate) needs_password: bool,
+    /// Whether the resource is a KlammUser.
+    pub(crate) is_user: bool,
 }
 
 /// A schema whose text is in a file of its own.
@@ -230,7 +232,7 @@ impl Resources {
         insert(
             &mut self.principals,
             principal,
-            PrincipalResource { settings, caps: None, needs_password },
+            PrincipalResource { settings, caps: None, needs_password, is_user: true },
             document,
         )
         .map(|()| spec.cluster)
@@ -251,7 +253,7 @@ impl Resources {
         insert(
             &mut self.principals,
             principal,
-            PrincipalResource { settings, caps, needs_password: false },
+            PrincipalResource { settings, caps, needs_password: false, is_user: false },
             document,
         )
     }
@@ -293,7 +295,7 @@ impl Resources {
             "principal is User:* or Group:NAME; a KlammUser or a KlammRole has its own rules",
         )?;
         let settings = settings(&principal, (&[], &acls, None), document)?;
-        let resource = PrincipalResource { settings, caps: None, needs_password: false };
+        let resource = PrincipalResource { settings, caps: None, needs_password: false, is_user: false };
         insert(&mut self.principals, principal, resource, document).map(|()| cluster)
     }
 

@@ -240,7 +240,7 @@ pub(crate) async fn plan_subjects(
         let retains = spec.deletion_policy == DeletionPolicy::Retain;
         let keys = Vec::from_iter(spec.compatibility.as_ref().map(|_| "compatibility".to_owned()));
         let has_set_level = draft.stored.get(&key).is_some_and(|entry| !entry.keys.is_empty());
-        draft.entries.insert(key.clone(), Entry { created, id, keys, retains });
+        draft.entries.insert(key.clone(), Entry { created, id, keys, retains, owns_user: false });
         match Box::pin(planner.plan(subject, spec, has_set_level, &mut draft.notes)).await {
             Ok(planned) => items.extend(planned.map(|(change, work)| Item {
                 key,

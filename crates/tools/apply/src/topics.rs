@@ -151,9 +151,10 @@ pub(crate) async fn plan_topics(
         draft.notes.extend(planned.notes.iter().map(|note| format!("topic {name}: {note}")));
         let (keys, retains) =
             (spec.config.keys().cloned().collect(), spec.deletion_policy == DeletionPolicy::Retain);
-        draft
-            .entries
-            .insert(key.clone(), Entry { created: current.is_none() || stored.created, id, keys, retains });
+        draft.entries.insert(
+            key.clone(),
+            Entry { created: current.is_none() || stored.created, id, keys, retains, owns_user: false },
+        );
         let (change, work) = match current {
             None => creation(name, desired),
             Some(_) if planned.steps.is_empty() => return,
