@@ -30,6 +30,12 @@ impl PeerError {
         let cause = ConnectionError::Handshake(HandshakeError::OtherCluster);
         matches!(self, Self::NotSent(Unreachable::Transport(error)) if error.cause == cause)
     }
+
+    /// Returns whether the call was not sent because the peer requires TLS.
+    pub fn is_tls_required(&self) -> bool {
+        let cause = ConnectionError::Handshake(HandshakeError::TlsRequired);
+        matches!(self, Self::NotSent(Unreachable::Transport(error)) if error.cause == cause)
+    }
 }
 
 /// Why a request was not sent. Each message names the recipient first, because it completes "not sent to".

@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
 use klamm_broker::LocalShards;
 use klamm_client::{Client, Options};
 use klamm_cluster::{BrokerStatus, Cluster, Command, GROUP_SHARD_COUNT, IdTaken, Registration, Reply};
@@ -15,9 +14,10 @@ use klamm_store::ShardStore;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    LoadError, OpenError, Settings, Stores, VerifyError,
-    calls::{Heartbeat, Register, SendHeartbeat},
+    LoadError, OpenError, Settings, Stores, TlsMismatch, TlsProbe, VerifyError,
+    calls::Register,
     journal_store::pending_metadata_move,
+    probes::{PROBE_TIMEOUT, find_running_broker, is_reachable, responds},
     storage::{bind_stores, check_metadata_end},
 };
 
@@ -43,8 +43,6 @@ const ELECTION_DELAY_MIN: Duration = Duration::from_secs(1);
 const ELECTION_DELAY_MAX: Duration = Duration::from_secs(10);
 /// The delay after the store did not respond, or the broker's id was taken.
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
-/// The timeout of a connection attempt that only checks whether the last controller still listens.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most times that refused stores are verified again, because the metadata changed during the check.
 const REVERIFICATIONS_MAX: u32 = 4;
 const METADATA_IS_COPY: &str = "the cluster's controller writes to another store than this broker's store.meta, which is a copy of it; \
@@ -81,6 +79,9 @@ pub enum JoinError {
         /// The peer address of the other broker.
         peer: String,
     },
+    /// A running broker can be reached only with other TLS settings.
+    #[error(transparent)]
+    Tls(#[from] TlsMismatch),
     /// Shard 0 stopped while the broker joined.
     #[error("the cluster's metadata: {0}; start the broker again")]
     Unserved(#[from] ShardError),
@@ -142,7 +143,12 @@ impl Joined {
 /// # Errors
 /// If a store or the network fails, or the broker's id is taken.
 #[klamm_env::boxed]
-pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Result<Joined, JoinFailure> {
+pub async fn join(
+    env: Env,
+    stores: Arc<dyn Stores>,
+    settings: Settings,
+    probe: Option<TlsProbe>,
+) -> Result<Joined, JoinFailure> {
     let listener = match stores.are_shared() {
         false => None,
         true => Some(listen(&env, &settings.peer_listen).await?),
@@ -163,18 +169,19 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
     let mut store = stores.meta(ShardId::CLUSTER).await?;
     let role = loop {
         registration.id = settings.id.unwrap_or(-1);
-        let previous = match find_controller(&env, &*stores, &store, &settings, &registration).await? {
-            ControllerSearch::Controller(id, follower) => {
-                registration.id = id;
-                image.publish(Arc::new(follower.machine().clone()));
-                break Role::Follower(follower);
-            }
-            ControllerSearch::NotFound { .. } if env.clock.monotonic() < election_at => {
-                sleep(STAGGER_POLL_INTERVAL).await;
-                continue;
-            }
-            ControllerSearch::NotFound { last: previous } => previous,
-        };
+        let previous =
+            match find_controller(&env, &*stores, &store, &settings, &registration, probe.as_ref()).await? {
+                ControllerSearch::Controller(id, follower) => {
+                    registration.id = id;
+                    image.publish(Arc::new(follower.machine().clone()));
+                    break Role::Follower(follower);
+                }
+                ControllerSearch::NotFound { .. } if env.clock.monotonic() < election_at => {
+                    sleep(STAGGER_POLL_INTERVAL).await;
+                    continue;
+                }
+                ControllerSearch::NotFound { last: previous } => previous,
+            };
         let began = env.clock.monotonic();
         match become_controller(&env, &*stores, store.clone(), &settings, &image, &mut registration, previous)
             .await
@@ -297,20 +304,6 @@ async fn wait_for_store(error: &VerifyError) {
     sleep(BACKOFF.initial()).await;
 }
 
-/// Returns a registered broker that responds. `own_peer` is the caller's peer address, at which no other broker can listen.
-pub async fn find_running_broker(env: &Env, cluster: &Cluster, own_peer: &str) -> Option<BrokerId> {
-    let others = cluster.brokers().map(|broker| &broker.registration);
-    let probes = others
-        .filter(|other| !other.peer.is_empty() && other.peer != own_peer)
-        .map(|other| async move { responds(env, other, cluster).await.then_some(other.id) });
-    join_all(Vec::from_iter(probes)).await.into_iter().flatten().next()
-}
-
-async fn responds(env: &Env, broker: &Registration, cluster: &Cluster) -> bool {
-    let stranger = Registration { id: -1, incarnation: [0; 16], ..broker.clone() };
-    is_reachable(env, &stranger, broker, cluster).await
-}
-
 /// Returns the address of the cluster's broker, if it has no peers and responds to clients. A secured broker does not tell its cluster's id,
 /// so its open port has to suffice.
 async fn find_lone_broker(env: &Env, cluster: &Cluster, own: &Settings) -> Option<String> {
@@ -335,6 +328,7 @@ async fn find_controller(
     store: &ShardStore,
     settings: &Settings,
     registration: &Registration,
+    probe: Option<&TlsProbe>,
 ) -> Result<ControllerSearch, JoinFailure> {
     let mut follower = load_and_verify(env, stores, store, registration).await?;
     if stores.has_remote()
@@ -349,9 +343,12 @@ async fn find_controller(
     if !stores.are_shared() {
         return Ok(ControllerSearch::NotFound { last: PreviousController::default() });
     }
+    if let Some(probe) = probe.filter(|probe| probe.requires_tls) {
+        probe.check(env, follower.machine(), &registration.peer).await.map_err(JoinError::from)?;
+    }
     let began = env.clock.monotonic();
     loop {
-        let last = match register(env, &mut follower, registration).await? {
+        let last = match register(env, &mut follower, registration, probe).await? {
             Ok(id) => {
                 wait_for_marks(env, stores, &follower).await?;
                 return Ok(ControllerSearch::Controller(id, Box::new(follower)));
@@ -416,6 +413,7 @@ async fn register(
     env: &Env,
     follower: &mut Follower<Cluster>,
     registration: &Registration,
+    probe: Option<&TlsProbe>,
 ) -> Result<Result<BrokerId, PreviousController>, JoinFailure> {
     let began = env.clock.monotonic();
     let (configured, mut registration) = (registration.id, registration.clone());
@@ -463,6 +461,9 @@ async fn register(
                 return nobody(incarnation);
             }
             Err(error) => {
+                if let Some(probe) = probe.filter(|_| error.is_tls_required()) {
+                    probe.check(env, cluster, &registration.peer).await.map_err(JoinError::from)?;
+                }
                 tracing::warn!(
                     controller = current.id,
                     %error,
@@ -655,22 +656,6 @@ async fn start_metadata_shard(
         _ => ShardError::NotServing.into(),
     })?;
     Ok(cluster)
-}
-
-/// Returns whether a broker can be reached, by sending it a heartbeat.
-async fn is_reachable(env: &Env, from: &Registration, to: &Registration, image: &Cluster) -> bool {
-    let secret = Secret::new(image.secret().unwrap_or_default());
-    let peers = Peers::new(env.clone(), Peer::new(from.id, secret));
-    let address = PeerAddress { id: to.id, address: to.peer.clone() };
-    let heartbeat = Heartbeat {
-        incarnation: from.incarnation,
-        next: Slot(0),
-        silence: Duration::ZERO,
-        store_wait: Duration::ZERO,
-        fields: None,
-    };
-    let result = peers.request(SendHeartbeat, &address, &heartbeat, REGISTER_TIMEOUT).await;
-    !matches!(result, Err(PeerError::NotSent(_)))
 }
 
 /// Returns the command that records `controller` as the controller, with a new random secret.

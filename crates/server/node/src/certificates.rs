@@ -14,6 +14,7 @@ use std::{
 };
 
 use klamm_env::Env;
+use klamm_member::TlsProbe;
 use klamm_tls::{Acceptor, BadPem, CipherSuites, ClientAuth, Connector, SecuredNet, Trust};
 use tokio::{sync::Mutex, task::JoinHandle};
 
@@ -87,7 +88,15 @@ pub async fn between_brokers(env: &Env, config: &Config) -> Result<Env, Certific
         return Ok(env.clone());
     }
     // A tool is often run without the brokers' configuration, so it finds out whether they use TLS.
-    let is_optional = config.peer_tls() != TlsMode::Required;
+    with_outgoing_tls(env, config.peer_tls() != TlsMode::Required)
+}
+
+/// Returns the means by which a starting broker finds running brokers that differ from it in their use of TLS.
+pub(crate) fn tls_probe(env: &Env, config: &Config) -> Result<TlsProbe, CertificateError> {
+    Ok(TlsProbe { env: with_outgoing_tls(env, true)?, requires_tls: config.peer_tls() == TlsMode::Required })
+}
+
+fn with_outgoing_tls(env: &Env, is_optional: bool) -> Result<Env, CertificateError> {
     let connector =
         Connector::new(Trust::ChannelBinding, None).map_err(|error| CertificateError(error.to_string()))?;
     Ok(Env {
@@ -150,9 +159,13 @@ impl Certificates {
             };
             // Only the accepting broker presents a certificate.
             let client_auth = "none".to_owned();
-            watched
-                .acceptor(TlsSettings { client_auth, peer_trust: Some(trust), ..settings(config.peer_tls()) })
-                .await?;
+            // Any certificate will do without verification, and that of a listener has to be valid anyway.
+            let listener = listeners.iter().find(|listener| listener.protocol.has_tls());
+            let settings = match listener.filter(|_| config.peer_ssl == "auto") {
+                Some(listener) => TlsSettings::of(&config.of_listener(&listener.name)),
+                None => settings(config.peer_tls()),
+            };
+            watched.acceptor(TlsSettings { client_auth, peer_trust: Some(trust), ..settings }).await?;
         }
         let mut by_http_address = BTreeMap::new();
         for (_, address) in config.http_ports() {

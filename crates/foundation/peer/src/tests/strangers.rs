@@ -57,7 +57,7 @@ async fn raw_exchange(pair: &Pair, bytes: &[u8]) -> Vec<u8> {
 async fn garbage_before_the_handshake_does_no_harm() {
     let pair = Pair::new(Limits { connect_max: Duration::from_millis(700), ..Limits::default() }).await;
     let mut hello = [&b"KLPR\0\x08\0\x09\0\0\0\x01\0\0\0\x02"[..], &[5; 32]].concat();
-    let message = "it speaks versions 8 to 9, this broker 1 to 3; upgrade the older one";
+    let message = "it speaks versions 8 to 9, this broker 1 to 4; upgrade the older one";
     assert_eq!(raw_exchange(&pair, &hello).await, [&[0, 68], message.as_bytes()].concat());
     for bytes in [&b""[..], b"GET / HTTP/1.1\r\n\r\n", &hello[..20], &[0xff; 1000]] {
         assert_eq!(raw_exchange(&pair, bytes).await, b"", "{bytes:?}");
@@ -67,7 +67,7 @@ async fn garbage_before_the_handshake_does_no_harm() {
         let response = raw_exchange(&pair, &[&hello[..], proof].concat()).await;
         assert_eq!(
             (response.len(), &response[..3]),
-            (1 + 2 + 32 + 16 + 32, &[1, 0, 3][..]),
+            (1 + 2 + 32 + 16 + 32, &[1, 0, 4][..]),
             "a welcome, and no more"
         );
     }

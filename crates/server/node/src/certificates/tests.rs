@@ -113,7 +113,8 @@ async fn stores_are_reloaded_unless_they_are_bad() {
     put(&trusted, "stranger.pem");
     let files =
         format!("ssl.keystore.location={}\nssl.truststore.location={}", own.display(), trusted.display());
-    let certificates = load(&format!("{STORE}\nssl.client.auth=required\n{files}")).await.unwrap();
+    let certificates =
+        load(&format!("{STORE}\nssl.client.auth=required\npeer.ssl=false\n{files}")).await.unwrap();
     assert!(!connects(&certificates, true).await);
     put(&trusted, "trust.jks");
     certificates.reload().await;
