@@ -78,9 +78,9 @@ impl AccessClient {
         self.call(&Request::Check(check)).await
     }
 
-    /// Returns whether ACLs have no effect on a principal. It is false if the cluster does not say, as Kafka doesn't.
-    pub async fn is_super_user(&self, principal: &str) -> bool {
-        self.call(&Request::IsSuperUser(principal.to_owned())).await.unwrap_or(false)
+    /// Returns the reason why no ACL applies to a principal. It is None if the cluster does not say, as Kafka doesn't.
+    pub async fn exemption(&self, principal: &str) -> Option<klamm_security::Exemption> {
+        self.call(&Request::Exemption(principal.to_owned())).await.ok().flatten()
     }
 
     /// Returns the caller's identity.

@@ -48,8 +48,8 @@ pub enum Request {
     ListConnections(ConnectionQuery),
     /// Returns the caller's own [`Identity`]. It needs no right.
     Identify,
-    /// Returns whether `super.users` names this principal, or one of its roles.
-    IsSuperUser(String),
+    /// Returns the reason why no ACL applies to this principal, if there is one.
+    Exemption(String),
 }
 
 impl Request {
@@ -62,7 +62,7 @@ impl Request {
                 | Self::ListTeams
                 | Self::ListConnections(_)
                 | Self::Identify
-                | Self::IsSuperUser(_)
+                | Self::Exemption(_)
         )
     }
 }

@@ -1,8 +1,10 @@
 //! Finds ACLs that apply to no request, although their author surely meant them to.
 
-use std::net::IpAddr;
+use serde::{Deserialize, Serialize};
 
 use crate::{ANY, Acl, GROUP_PREFIX, Operation, Pattern, Permission, ROLE_PREFIX, ResourceType, hosts};
+
+const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 /// The reason why an ACL has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -21,31 +23,47 @@ pub enum AclDefect {
     #[error("a principal is compared as it is written, so it can't be a list or a pattern")]
     PrincipalName,
     /// The resource's name is a list or a pattern, or no topic can have it.
-    #[error("a resource is one name or one prefix, and a topic's has only letters, digits, '.', '_' and '-'")]
+    #[error(
+        "a resource is one name or one prefix, and a topic's has only letters, digits, '.', '_' and '-', at most 249"
+    )]
     ResourceName,
     /// No request needs this operation on this type of resource.
     #[error("this type of resource has no such operation")]
     Operation,
-    /// The principal is a super user. Only the brokers know that, so [`Acl::defect`] never returns it.
+}
+
+/// The reason why no ACL applies to a principal. Only the brokers know it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Exemption {
+    /// `super.users` names the principal, or one of its roles.
     #[error("the principal is a super user, to whom no ACL applies")]
     SuperUser,
+    /// The principal is a group, and no login has groups.
+    #[error(
+        "no login has groups, because sasl.oauthbearer.groups.claim.name is not set; a role is Role:NAME"
+    )]
+    NoGroups,
 }
 
 /// A deny rule that Klamm's own tools refuse, because its author would rely on it.
 #[derive(Debug, thiserror::Error)]
-#[error("the rule would deny nothing, so no rule was added: {0}")]
-pub struct UselessDenial(AclDefect);
+pub enum UselessDenial {
+    /// The rule itself is at fault.
+    #[error("the rule would deny nothing, so no rule was added: {0}")]
+    Defect(AclDefect),
+    /// No rule applies to its principal.
+    #[error("the rule would deny nothing, so no rule was added: {0}")]
+    Exempt(Exemption),
+}
 
 impl Acl {
     /// Checks that this ACL, if it is a deny rule, can match a request.
     ///
     /// # Errors
-    /// If it has a [defect](Self::defect), or if its principal `is_super_user`.
-    pub fn check_denial(&self, is_super_user: bool) -> Result<(), UselessDenial> {
-        let defect = self.defect().or(is_super_user.then_some(AclDefect::SuperUser));
-        defect
-            .filter(|_| self.permission == Permission::Deny)
-            .map_or(Ok(()), |defect| Err(UselessDenial(defect)))
+    /// If it has a [defect](Self::defect), or its principal has an `exemption`.
+    pub fn check_denial(&self, exemption: Option<Exemption>) -> Result<(), UselessDenial> {
+        let error = self.defect().map(UselessDenial::Defect).or(exemption.map(UselessDenial::Exempt));
+        error.filter(|_| self.permission == Permission::Deny).map_or(Ok(()), Err)
     }
 
     /// Returns the reason why this ACL has no effect, unless somebody has a very unusual name.
@@ -54,13 +72,13 @@ impl Acl {
             return Some(if self.host.contains('/') { AclDefect::Range } else { AclDefect::Host });
         }
         // No client connects from the unspecified address, which people write for "any".
-        if self.host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
+        if hosts::parse(&self.host).is_some_and(|range| range.broadcast().is_unspecified()) {
             return Some(AclDefect::Host);
         }
         let mut types = ["User:", GROUP_PREFIX, ROLE_PREFIX].into_iter();
         let is_wildcard = self.pattern == Pattern::Literal && self.name == ANY;
-        let is_topic_name =
-            self.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+        let is_topic_name = self.name.len() <= TOPIC_NAME_BYTES_MAX
+            && self.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
         let is_name =
             if self.resource == ResourceType::Topic { is_topic_name } else { is_one_name(&self.name) };
         match types.find_map(|prefix| self.principal.strip_prefix(prefix)) {

@@ -29,7 +29,7 @@ mod tests;
 pub use acl::{Acl, AclFilter, Acls, PrincipalAndHost, Verdict};
 pub use codes::{Operation, Pattern, Permission, ResourceType};
 pub use credential::{Credential, Mechanism};
-pub use defects::{AclDefect, UselessDenial};
+pub use defects::{AclDefect, Exemption, UselessDenial};
 pub use delegation::DelegationToken;
 pub use names::{InvalidMappingRule, KerberosRules, PrincipalMapper, UnmappedPrincipal};
 pub use notation::resource;

@@ -126,9 +126,11 @@ pub(super) async fn run(command: AclCommand, remote: &ConnectionArgs) -> Result<
     let client = remote.client().await?;
     let add = async |rule: &RuleArgs, permission| {
         let acls = rule.acls(permission)?;
-        let is_super_user = permission == Permission::Deny
-            && AccessClient::of(&client).is_super_user(&principal(&rule.user)).await;
-        acls.iter().try_for_each(|acl| acl.check_denial(is_super_user)).map_err(CliError::failed)?;
+        let exemption = match permission {
+            Permission::Deny => AccessClient::of(&client).exemption(&principal(&rule.user)).await,
+            _ => None,
+        };
+        acls.iter().try_for_each(|acl| acl.check_denial(exemption)).map_err(CliError::failed)?;
         client.add_acls(&acls).await?;
         acls.iter().for_each(warn_if_ineffective);
         let outcome = if acls.iter().all(|acl| acl.defect().is_some()) {

@@ -47,7 +47,7 @@ pub use format_level::{BlockingBroker, RaiseError, UnsupportedLevel, version_wit
 pub use machine::OFFSETS_PER_RESERVATION;
 pub use mirrors::{Mirror, MirrorChange, MirrorPhase, MirrorSettings, MirroredTopic};
 pub use moving::PartitionMove;
-pub use owners::ConfigOwner;
+pub use owners::{ConfigOwner, Protection};
 pub use pools::Pool;
 pub use record::ClusterRecord;
 pub use revocations::{Revocation, Revocations};

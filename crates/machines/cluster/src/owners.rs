@@ -18,8 +18,19 @@ const AUDIENCE_CHECK_FEATURE: &str = "klamm.audience.check";
 const PUT_BUDGET_FEATURE: &str = "klamm.put.budget";
 /// The feature that makes the default budget yield to clients.
 const PUT_YIELD_FEATURE: &str = "klamm.put.yield";
-/// The feature that is 0 in a new cluster, and 1 for good once the cluster has run with logins or ACLs.
+/// The feature that is the number of the highest [`Protection`] with which the cluster has run.
 const SECURED_FEATURE: &str = "klamm.secured";
+
+/// How a broker keeps clients out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Protection {
+    /// It serves everybody.
+    Open = 0,
+    /// It authenticates clients, and allows them everything.
+    Logins = 1,
+    /// It enforces ACLs.
+    Acls = 2,
+}
 
 /// A resource, other than a topic, that has a dynamic configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,20 +71,30 @@ impl Cluster {
         self.id().is_none().then_some(Command::Configure { owner: ConfigOwner::Features, change })
     }
 
-    /// Whether the cluster has run with logins or ACLs. A cluster from before this was recorded counts as secured if it has users.
-    pub fn was_secured(&self) -> bool {
-        self.configs_of(&ConfigOwner::Features)
-            .get(SECURED_FEATURE)
-            .map_or(self.has_users(), |value| value == "1")
+    /// Returns the highest protection with which the cluster has run. Before that was recorded, users and ACLs are the evidence.
+    pub fn protection(&self) -> Protection {
+        match self.recorded_protection() {
+            _ if self.acls().iter().next().is_some() => Protection::Acls,
+            Some(recorded) => recorded,
+            None if self.has_users() => Protection::Logins,
+            None => Protection::Open,
+        }
     }
 
-    /// Returns the command that records that the cluster runs with logins or ACLs, or None if that is recorded.
-    pub fn mark_as_secured(&self) -> Option<Command> {
-        let is_marked =
-            self.configs_of(&ConfigOwner::Features).get(SECURED_FEATURE).is_some_and(|value| value == "1");
-        let change =
-            ConfigsChange::Incremental(vec![(SECURED_FEATURE.to_owned(), ConfigChange::Set("1".to_owned()))]);
-        (!is_marked).then_some(Command::Configure { owner: ConfigOwner::Features, change })
+    fn recorded_protection(&self) -> Option<Protection> {
+        self.configs_of(&ConfigOwner::Features).get(SECURED_FEATURE).map(|value| match value.as_str() {
+            "0" => Protection::Open,
+            "1" => Protection::Logins,
+            _ => Protection::Acls,
+        })
+    }
+
+    /// Returns the command that records that the cluster runs with this protection, or None if there is nothing new to record.
+    pub fn record_protection(&self, protection: Protection) -> Option<Command> {
+        let value = ConfigChange::Set((protection as u8).to_string());
+        let change = ConfigsChange::Incremental(vec![(SECURED_FEATURE.to_owned(), value)]);
+        (protection > self.recorded_protection().unwrap_or(Protection::Open))
+            .then_some(Command::Configure { owner: ConfigOwner::Features, change })
     }
 
     /// Whether the cluster was created by a version that has a put budget by default.

@@ -35,6 +35,16 @@ impl Revocations {
         self.by_principal.get(principal).copied()
     }
 
+    /// Returns the principal whose revocation records that a user has had a password. No login has a principal of this type.
+    pub fn password_principal(user: &str) -> String {
+        format!("Password:{user}")
+    }
+
+    /// Returns whether a user with a password was deleted or revoked under this name.
+    pub fn had_password(&self, user: &str) -> bool {
+        self.of(&Self::password_principal(user)).is_some()
+    }
+
     /// Returns whether a principal was revoked after [`Self::last_number`] was `number`.
     pub fn is_revoked_since(&self, principal: &str, number: u64) -> bool {
         self.last_number > number && self.of(principal).is_some_and(|last| last.number > number)

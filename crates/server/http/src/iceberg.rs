@@ -16,6 +16,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::any,
 };
+use klamm_broker::{Operation, Resource};
 use klamm_iceberg_api::{Error, Failure, IcebergClient, Namespace, TableName};
 use serde::Deserialize;
 use serde_json::json;
@@ -103,7 +104,10 @@ async fn respond(
             // Spark first looks up `topics.orders.snapshots` as a table, and finds the metadata table only after this kind of error.
             let tables = tables_in(name).map_err(|error| CatalogError::no_table(error.message))?;
             let is_topic = broker.metadata.has_topic(table);
-            let (kind, found) = resolve(&tables, table, is_topic)?;
+            // A hidden table looks like a missing one, but the attempt is audited.
+            let (kind, found) = resolve(&tables, table, is_topic).inspect_err(|_| {
+                _ = is_topic && caller.authorize(Operation::Describe, Resource::Topic(table));
+            })?;
             Json(client.load(broker.id(), kind, &found.topic).await?).into_response()
         }
         ["namespaces", _, "views", _] => {

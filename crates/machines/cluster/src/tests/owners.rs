@@ -58,10 +58,11 @@ fn a_cluster_remembers_that_it_was_secured() {
     let mut harness = Harness::default();
     harness.submit(harness.0.initial_features().unwrap());
     harness.submit(Command::Initialize { id: [1; 16], classes: Vec::new(), groups: 1 });
-    assert!(harness.0.initial_features().is_none() && !harness.0.was_secured());
+    assert!(harness.0.initial_features().is_none() && harness.0.protection() == crate::Protection::Open);
 
-    harness.submit(harness.0.mark_as_secured().unwrap());
+    harness.submit(harness.0.record_protection(crate::Protection::Acls).unwrap());
     let mut restored = Cluster::default();
     harness.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
-    assert!(restored.was_secured() && restored.mark_as_secured().is_none());
+    assert_eq!(restored.protection(), crate::Protection::Acls);
+    assert!(restored.record_protection(crate::Protection::Logins).is_none());
 }

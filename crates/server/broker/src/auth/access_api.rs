@@ -85,7 +85,7 @@ async fn dispatch(
         Request::ListTeams => json!(service.list_teams(None).await?),
         Request::SetCaps(team, caps) => admin.set_caps(team, caps).await.map(|()| Value::Null)?,
         Request::Revoke(user) => json!(service.revoke(&user, principal, address).await?),
-        Request::IsSuperUser(principal) => json!(service.bypasses_acls(&principal)),
+        Request::Exemption(principal) => json!(service.exemption(&principal)),
         Request::Check(check) => {
             let Decision { allowed, reason, host, roles, rules } =
                 service.check_access(&check, address.ip())?;

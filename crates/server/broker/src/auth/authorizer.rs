@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use klamm_security::{CLUSTER, Pattern, ResourceType, Subject, Verdict};
+use klamm_security::{CLUSTER, Exemption, GROUP_PREFIX, Pattern, ResourceType, Subject, Verdict};
 
 pub use klamm_security::Operation;
 
@@ -175,8 +175,11 @@ impl AccessService {
         !rules.is_empty() && rules.iter().all(|acl| acl.pattern == Pattern::Prefixed)
     }
 
-    /// Whether `super.users` names the principal of an ACL, or one of its roles. No deny rule applies to it then.
-    pub fn bypasses_acls(&self, principal: &str) -> bool {
+    /// Returns the reason why no ACL applies to a principal, if there is one.
+    pub fn exemption(&self, principal: &str) -> Option<Exemption> {
+        if principal.starts_with(GROUP_PREFIX) && !self.config.logins.has_groups {
+            return Some(Exemption::NoGroups);
+        }
         let image = self.local_shards.image.load();
         let subject = Subject { principal, groups: &[], roles: Some(image.roles()), host: "" };
         subject
@@ -184,6 +187,7 @@ impl AccessService {
             .into_iter()
             .chain([principal])
             .any(|name| self.authorizer.is_super_user(name))
+            .then_some(Exemption::SuperUser)
     }
 
     /// Whether the resource is the audit topic. A handler that accepts a cluster permission in place of a topic permission must not do so

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use klamm_cluster::{Command, Reply, SecurityChange};
+use klamm_cluster::{Command, Protection, Reply, SecurityChange};
 use klamm_security::{Credential, Mechanism};
 use tokio::time::{sleep, timeout};
 
@@ -23,16 +23,16 @@ impl AccessService {
         }
     }
 
-    /// Records that the cluster runs with logins or ACLs, if this broker is the controller. Returns whether that is recorded.
-    pub async fn mark_as_secured(&self) -> bool {
-        let Some(command) = self.local_shards.image.load().mark_as_secured() else { return true };
+    /// Records that the cluster runs with this protection, if this broker is the controller. Returns whether that is recorded.
+    pub async fn record_protection(&self, protection: Protection) -> bool {
+        let Some(command) = self.local_shards.image.load().record_protection(protection) else { return true };
         let Ok(cluster) = self.local_shards.cluster() else { return false };
         matches!(cluster.submit_one(command).await, Ok(Reply::Configured(Ok(()))))
     }
 
-    /// Repeats [`Self::mark_as_secured`] until it succeeds. The controller may still run without logins.
-    pub async fn ensure_marked_as_secured(self: Arc<Self>) {
-        while !self.mark_as_secured().await {
+    /// Repeats [`Self::record_protection`] until it succeeds. The controller may still run without logins.
+    pub async fn ensure_protection_recorded(self: Arc<Self>, protection: Protection) {
+        while !self.record_protection(protection).await {
             sleep(RETRY_INTERVAL).await;
         }
     }

@@ -5,7 +5,7 @@ use crate::{AccessService, Principal};
 /// The reason why a name that an identity provider, a KDC or a CA has issued can't log in.
 #[derive(Debug, thiserror::Error)]
 pub enum ReservedName {
-    /// An identity provider has named a user who logs in with a password.
+    /// An identity provider has named a user who has or had a password.
     #[error(
         "the name {0:.255} belongs to a user of this cluster; keep the provider's users apart with sasl.oauthbearer.sub.prefix, or list \
          the name in sasl.oauthbearer.shared.users if both are the same user"
@@ -19,12 +19,13 @@ pub enum ReservedName {
 impl AccessService {
     /// Checks a name from an identity provider, at which people can often choose their own.
     pub(crate) fn check_provider_name(&self, name: &str) -> Result<(), ReservedName> {
-        let logins = &self.config.logins;
+        let (logins, image) = (&self.config.logins, self.local_shards.image.load());
         let is_local = Principal::user(name) == Principal::anonymous()
             || logins.first_user.as_deref() == Some(name)
             || logins.plain_users.digest_of(name).is_some()
             || self.config.listeners.has_plain_user(name)
-            || self.local_shards.image.load().has_user(name);
+            || image.has_user(name)
+            || image.revocations().had_password(name);
         if is_local && !logins.shared_users.contains(name) {
             Err(ReservedName::LocalUser(name.to_owned()))
         } else {

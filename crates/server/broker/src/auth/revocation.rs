@@ -7,7 +7,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use klamm_access_api::{Failure, Revoked};
-use klamm_cluster::{Cluster, SecurityChange};
+use klamm_cluster::{Cluster, Revocations, SecurityChange};
 use serde_json::Value;
 
 use crate::{AccessService, Principal, observability::audit};
@@ -50,7 +50,7 @@ impl AccessService {
         }
         let _exclusive = self.user_changes.lock().await;
         let (image, mut revoked) = (self.local_shards.image.load(), Revoked::default());
-        let change =
+        let changes =
             self.revocation_of(&image, user, by).map_err(|error| Failure::Invalid(error.to_string()))?;
         for removal in image.removals_at_revocation(user) {
             match removal {
@@ -59,18 +59,18 @@ impl AccessService {
                 _ => revoked.had_password = true,
             }
         }
-        self.alter_security_and_propagate(vec![change]).await?;
+        self.alter_security_and_propagate(changes).await?;
         audit::user_revoked(&self.audit, by, address, user);
         Ok(revoked)
     }
 
-    /// Returns the change with which an administrator revokes a principal. The caller holds `user_changes`.
+    /// Returns the changes with which an administrator revokes a principal. The caller holds `user_changes`.
     pub(crate) fn revocation_of(
         &self,
         image: &Cluster,
         principal: &str,
         by: &Principal,
-    ) -> Result<SecurityChange, Lockout> {
+    ) -> Result<Vec<SecurityChange>, Lockout> {
         let at_ms = self.env.clock.wall_ms();
         let is_recent = image
             .revocations()
@@ -81,7 +81,11 @@ impl AccessService {
         } else if is_recent && !image.has_user(by.name()) {
             Err(Lockout::CallerRemoved)
         } else {
-            Ok(SecurityChange::Revoke { principal: principal.to_owned(), at_ms })
+            // The user's ACLs stay, so its name must stay reserved.
+            let user = principal.strip_prefix("User:").filter(|user| image.has_user(user));
+            let principals =
+                [principal.to_owned()].into_iter().chain(user.map(Revocations::password_principal));
+            Ok(principals.map(|principal| SecurityChange::Revoke { principal, at_ms }).collect())
         }
     }
 

@@ -87,17 +87,18 @@ fn revocation(
     image: &Cluster,
     user: &str,
     changes: &[SecurityChange],
-) -> Result<Option<SecurityChange>, Lockout> {
+) -> Result<Vec<SecurityChange>, Lockout> {
     let keeps = |kept: Mechanism| match changes.iter().find(|change| mechanism(change) == Some(kept)) {
         Some(change) => matches!(change, SecurityChange::SetCredential { .. }),
         None => image.credential(user, kept).is_some(),
     };
     let principal = Principal::user(user);
     if Mechanism::ALL.into_iter().any(keeps) || principal == Principal::anonymous() {
-        return Ok(None);
+        return Ok(Vec::new());
     }
-    let revocation = incoming.service.revocation_of(image, principal.as_str(), &incoming.principal)?;
-    Ok(revocation.check_level(image.format_level()).is_ok().then_some(revocation))
+    let mut revocation = incoming.service.revocation_of(image, principal.as_str(), &incoming.principal)?;
+    revocation.retain(|change| change.check_level(image.format_level()).is_ok());
+    Ok(revocation)
 }
 
 fn mechanism(change: &SecurityChange) -> Option<Mechanism> {

@@ -90,6 +90,8 @@ pub struct LoginConfig {
     pub first_user: Option<String>,
     /// The users who may log in both with a password and through the identity provider (`sasl.oauthbearer.shared.users`).
     pub shared_users: BTreeSet<String>,
+    /// Whether a token can have groups on any listener.
+    pub has_groups: bool,
     /// Whether the administrator has set `authorization=none`.
     pub is_open_on_purpose: bool,
 }

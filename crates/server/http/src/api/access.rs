@@ -254,8 +254,8 @@ pub(super) async fn acls(caller: Caller, Query(query): Query<AclQuery>) -> Resul
 pub(super) async fn add_acls(caller: Caller, Body(rules): Body<Vec<Rule>>) -> Result<StatusCode, Problem> {
     let acls = rules.iter().map(Rule::acl).collect::<Result<Vec<_>, _>>()?;
     for acl in &acls {
-        let is_super_user = caller.app.broker.access.bypasses_acls(&acl.principal);
-        acl.check_denial(is_super_user).map_err(|error| Problem::bad_request(error.to_string()))?;
+        let exemption = caller.app.broker.access.exemption(&acl.principal);
+        acl.check_denial(exemption).map_err(|error| Problem::bad_request(error.to_string()))?;
     }
     caller.client().add_acls(&acls).await?;
     Ok(StatusCode::NO_CONTENT)

@@ -39,6 +39,9 @@ impl Config {
                 .split(',')
                 .map(|name| name.trim().to_owned())
                 .collect(),
+            has_groups: self
+                .and_of_listeners()
+                .any(|config| !config.sasl_oauthbearer_groups_claim_name.is_empty()),
             is_open_on_purpose: self.is_open_on_purpose(),
             session_secret: match self.cluster_secret.as_bytes() {
                 [] => Vec::new(),

@@ -36,9 +36,9 @@ pub enum StartError {
          authorization=none to serve everybody"
     )]
     LoginsDropped,
-    /// The cluster has ACLs, and a Kafka configuration has no authorizer.
+    /// The cluster has enforced ACLs, and a Kafka configuration has no authorizer.
     #[error(
-        "this cluster has ACLs, but the configuration has no authorizer; set authorizer.class.name, or authorization=none to ignore them"
+        "this cluster has run with ACLs, but the configuration has no authorizer; set authorizer.class.name, or authorization=none to ignore them"
     )]
     AclsDropped,
     /// The SQL settings are invalid.

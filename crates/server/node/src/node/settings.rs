@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use klamm_broker::{AclAuthorizer, Authorizer, BrokerConfig, LocalShards, NoAclAuthorizer, Sasl};
-use klamm_cluster::{Endpoint, version_with_levels};
+use klamm_cluster::{Endpoint, Protection, version_with_levels};
 use klamm_env::{Listener, SteadyClock, host_name};
 use klamm_group::{Assignor, ConsumerConfig, GroupConfig, MigrationPolicy};
 use klamm_member::{LoadError, Settings};
@@ -121,9 +121,9 @@ impl StartContext<'_> {
             let image = parts.image.load();
             let has_acls = image.acls().iter().next().is_some();
             if !config.is_open_on_purpose() {
-                if !authenticates_clients && (has_acls || image.was_secured()) {
+                if !authenticates_clients && image.protection() > Protection::Open {
                     return Err(StartError::LoginsDropped);
-                } else if has_acls {
+                } else if image.protection() == Protection::Acls {
                     return Err(StartError::AclsDropped);
                 }
             } else if has_acls {

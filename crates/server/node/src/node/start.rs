@@ -3,6 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use klamm_broker::{Broker, Compaction, Retention, Scrub, Tiering};
+use klamm_cluster::Protection;
 use klamm_env::{Env, Listener, LogLimit, SteadyClock};
 use klamm_http::{AppState, Console, Http, IdentityProvider};
 use klamm_member::{JoinFailure, Member};
@@ -21,7 +22,7 @@ use super::{
 #[cfg(feature = "sql")]
 use crate::sql::served::SqlService;
 use crate::{
-    certificates::Certificates,
+    certificates::{Certificates, tls_probe},
     config::{Config, Door, TlsMode},
     dynamic_config::DynamicConfig,
     faults::{FaultInjector, Faults},
@@ -160,8 +161,11 @@ impl Klamm {
         let stores = Arc::new(stores);
         let start = StartContext { config, stores: &stores };
         let settings = start.member_settings(&listeners, clock);
+        // Brokers with Raft can't take anything over unless they reach each other.
+        let probe = stores.plan.cluster.is_none().then(|| tls_probe(&env, config)).transpose()?;
         let joined =
-            klamm_member::join(stores.with_peer_port(peer_env), Arc::clone(&stores) as _, settings).await;
+            klamm_member::join(stores.with_peer_port(peer_env), Arc::clone(&stores) as _, settings, probe)
+                .await;
         let joined = joined.map_err(|error| match error {
             JoinFailure::Metadata(error) => start.shard_error(ShardId::CLUSTER, &error),
             JoinFailure::Other(error) => error.into(),
@@ -237,8 +241,13 @@ impl Klamm {
         #[cfg(not(feature = "iceberg"))]
         let iceberg_metrics: klamm_http::IcebergMetrics = Arc::new(Vec::new);
 
-        if (has_acls || logins.http_requires_login) && !broker.access.mark_as_secured().await {
-            tasks.spawn(Arc::clone(&broker.access).ensure_marked_as_secured());
+        let protection = match (has_acls, logins.http_requires_login) {
+            (true, _) => Protection::Acls,
+            (false, true) => Protection::Logins,
+            (false, false) => Protection::Open,
+        };
+        if !broker.access.record_protection(protection).await {
+            tasks.spawn(Arc::clone(&broker.access).ensure_protection_recorded(protection));
         }
         await_initial_users(&broker, config.initial_users()?, &mut tasks).await;
 

@@ -110,11 +110,11 @@ fn data_directories(plan: &StorePlan) -> BTreeSet<&Path> {
     locations.filter_map(folder_of).chain(replicated).collect()
 }
 
-/// Whether an entry of a data directory is one of Klamm's folders with records or secrets. That of Iceberg is private from its creation on.
+/// Whether an entry of a data directory is one of Klamm's folders with records or secrets.
 fn is_own_folder(name: &str) -> bool {
     let is_numbered =
         |prefix| name.strip_prefix(prefix).is_some_and(|number: &str| number.parse::<u64>().is_ok());
-    [REPLICAS_DIRECTORY, "sql"].contains(&name)
+    [REPLICAS_DIRECTORY, "sql", "iceberg"].contains(&name)
         || parse_shard_directory(name).is_some()
         || ["salvage-", "recover-"].into_iter().any(is_numbered)
 }

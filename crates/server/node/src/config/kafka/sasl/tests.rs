@@ -45,10 +45,12 @@ fn keys_of_a_listener_apply_to_it_alone() {
         ("sasl.oauthbearer.clock.skew.seconds", "5"),
     ] {
         let expected = [value.to_owned(), Config::default().get(key).unwrap()];
+        let issuer = if key.ends_with("url") { "sasl.oauthbearer.expected.issuer=https://a\n" } else { "" };
         let weaker = format!("listener.name.in.{key}=1000");
         for (scope, after) in [("in", ""), ("in.oauthbearer", ""), ("in.oauthbearer", weaker.as_str())] {
             let config =
-                load(&format!("{LISTENERS}listener.name.{scope}.{key}={value}\n{after}"), "").unwrap();
+                load(&format!("{LISTENERS}{issuer}listener.name.{scope}.{key}={value}\n{after}"), "")
+                    .unwrap();
             assert_eq!(sasl_listener_values(&config, key), expected, "{scope}.{key}");
         }
     }
