@@ -13,6 +13,8 @@ Partition = tuple[str, int]
 T = TypeVar("T")
 # A whole minute, long ago.
 BEGIN_MS = 1_700_000_040_000
+# The names of background work whose owner is revoked begin with this.
+HALTED = "halted"
 # While shards move between brokers.
 TRANSIENT = [
     KafkaError.LEADER_NOT_AVAILABLE,
@@ -170,4 +172,5 @@ def static_member(cluster: Cluster, group: str, topic: str) -> Any:
 
 
 def views_have_read_all(cluster: Cluster) -> bool:
-    return {(view["state"], view["lag"]) for view in cluster.sql("SHOW QUERIES")} == {("running", 0)}
+    views = [view for view in cluster.sql("SHOW QUERIES") if not view["name"].startswith(HALTED)]
+    return {(view["state"], view["lag"]) for view in views} == {("running", 0)}

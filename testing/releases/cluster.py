@@ -29,10 +29,11 @@ from klamm_harness import (
 from servers import Postgres, Redis, Server
 
 # The format level that each release writes. 0.1.0 has no transactions, compaction, forks, users, ACLs, quotas or SQL.
-LEVELS = {"4549bc0": 0, "d0f5763": 1, "e625685": 2, "5e9e82f": 3}
+LEVELS = {"4549bc0": 0, "d0f5763": 1, "e625685": 2, "5e9e82f": 3, "7b56b36": 4}
 NEWEST_LEVEL = 4
 # Members that have left stay in their groups for so long after each start.
 SESSION_TIMEOUT_MS = 1_800_000
+CENTURY_MS = 100 * 365 * 86_400_000
 AUDIT_TOPIC = "_audit"
 # Iceberg tables store absolute paths. This one is the same wherever a fixture is unpacked.
 WORKING_DIRECTORY = "/proc/self/cwd"
@@ -50,13 +51,18 @@ class Backend:
     is_backup: bool = False
     # The format level of the first release that has it.
     level: int = 1
-    # The other fields apply from format level 3 on. Each zone has one broker.
+    # The next fields apply from format level 3 on. Each zone has one broker.
     zones: tuple[str, ...] = ()
     has_audit_topic: bool = False
     has_iceberg: bool = False
     has_bundles: bool = False
     has_retained_entries: bool = False
     is_encrypted: bool = False
+    # These need format level 4. The journal store is in front of the server.
+    journal: type[Server] | None = None
+    has_second_directories: bool = False
+    # 0.1.4 can't restore a backup with caps, so they have a backup of their own, without the workload.
+    has_only_caps: bool = False
 
 
 BACKENDS = {
@@ -64,15 +70,19 @@ BACKENDS = {
     "disks": Backend(settings={"store": "file:disks/1,file:disks/2"}, level=2),
     "raft": Backend(replicas=3, has_audit_topic=True),
     "raft5": Backend(replicas=5, level=2),
+    "raft-disks": Backend(replicas=3, level=4, has_second_directories=True),
     "tiered": Backend(S3, {"store": "tiered+{}", "log.local.retention.ms": "1", "remote.log.manager.task.interval.ms": "500"}, replicas=1),
     "objects": Backend(S3, {"store": "{}"}, has_sql=True, has_iceberg=True, has_bundles=True, has_retained_entries=True),
     "zones": Backend(S3, {"store": "{}"}, level=3, zones=("east", "west"), has_audit_topic=True, has_bundles=True),
     "postgres": Backend(Postgres, {"store": "{}"}),
     "redis": Backend(Redis, {"store": "{}"}),
+    "journal-postgres": Backend(S3, {"store": "{}"}, level=4, journal=Postgres),
+    "journal-redis": Backend(S3, {"store": "{}"}, level=4, journal=Redis),
     "slatedb": Backend(S3, {"store": "{}", "store.index": "slatedb+{}"}, has_bundles=True),
     "backup": Backend(is_backup=True, level=2),
     "backup-sql": Backend(has_sql=True, is_backup=True, level=2),
     "backup-encrypted": Backend(is_backup=True, level=3, is_encrypted=True),
+    "backup-caps": Backend(is_backup=True, level=4, has_only_caps=True),
 }
 
 COMMON_SETTINGS = {
@@ -92,6 +102,10 @@ def level_of(commit: str) -> int:
     return LEVELS.get(commit, NEWEST_LEVEL)
 
 
+def second_directory(index: int) -> str:
+    return f"disks/{index + 1}-second"
+
+
 class Cluster:
     """Brokers with relative data directories and free ports. They get only the keys of releases up to the format level `level`."""
 
@@ -100,6 +114,7 @@ class Cluster:
         self.host, self.ports = host, ports
         self.folder = temporary(stack)
         self.server = backend.server(stack) if backend.server else None
+        self.journal = backend.journal(stack) if backend.journal else None
         self.brokers: list[BrokerProcess] = []
 
         def addresses() -> list[str]:
@@ -123,6 +138,8 @@ class Cluster:
         settings |= {"cluster.brokers": ",".join(self.peers)} if self.backend.replicas else {"peer.listen": self.peers[index]}
         settings |= LEVEL_2_SETTINGS | {"http": self.http[index]} if self.level >= 2 else {}
         settings |= self.level_3_settings(index) if self.level >= 3 else {}
+        settings |= {"store.journal": self.journal.url} if self.journal else {}
+        settings |= {"cluster.data.dirs": second_directory(index)} if self.backend.has_second_directories else {}
         settings |= {"postgres": self.postgres[index]} if self.backend.has_sql else {"sql.enable": "false"}
         return settings | {key: value.format(self.server and self.server.url) for key, value in self.backend.settings.items()}
 
@@ -187,19 +204,20 @@ class Cluster:
         """The keys that are set for the group."""
         return {row["key"]: row["value"] for row in json.loads(self.klamm("group", "config", "show", group, "-o", "json")) if row["set"]}
 
-    def sql(self, *statements: str) -> list[Any]:
+    def sql(self, *statements: str, user: str = "analyst") -> list[Any]:
         """The rows of the last statement, as dictionaries."""
-        with psycopg.connect(f"postgres://analyst:{PASSWORD}@{self.postgres[0]}/klamm", autocommit=True) as connection:
+        with psycopg.connect(f"postgres://{user}:{PASSWORD}@{self.postgres[0]}/klamm", autocommit=True) as connection:
             cursor = connection.cursor(row_factory=psycopg.rows.dict_row)
             for statement in statements:
                 cursor.execute(statement)
             return list(cursor) if cursor.description else []
 
     def dump(self) -> dict[str, bytes]:
-        """The files of the brokers' disks or of the backups, and those that the server exports."""
+        """The files of the brokers' disks or of the backups, and those that the servers export."""
         top = "backups" if self.backend.is_backup else "disks"
         files = {str(path.relative_to(self.folder)): path.read_bytes() for path in self.folder.glob(f"{top}/**/*") if path.is_file()}
         files |= {f"{path.relative_to(self.folder)}/": b"" for path in self.folder.glob(f"{top}/**")}
+        files |= prefixed("journal/", self.journal.dump() if self.journal else {})
         return files | prefixed("server/", self.server.dump() if self.server else {})
 
     def load(self, files: dict[str, bytes]) -> None:
@@ -210,3 +228,5 @@ class Cluster:
                 (self.folder / name).write_bytes(files[name])
         if self.server:
             self.server.load(below("server/", files))
+        if self.journal:
+            self.journal.load(below("journal/", files))

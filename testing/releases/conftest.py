@@ -4,6 +4,7 @@ import pytest
 
 pytest.register_assert_rewrite("consumer_groups", "mirrors", "replication", "schemas", "share_groups", "sql_objects")
 pytest.register_assert_rewrite("audit", "bundles", "iceberg_tables", "roles")
+pytest.register_assert_rewrite("caps", "journal_store", "owners", "parts", "replica_directories", "retry_backoff")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -39,7 +39,7 @@ def current_files(cluster: Cluster, table: Any, content: int) -> list[str]:
 
 
 def rows(cluster: Cluster, table: Any) -> list[list[Any]]:
-    """The offset, key and item of each current row."""
+    """The offset, key and item of each current row. A table without a schema has the column `key`, and no item."""
     # The other suites that use the workload have no tables, and no pyarrow.
     from pyarrow.parquet import ParquetFile
 
@@ -49,7 +49,7 @@ def rows(cluster: Cluster, table: Any) -> list[list[Any]]:
 
     deleted = {(row["file_path"], row["pos"]) for row in rows_by_position(POSITION_DELETES).values()}
     current = [row for position, row in rows_by_position(DATA).items() if position not in deleted]
-    return sorted([row["kafka_offset"], row["kafka_key"].decode(), row.get("item")] for row in current)
+    return sorted([row["kafka_offset"], (row.get("kafka_key") or row["key"]).decode(), row.get("item")] for row in current)
 
 
 def changes(name: str) -> list[tuple[str, str | None]]:
@@ -73,7 +73,7 @@ def export(cluster: Cluster, name: str) -> None:
     rounds = list(CHANGES)[: list(CHANGES).index(name) + 1]
 
     def is_exported() -> bool:
-        statuses = json.loads(cluster.klamm("iceberg", "status", "-o", "json"))
+        statuses = [each for each in json.loads(cluster.klamm("iceberg", "status", "-o", "json")) if each["topic"].startswith("lake-")]
         return [(each["lag"], each["gap_offsets"], each["error_rows"]) for each in statuses] == [(0, 0, len(rounds))] * len(MODES)
 
     wait_for("both topics are exported", is_exported)

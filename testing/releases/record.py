@@ -11,14 +11,20 @@ from pathlib import Path
 
 import backups
 import bundles
+import caps
 import fixtures
 import iceberg_tables
+import journal_store
+import owners
+import parts
+import replica_directories
 import replication
+import retry_backoff
 import workload
 from cluster import BACKENDS, Backend, Cluster, level_of
 from confluent_kafka import OFFSET_END
 from fixtures import Fixture
-from klamm_harness import claim_address
+from klamm_harness import PASSWORD, claim_address
 from klamm_harness.processes import TEMPORARY_PREFIX
 from report import report
 from workload import BadTiming
@@ -33,6 +39,7 @@ ATTEMPTS = 3
 # Remote stores and Raft seal a journal of this age. With a put budget, the age is 480 intervals.
 SEALED_AFTER_S = 60
 BUNDLES_SEALED_AFTER_S = 480 * bundles.DEFAULT_INTERVAL_MS / 1000
+JOURNAL_STORE_SEALED_AFTER_S = 300
 
 
 def concatenated(files: dict[str, bytes]) -> bytes:
@@ -50,6 +57,11 @@ def check_store(cluster: Cluster, files: dict[str, bytes], shards: int) -> None:
         raise RuntimeError("the remote store has no segment")
 
 
+def unmatched(patterns: dict[str, str], files: dict[str, bytes]) -> list[str]:
+    everything = concatenated(files)
+    return [what for what, pattern in patterns.items() if not re.search(pattern.encode(), everything, re.DOTALL)]
+
+
 def check_level_3(cluster: Cluster, files: dict[str, bytes]) -> None:
     """Searches the stored bytes for the state of level 3, since a report could come from a broker's memory."""
     patterns = {}
@@ -60,11 +72,34 @@ def check_level_3(cluster: Cluster, files: dict[str, bytes]) -> None:
             patterns[f"the audit event of the round {name}"] = rf'"[^"\0]*audited-{name}[^"\0]*"[,}}]'
     if cluster.backend.has_iceberg:
         patterns |= {f"the Iceberg table lake-{mode}": rf"lake-{mode}-[^/]+/data/[^/]+\.parquet\nPAR1" for mode in iceberg_tables.MODES}
-    everything = concatenated(files)
-    if missing := [what for what, pattern in patterns.items() if not re.search(pattern.encode(), everything, re.DOTALL)]:
+    if missing := unmatched(patterns, files):
         raise RuntimeError(f"the store lacks {', '.join(missing)}")
     if cluster.backend.has_bundles and (missing := bundles.missing(cluster, files)):
         raise BadTiming(f"the store lacks {', '.join(missing)}")
+
+
+def check_level_4(cluster: Cluster, files: dict[str, bytes]) -> None:
+    # The key of a page is 17 bytes of 0xff, a producer id and a partition (partition/src/snapshot.rs).
+    patterns = {"a page of producers": r"\0\0\0\x2d\xff{17}", "the cluster's label": "cluster-label"}
+    if cluster.backend.replicas:
+        patterns["the table of the placement"] = r"placement/\d{20}"
+    for name in workload.ROUNDS:
+        patterns |= caps.patterns(name) | retry_backoff.patterns(name) | owners.patterns(cluster, name)
+    missing = unmatched(patterns, files)
+    if cluster.backend.has_second_directories and not replica_directories.is_stored(cluster, files):
+        missing.append("replicas in both directories of each broker")
+    if missing:
+        raise RuntimeError(f"the store lacks {', '.join(missing)}")
+    if not parts.is_stored(files):
+        raise BadTiming("no segment has a part for each lifetime")
+    if cluster.journal and (missing := journal_store.missing(files)):
+        raise BadTiming(f"the store lacks {', '.join(missing)}")
+
+
+def sealed_after_s(cluster: Cluster) -> float:
+    if cluster.journal:
+        return JOURNAL_STORE_SEALED_AFTER_S
+    return BUNDLES_SEALED_AFTER_S if cluster.level >= 3 and cluster.backend.has_bundles else SEALED_AFTER_S
 
 
 def check_privacy(files: dict[str, bytes]) -> None:
@@ -86,13 +121,14 @@ def record_store(cluster: Cluster) -> Fixture:
     homed_shards = len(replication.FACTORS) if cluster.backend.replicas == 5 else 0
     shards = 1 + len(workload.padding_groups(cluster)) + topics(cluster)["padding"] + homed_shards
     cluster.kill()
-    sealed_after_s = BUNDLES_SEALED_AFTER_S if cluster.level >= 3 and cluster.backend.has_bundles else SEALED_AFTER_S
-    if (cluster.server or cluster.backend.replicas) and time.monotonic() - restarted > sealed_after_s:
+    if (cluster.server or cluster.backend.replicas) and time.monotonic() - restarted > sealed_after_s(cluster):
         raise BadTiming("the journals' tails may have been sealed for their age")
     files = cluster.dump()
     check_store(cluster, files, shards)
     if cluster.level >= 3:
         check_level_3(cluster, files)
+    if cluster.level >= 4:
+        check_level_4(cluster, files)
     if cluster.level >= 2:
         cluster.source.kill()
         files |= fixtures.prefixed("source/", cluster.source.dump())
@@ -122,6 +158,19 @@ def record_backups(cluster: Cluster) -> Fixture:
     return Fixture(files, found, 0)
 
 
+def record_caps_backup(cluster: Cluster) -> Fixture:
+    """The report is of the cluster that was backed up."""
+    cluster.start()
+    cluster.klamm("user", "set", "analyst", "--password", PASSWORD)
+    for name in workload.ROUNDS:
+        caps.write(cluster, name)
+    backups.create(cluster)
+    files = cluster.dump()
+    if missing := [what for name in workload.ROUNDS for what in unmatched(caps.patterns(name), files)]:
+        raise RuntimeError(f"the backup lacks {', '.join(missing)}")
+    return Fixture(files, caps.report(cluster), 0)
+
+
 def record(binary: Path, backend: Backend, level: int) -> Fixture:
     with ExitStack() as stack:
         cluster = Cluster(stack, binary, backend, level, HOST, PORTS)
@@ -129,7 +178,10 @@ def record(binary: Path, backend: Backend, level: int) -> Fixture:
             if level >= 2:
                 cluster.source.sasl = [claim_address(stack, SOURCE_HOST, PORTS)]
                 cluster.source.start()
-            fixture = record_backups(cluster) if backend.is_backup else record_store(cluster)
+            if backend.has_only_caps:
+                fixture = record_caps_backup(cluster)
+            else:
+                fixture = record_backups(cluster) if backend.is_backup else record_store(cluster)
             check_privacy(fixture.files)
         except Exception:
             for name, log in cluster.logs().items():

@@ -47,6 +47,12 @@ def report(cluster: Cluster, name: str) -> dict[str, Any]:
     return {f"replicas {topic_name(n, name)}": sorted(partition(cluster, topic_name(n, name)).replicas) for n in FACTORS}
 
 
+def report_placement(cluster: Cluster) -> dict[str, Any]:
+    """From format level 4 on, a stored table names the replicas of each shard. The padding has a partition in each."""
+    partitions = cluster.admin.list_topics("padding", DEADLINE_S).topics["padding"].partitions
+    return {"placement": [sorted(partitions[index].replicas) for index in sorted(partitions)]}
+
+
 def use(cluster: Cluster, name: str) -> None:
     """All replicas come back and take records. One topic with a single replica is then copied to a shard with five."""
     for factor in FACTORS:

@@ -9,10 +9,13 @@ from typing import Any
 
 import audit
 import bundles
+import caps
 import consumer_groups
 import iceberg_tables
 import mirrors
+import owners
 import replication
+import retry_backoff
 import roles
 import schemas
 import share_groups
@@ -142,6 +145,13 @@ def of_level_3(cluster: Cluster) -> Report:
     return found | (sql_objects.report_upserts(cluster) if cluster.backend.has_sql else {})
 
 
+def of_level_4(cluster: Cluster) -> Report:
+    found = caps.report(cluster) | (replication.report_placement(cluster) if cluster.backend.replicas == 5 else {})
+    for name in ROUNDS:
+        found |= retry_backoff.report(cluster, name) | owners.report(cluster, name)
+    return found
+
+
 def report(cluster: Cluster, level: int) -> Report:
     """Only what a release of this format level can store. The keys that need SQL begin with `sql`."""
     counts = topics(cluster)
@@ -155,4 +165,6 @@ def report(cluster: Cluster, level: int) -> Report:
         found |= of_level_2(cluster)
     if level >= 3:
         found |= of_level_3(cluster)
+    if level >= 4:
+        found |= of_level_4(cluster)
     return found

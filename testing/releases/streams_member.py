@@ -1,4 +1,4 @@
-"""A member of a streams group, which librdkafka lacks: StreamsGroupHeartbeat v0 with a fixed topology. testing/interfaces links to it."""
+"""A member of a streams group, which librdkafka lacks: StreamsGroupHeartbeat v0 with a fixed topology."""
 
 import io
 import socket

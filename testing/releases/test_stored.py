@@ -11,12 +11,18 @@ from pathlib import Path
 import audit
 import backups
 import bundles
+import caps
 import consumer_groups
 import fixtures
 import iceberg_tables
+import journal_store
 import mirrors
+import owners
+import parts
 import pytest
+import replica_directories
 import replication
+import retry_backoff
 import roles
 import schemas
 import share_groups
@@ -47,6 +53,8 @@ def test_every_listed_backend_has_a_fixture() -> None:
 def cases() -> Iterator[object]:
     """A store with SQL is opened twice: by the default binary, which leaves SQL out, and by one with SQL."""
     for commit, backend in LISTED:
+        if BACKENDS[backend].has_only_caps:
+            continue
         has_sql, name = BACKENDS[backend].has_sql, f"{commit}-{backend}"
         if not (has_sql and BACKENDS[backend].is_backup):
             yield pytest.param(commit, backend, False, id=name, marks=[pytest.mark.optional] if backend == "slatedb" else [])
@@ -164,6 +172,27 @@ def use_level_3(cluster: Cluster) -> None:
         sql_objects.use_upserts(cluster)
 
 
+def use_level_4(cluster: Cluster) -> None:
+    for name in ROUNDS:
+        if not cluster.backend.is_backup:
+            caps.use(cluster, name)
+        retry_backoff.use(cluster, name)
+        owners.use(cluster, name)
+    if cluster.journal:
+        journal_store.use(cluster)
+
+
+def finish_level_4(cluster: Cluster) -> None:
+    """These steps remove records, stop work or lose a directory, so they follow the last comparison of reports."""
+    if not cluster.backend.is_backup:
+        parts.use(cluster)
+    for name in ROUNDS:
+        owners.revoke_again(cluster, name)
+    if cluster.backend.has_second_directories:
+        replica_directories.check_opened(cluster)
+        replica_directories.lose_directory(cluster)
+
+
 def open_fixture(cluster: Cluster, fixture: Fixture, level: int) -> Report:
     """Starts the brokers on the fixture's store, or restores its backup. Returns what they report."""
     cluster.load(fixture.files)
@@ -196,6 +225,8 @@ def test_store_opens_whole(commit: str, backend: str, cluster: Cluster) -> None:
         use_level_2(cluster)
     if level >= 3:
         use_level_3(cluster)
+    if level >= 4:
+        use_level_4(cluster)
     if level >= 1:
         check_logins_and_acls(cluster)
         if cluster.backend.has_sql:
@@ -219,6 +250,20 @@ def test_store_opens_whole(commit: str, backend: str, cluster: Cluster) -> None:
         compact_again(cluster)
     if level >= 3 and cluster.backend.has_retained_entries:
         bundles.delete_large(cluster)
+    if level >= 4:
+        finish_level_4(cluster)
+
+
+@pytest.mark.parametrize(("commit", "backend", "with_sql"), [(*each, False) for each in LISTED if BACKENDS[each[1]].has_only_caps])
+def test_backup_with_caps_is_restored(commit: str, backend: str, cluster: Cluster) -> None:
+    fixture = Fixture.unpack(fixtures.path(commit, backend).read_bytes())
+    cluster.load(fixture.files)
+    assert backups.verify(cluster)
+    cluster.start()
+    cluster.klamm("restore", *backups.location(cluster))
+    assert_contains(caps.report(cluster), fixture.report)
+    for name in ROUNDS:
+        caps.use(cluster, name)
 
 
 @pytest.mark.parametrize(("commit", "backend", "with_sql"), [("e625685", "objects", False)])

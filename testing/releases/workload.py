@@ -5,21 +5,26 @@ snapshot. The round "tail" comes after a restart, and stays in the journals. Nam
 """
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Any
 
 import audit
 import bundles
+import caps
 import consumer_groups
 import iceberg_tables
 import mirrors
+import owners
+import parts
 import replication
+import retry_backoff
 import roles
 import schemas
 import share_groups
 import sql_objects
 import streams_groups
-from cluster import Cluster
+from cluster import CENTURY_MS, Cluster
 from confluent_kafka import OFFSET_END, Consumer, TopicPartition
 from confluent_kafka.admin import NewPartitions
 from klamm_harness import DEADLINE_S, PASSWORD, wait_for
@@ -46,6 +51,8 @@ ROUNDS = ["snapshot", "tail"]
 TRANSACTION_TIMEOUT_S = 180
 # More than a journal file of 1 MiB, in pieces that fit into the protocol's strings. It compresses to almost nothing.
 PADDING = [f"{number:02}" + "0" * 31_000 for number in range(36)]
+# From format level 4 on, a snapshot has the producers of a partition in pages if there are more than these.
+INLINE_PRODUCERS_MAX = 32
 
 
 class BadTiming(Exception):
@@ -84,11 +91,20 @@ def write_groups(cluster: Cluster, name: str) -> None:
     results(cluster.admin.delete_consumer_groups([f"deleted-{name}"]))
 
 
+def write_idle_producers(cluster: Cluster, topic: str) -> None:
+    """The partition remembers them, although their records are deleted. So the producer of its open transaction is stored in a page."""
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda _: send(new_producer(cluster), topic, [{"value": "idle"}]), range(INLINE_PRODUCERS_MAX)))
+    delete_records(cluster, topic, 0, OFFSET_END)
+
+
 def write_transactions(cluster: Cluster, name: str) -> None:
     """Each transaction commits an offset too. The open one has a topic of its own, with a plain record behind it."""
     closed, pending = f"transactions-{name}", f"pending-{name}"
     create_topic(cluster, closed, 2)
     create_topic(cluster, pending)
+    if cluster.level >= 4 and name == "snapshot":
+        write_idle_producers(cluster, pending)
     producer = new_producer(cluster, transactional_id=f"writer-{name}", transaction_timeout_ms=TRANSACTION_TIMEOUT_S * 1000)
     producer.init_transactions(DEADLINE_S)
     with closing(Consumer(cluster.client(group_id=f"pipeline-{name}"))) as consumer:
@@ -138,8 +154,7 @@ def write_security(cluster: Cluster, name: str) -> None:
 
 
 def write_compacted(cluster: Cluster) -> None:
-    century_ms = str(100 * 365 * 86_400_000)
-    config = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": century_ms}
+    config = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": str(CENTURY_MS)}
     create_topic(cluster, "compacted", config=config)
     producer = new_producer(cluster)
     for batch in ["a=a1 b=b1", "a=a2 c=c1 d=d1", "b= a=a3"]:
@@ -233,6 +248,13 @@ def write_level_3(cluster: Cluster, name: str) -> None:
         audit.write(cluster, name)
 
 
+def write_level_4(cluster: Cluster, name: str) -> None:
+    if not cluster.backend.is_backup:
+        caps.write(cluster, name)
+    retry_backoff.write(cluster, name)
+    owners.write(cluster, name)
+
+
 def write_round(cluster: Cluster, name: str) -> None:
     write_records(cluster, name)
     if cluster.level >= 1:
@@ -244,6 +266,8 @@ def write_round(cluster: Cluster, name: str) -> None:
         write_level_2(cluster, name)
     if cluster.level >= 3:
         write_level_3(cluster, name)
+    if cluster.level >= 4:
+        write_level_4(cluster, name)
 
 
 def partition_shards(cluster: Cluster) -> int:
@@ -262,6 +286,8 @@ def write_snapshots(cluster: Cluster) -> None:
     bundles.set_interval(cluster, bundles.SHORT_INTERVAL_MS)
     # As the first topic, it gets a partition in each shard.
     create_topic(cluster, "padding", partition_shards(cluster))
+    if cluster.level >= 4 and not cluster.backend.is_backup:
+        parts.write(cluster)
     if cluster.level >= 1:
         write_compacted(cluster)
         # The super user of SQL and HTTP.
