@@ -37,7 +37,6 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-store",
             "klamm-text-files",
             "klamm-tls",
-            "klamm-bearer",
             "klamm-security",
             "klamm-env",
             "klamm-model",
@@ -268,7 +267,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     // The messages of the private API for backups, and the client of checks.
     ("klamm-backup-api", &["klamm-client", "klamm-env"]),
     // The messages of the private API for roles and access checks, and its client.
-    ("klamm-access-api", &["klamm-client"]),
+    ("klamm-access-api", &["klamm-client", "klamm-security"]),
     // A client of any schema registry.
     (
         "klamm-registry-client",

@@ -2,7 +2,7 @@
 
 mod cli;
 
-use std::process::ExitCode;
+use std::{mem::ManuallyDrop, process::ExitCode};
 
 use cli::CliError;
 
@@ -38,9 +38,9 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return CliError::failed(format!("can't start threads: {error}")).print(),
     };
-    let result = runtime.block_on(cli::run(invocation));
-    runtime.shutdown_background();
-    match result {
+    // A shutdown would wait for blocked threads, or else detach them, which can crash glibc if one of them ends at that moment.
+    let runtime = ManuallyDrop::new(runtime);
+    match runtime.block_on(cli::run(invocation)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => error.print(),
     }

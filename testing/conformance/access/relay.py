@@ -11,6 +11,7 @@ from selectors import EVENT_READ, DefaultSelector
 
 TLS_HANDSHAKE = b"\x16\x03"
 POSTGRES_SSL_REQUEST = bytes.fromhex("0000000804d2162f")
+PROBE_HOST = "127.2.0.1"
 SOURCES = (f"127.1.{number // 250}.{number % 250 + 1}" for number in count())
 
 
@@ -40,22 +41,34 @@ class Relay(socketserver.ThreadingTCPServer):
         self.address, self.target, self.certificate = f"127.0.0.1:{self.server_address[1]}", target, certificate
         self.source = "127.0.0.1"
         self.recordings: list[Recording] = []
+        # By the client's address, the source and the recordings that were current when its connection was accepted.
+        self.accepted: dict[object, tuple[str, list[Recording]]] = {}
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
         stack.callback(self.server_close)
         stack.callback(self.shutdown)
 
+    def verify_request(self, request: object, client_address: object) -> bool:
+        self.accepted[client_address] = self.source, self.recordings
+        return not (isinstance(client_address, tuple) and client_address[0] == PROBE_HOST)
+
+    def drain(self) -> None:
+        """Waits until all earlier connections have been accepted."""
+        with socket.create_connection(("127.0.0.1", self.server_address[1]), source_address=(PROBE_HOST, 0)) as probe:
+            probe.recv(1)
+
     def finish_request(self, request: object, client_address: object) -> None:
+        source, recordings = self.accepted.pop(client_address)
         assert isinstance(request, socket.socket)
         host, port = self.target.split(":")
         with suppress(OSError), ExitStack() as stack:
             client = request
-            server = stack.enter_context(socket.create_connection((host, int(port)), source_address=(self.source, 0)))
+            server = stack.enter_context(socket.create_connection((host, int(port)), source_address=(source, 0)))
             if self.certificate:
                 unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
                 unverified.check_hostname, unverified.verify_mode = False, ssl.CERT_NONE
                 client = stack.enter_context(self.certificate.wrap_socket(client, server_side=True))
                 server = stack.enter_context(unverified.wrap_socket(server))
-            self.recordings.append(recording := Recording())
+            recordings.append(recording := Recording())
             forward(client, server, recording)
 
 
@@ -92,6 +105,7 @@ class Tap:
         self.source = next(SOURCES)
         self.recordings: list[Recording] = []
         for relay in relays:
+            relay.drain()
             relay.source, relay.recordings = self.source, self.recordings
 
 

@@ -77,9 +77,10 @@ def test_deletion_revokes(start, broker, delete):
     user, role = unique("eve"), unique("staff")
     if delete is by_prune:
         apply_user(broker, user)
+    else:
+        broker.klamm("role", "add", role, user)
+        allow(broker, user, f"read topic:{TOPIC}", "read group:readers")
     broker.call("PUT", f"/api/v1/users/{user}", {"password": password_of(user)})
-    broker.klamm("role", "add", role, user)
-    allow(broker, user, f"read topic:{TOPIC}", "read group:readers")
     readers = open_readers(start, broker, user)
     with connection_to(broker, Caller(user)) as connection:
         token = exchange(connection, "CreateDelegationToken", 1, {"max_lifetime_ms": -1})["token_id"]
@@ -111,12 +112,13 @@ def test_user_with_a_remaining_password_is_not_revoked(start, broker):
     assert kafka.read() == grpc.read() == SECRET
 
 
-def test_prune_deletes_a_user_that_has_a_rule_from_elsewhere(broker):
+@pytest.mark.parametrize("change", ["acl allow {} read topic:orders", "role add others {}"])
+def test_prune_keeps_a_user_on_whom_somebody_else_relies(broker, change):
     apply_user(broker, user := unique("eve"))
     broker.call("PUT", f"/api/v1/users/{user}", {"password": password_of(user)})
-    allow(broker, user, "read topic:orders")
+    broker.klamm(*change.format(user).split())
     by_prune(broker, user)
-    assert user not in users(broker)
+    assert user in users(broker)
 
 
 def test_prune_keeps_a_user_that_the_set_did_not_create(broker):

@@ -67,8 +67,9 @@ def test_kafka_configuration_without_an_authorizer_does_not_drop_acls(start, dat
 
 def test_kafka_configuration_keeps_an_authorizer_that_has_only_super_users(start, tmp_path):
     path, listener = tmp_path / "server.properties", f"listeners=SASL_PLAINTEXT://{claim_address(start.stack)}\n"
+    listener += "sasl.enabled.mechanisms=SCRAM-SHA-256\n"
     path.write_text(f"{listener}authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n")
-    configs = {"data": str(tmp_path / "data"), "http": "", "sasl.first.user": ADMIN, "sasl.enabled.mechanisms": "SCRAM-SHA-256"}
+    configs = {"data": str(tmp_path / "data"), "http": "", "sasl.first.user": ADMIN}
     broker = BrokerProcess(start.stack, tmp_path / "log", configs, ["serve", "--config", path])
     broker.start()
     path.write_text(listener)

@@ -108,6 +108,30 @@ def test_name_of_a_removed_user_stays_reserved(start, provider, verb):
     assert ways_in(broker, provider.token(sub="eve", iat=int(time.time()) + 2)) == []
 
 
+def test_name_of_a_deleted_user_stays_reserved_after_a_restore(start, provider, tmp_path):
+    source = start_readable(start, *provider.configs, "sasl.initial.users=eve:eve-password")
+    source.klamm("acl", "allow", "eve", "read", "topic:*")
+    source.klamm("user", "delete", "eve")
+    source.klamm("backup", "create", str(tmp_path / "backup"))
+    target = start(*LOGINS, *provider.configs, login=ADMIN)
+    target.klamm("restore", str(tmp_path / "backup"))
+    assert [reads(Rest(target.http, Caller(token=provider.token(sub=name)))) for name in ["eve", "ada"]] == [False, True]
+
+
+@pytest.mark.parametrize(("name", "default"), [("sub.prefix", ""), ("groups.claim.name", ""), ("sub.claim.name", "sub")])
+def test_key_that_names_a_providers_users_is_dropped_only_on_purpose(start, provider, name, default):
+    key = f"sasl.oauthbearer.{name}"
+    broker = start(*LOGINS, *provider.configs, f"{key}=other")
+    broker.kill()
+    del broker.configs[key]
+    broker.start(wait=False)
+    assert key in refusal_of_start(broker)
+    broker.configs[key] = default
+    broker.start()
+    del broker.configs[key]
+    broker.restart()
+
+
 def test_first_users_name_is_refused_without_its_password(start, provider):
     broker = start_readable(start, *provider.configs, "sasl.initial.users=root:root-password", "super.users=User:root")
     broker.call("DELETE", "/api/v1/users/admin", login="root:root-password")

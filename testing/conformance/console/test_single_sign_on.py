@@ -264,7 +264,7 @@ def test_a_session_ends_when_its_provider_is_changed_or_removed(forger, start):
         ({"http.oidc.client.secret": "another-secret"}, ("dave", 200)),
         ({"http.oidc.issuer": f"{forger.issuer}/another-realm"}, (None, 401)),
         ({"http.oidc.required.group": "kafka"}, (None, 401)),
-        ({"http.oidc.client.id": "another-client"}, (None, 401)),
+        ({"http.oidc.client.id": "another-client", "http.oidc.required.group": ""}, (None, 401)),
         ({f"http.oidc.{key}": "" for key in ["issuer", "client.id", "client.secret"]}, (None, 401)),
     ]:
         broker.kill()

@@ -99,7 +99,7 @@ def test_prefix_separates_provider_admin_from_local_admin(start, provider):
     assert browser.session()["user"] == "idp/admin"
     assert browser.topics() == broker.kafka_topics(provider.token("admin")) == []
 
-    del broker.configs["sasl.oauthbearer.sub.prefix"]
+    broker.configs["sasl.oauthbearer.sub.prefix"] = ""
     broker.restart()
     assert browser.session()["user"] is None
     assert_sign_on_refused(broker, "admin", "belongs to a user of this cluster")

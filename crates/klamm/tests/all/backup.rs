@@ -62,10 +62,14 @@ impl BackupFixture {
 
     /// Starts three brokers that replicate with Raft.
     fn three_brokers(&self) -> Vec<Broker> {
+        // An open cluster takes a backup's ACLs only if it is open on purpose.
         let list = [(); 3].map(|()| free_address()).join(",");
         let start = |id: usize| {
             let data = self.folder.file(&format!("node-{id}"));
-            launch(&format!("--cluster {list} -c node.id={id} --data {}", data.display()))
+            launch(&format!(
+                "--cluster {list} -c node.id={id} -c authorization=none --data {}",
+                data.display()
+            ))
         };
         let launched: Vec<_> = (1..=3).map(start).collect();
         launched.into_iter().map(Launched::ready).collect()

@@ -6,6 +6,7 @@ mod folder_format;
 mod readiness;
 mod settings;
 mod start;
+mod token_keys;
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},

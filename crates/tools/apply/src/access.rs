@@ -248,13 +248,18 @@ pub(crate) fn plan_principals(
             rest.limits = (&quotas_of(&rates)).into();
             let has_rest = !(rest.rules.is_empty() && rest.members.is_empty() && rates.is_empty());
             draft.note_rest(&label(&principal), has_rest);
-            let is_member = resources.values().any(|(role, _)| role.settings.members.contains(&principal));
-            let deletes_user = entry.owns_user && !is_member;
+            let is_declared = resources.values().any(|(role, _)| role.settings.members.contains(&principal));
+            let is_foreign_member = observed.rules.members.iter().any(|(role, members)| {
+                let applied = draft.stored.get(&Key::Principal(role.clone()));
+                members.contains(&principal) && applied.is_none_or(|entry| !entry.keys.contains(&principal))
+            });
+            // Whatever else refers to the user shows that somebody relies on it.
+            let deletes_user = entry.owns_user && !(has_rest || is_declared || is_foreign_member);
             if !deletes_user && observed.has_password(&principal) {
                 let user = label(&principal);
                 draft.notes.push(format!("{user} keeps its password; `klamm user delete` ends its access"));
             }
-            let action = if has_rest && !deletes_user { Action::Update } else { Action::Delete };
+            let action = if has_rest { Action::Update } else { Action::Delete };
             let no_caps = (!has_rest).then(CapsSpec::default);
             let removal = observed.change(action, &principal, &rest, no_caps.as_ref(), deletes_user);
             items.extend(removal.map(|(change, work)| Item { key, change, work, document: None }));

@@ -128,7 +128,7 @@ fn subjects_use_the_permissions_of_their_topics() {
     let now = || UNIX_EPOCH.elapsed().unwrap().as_secs();
     let (token, expires) = eventually(|| {
         let expires = now() + 2;
-        let claims = json!({"sub": "alice", "aud": "klamm", "exp": expires});
+        let claims = json!({"sub": "alice", "aud": "klamm", "iat": now(), "exp": expires});
         let token = format!("Bearer {}", issuer.token(&claims.to_string()));
         (status(&token) == 200).then_some((token, expires)).ok_or_else(|| "no token logs in".to_owned())
     });

@@ -42,7 +42,9 @@ fn single_broker_can_be_downgraded_until_the_level_is_raised() {
     let site = Site::new("");
     site.start(1, AT_LEVEL_1).run("seq 1 3 | klamm produce numbers -q");
 
-    let broker = site.start(1, "-c authorization=acls");
+    let secured = Site::new("-c authorization=acls");
+    drop(secured.start(1, AT_LEVEL_1));
+    let broker = secured.start(1, "");
     let output = broker.run("! klamm cluster upgrade 2>&1");
     assert!(output.contains("CLUSTER_AUTHORIZATION_FAILED"), "{output}");
     drop(broker);

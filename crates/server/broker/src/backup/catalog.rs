@@ -1,7 +1,9 @@
 //! Exports the metadata of shard 0.
 
+use std::collections::BTreeSet;
+
 use klamm_backup_api::{self as api, Failure};
-use klamm_cluster::{Cluster, ConfigOwner, SecurityChange, topic_config::Configs};
+use klamm_cluster::{Cluster, ConfigOwner, Revocations, SecurityChange, topic_config::Configs};
 use klamm_protocol::Uuid;
 
 use super::{Caller, registry};
@@ -120,6 +122,13 @@ fn export_security_changes(image: &Cluster) -> Vec<SecurityChange> {
     for (user, mechanism, credential) in image.credentials() {
         let (user, credential) = (user.to_string(), credential.as_ref().clone());
         changes.push(SecurityChange::SetCredential { user, mechanism, credential });
+    }
+    // The ACLs of a deleted user must not go to a provider's user of that name.
+    let users =
+        BTreeSet::from_iter(image.acls().iter().filter_map(|acl| acl.principal.strip_prefix("User:")));
+    for principal in users.into_iter().map(Revocations::password_principal) {
+        let last = image.revocations().of(&principal);
+        changes.extend(last.map(|last| SecurityChange::Revoke { principal, at_ms: last.at_ms }));
     }
     let caps = image.caps().iter();
     changes

@@ -406,6 +406,7 @@ fn decode_security_changes(encoded: &[Vec<u8>]) -> Result<Vec<SecurityChange>, F
             Ok(
                 change @ (SecurityChange::AddAcl(_)
                 | SecurityChange::AddMember(_)
+                | SecurityChange::Revoke { .. }
                 | SecurityChange::SetCaps { .. }
                 | SecurityChange::SetCredential { .. }
                 | SecurityChange::SetQuota { .. }),

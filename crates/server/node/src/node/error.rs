@@ -41,6 +41,17 @@ pub enum StartError {
         "this cluster has run with ACLs, but the configuration has no authorizer; set authorizer.class.name, or authorization=none to ignore them"
     )]
     AclsDropped,
+    /// The cluster has restricted a provider's users with a key that the configuration omits.
+    #[error(
+        "this cluster has run with {key}, and without it a provider's users could gain rights; set it again, or to {default:?} if you \
+         mean to drop it"
+    )]
+    TokenKeyDropped {
+        /// The key.
+        key: &'static str,
+        /// Its default value.
+        default: String,
+    },
     /// The SQL settings are invalid.
     #[error("can't serve SQL: {0}")]
     Sql(String),

@@ -17,7 +17,7 @@ use super::{
     error::StartError,
     folder_format, readiness,
     settings::{StartContext, advertised_endpoint},
-    wait_for_store_failure,
+    token_keys, wait_for_store_failure,
 };
 #[cfg(feature = "sql")]
 use crate::sql::served::SqlService;
@@ -175,6 +175,7 @@ impl Klamm {
         folder_format::start_format_level_updates(&stores, &parts, &mut tasks).await;
         let authorizer = start.authorizer(&listeners, &parts)?;
         let has_acls = authorizer.has_acls();
+        let token_keys = token_keys::changes(config, &parts.image.load())?;
         let first_listener = listener_configs.first().map(|listener_config| (*listener_config).clone());
         let tunables = DynamicConfig::tunables(config, id, &parts, &stores);
         let (issuers, tokens) = logins::start_token_issuers(&env, config, &listener_configs)
@@ -248,6 +249,9 @@ impl Klamm {
         };
         if !broker.access.record_protection(protection).await {
             tasks.spawn(Arc::clone(&broker.access).ensure_protection_recorded(protection));
+        }
+        if !token_keys::record(&parts, &token_keys).await {
+            tasks.spawn(token_keys::ensure_recorded(parts.clone(), token_keys));
         }
         await_initial_users(&broker, config.initial_users()?, &mut tasks).await;
 
