@@ -8,7 +8,7 @@ from itertools import count
 import pytest
 from confluent_kafka import Producer
 from klamm_harness import DEADLINE_S, ENVIRONMENT, S3, S3_CREDENTIALS, BrokerProcess, claim_address, wait_for
-from readers import Caller, Disconnected, Grpc, Postgres, Registry, Rest
+from readers import Caller, Console, Disconnected, Grpc, Postgres, Registry, Rest
 from relay import Relay, shows
 from secured import ADMIN, FIRST_USER, SECRET, TOPIC, avro_schema, command, refusal_of_start, stop
 from tls_cluster import CLUSTER_SECRET, TlsCluster, on_loopback, service_ports
@@ -51,6 +51,14 @@ def transports(broker, kind, certificates):
 def test_http_ssl_decides_the_transport(start, certificates, kinds, value, host, expected):
     broker = start_with_secret(start, certificates, host, *certificates.configs, *([f"http.ssl={value}"] if value else []))
     assert {kind: transports(broker, kind, certificates) for kind in kinds} == dict.fromkeys(kinds, expected)
+
+
+def test_cookie_is_secure_on_the_connections_that_are(start, certificates):
+    broker = start_with_secret(start, certificates, "0.0.0.0", *certificates.configs, "http.ssl=optional")
+    for ca in [certificates.ca, None]:
+        with Console(on_loopback(broker.configs["http"]), Caller("admin"), ca) as console:
+            assert SECRET in console.read()
+            assert {cookie.secure for cookie in console.session.cookies} == {bool(ca)}
 
 
 def test_each_port_follows_its_own_address_and_takes_a_listeners_certificate(start, certificates):

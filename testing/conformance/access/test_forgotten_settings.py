@@ -158,3 +158,18 @@ def test_dev_stays_in_memory_despite_a_variable(start, tmp_path):
     ready = start_dev(start, tmp_path, KLAMM_STORE=f"file:{tmp_path}/store")
     assert command("produce", "orders", "-b", ready["bootstrap"], lines="order\n").returncode == 0
     assert not (tmp_path / "store").exists()
+
+
+def test_first_user_without_a_login_is_refused(start):
+    assert "sasl.first.user" in refusal_of_start(start(FIRST_USER, wait=False))
+
+
+@pytest.mark.parametrize("key", ["ssl.client.auth", "ssl.principal.mapping.rules"])
+def test_key_for_client_certificates_is_not_dropped_by_accident(start, certificates, key):
+    clients = [f"ssl.ca.location={certificates.ca}", "ssl.client.auth=required", "ssl.principal.mapping.rules=RULE:^CN=([^,]+).*$/$1/"]
+    listeners = f"listen=SASL_PLAINTEXT://{{address}},SSL://{claim_address(start.stack)}"
+    broker = start(listeners, FIRST_USER, *certificates.configs, *clients, login=ADMIN)
+    broker.kill()
+    del broker.configs[key]
+    broker.start(wait=False)
+    assert key in refusal_of_start(broker)

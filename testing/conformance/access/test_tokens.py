@@ -6,7 +6,7 @@ from contextlib import nullcontext
 import pytest
 from klamm_harness import Launcher, claim_address
 from logins import WAYS, Cli, connection_to, reads, ways_in
-from readers import Caller, Denied, Disconnected, Kafka, Rest
+from readers import Caller, Console, Denied, Disconnected, Kafka, Rest, Unauthenticated
 from secured import (
     ADMIN,
     AUDIENCE,
@@ -180,3 +180,23 @@ def test_token_buys_no_delegation_token(broker, provider):
 
 def test_token_buys_a_delegation_token_if_that_is_enabled(lenient, provider):
     assert create_delegation_token(lenient, Caller(token=provider.token(sub="7", email="ada@example.com"))) == 0
+
+
+def test_removed_user_of_the_configuration_stays_reserved(start, provider):
+    broker = start_readable(start, *provider.configs, "sasl.plain.users=bob:bob-password")
+    del broker.configs["sasl.plain.users"]
+    broker.restart()
+    assert ways_in(broker, provider.token(sub="bob")) == []
+    assert ways_in(broker, provider.token(sub="ada")) == WAYS
+
+
+def test_session_of_a_token_ends_when_the_issuer_changes(start, provider):
+    broker = start_readable(start, *provider.configs)
+    with Console(broker.http, Caller(token=provider.token(sub="ada"))) as console:
+        assert SECRET in console.read()
+        broker.restart()
+        assert SECRET in console.read()
+        broker.configs["sasl.oauthbearer.expected.issuer"] = f"{ISSUER}/other"
+        broker.restart()
+        with pytest.raises(Unauthenticated):
+            console.read()

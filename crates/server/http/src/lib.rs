@@ -60,6 +60,7 @@ use klamm_broker::Broker;
 use klamm_env::{Connection, Env, Listener, LogLimit};
 use klamm_net::{Server, serve_connections};
 use klamm_registry_client::RegistryClient;
+use tokio::io::AsyncReadExt as _;
 use tokio::task::JoinHandle;
 use tower::ServiceExt as _;
 
@@ -120,8 +121,6 @@ pub struct AppState {
     pub trusted_proxies: TrustedProxies,
     /// The rate limit for log messages about requests that are refused for their host or origin.
     pub refusal_log_limit: Arc<LogLimit>,
-    /// Whether the HTTP listener uses TLS.
-    pub has_tls: bool,
     /// The maximum number of partitions that get metric series. The same limit applies separately to committed offsets and groups.
     pub metrics_partitions_max: usize,
     /// The web console.
@@ -204,8 +203,15 @@ async fn serve(listener: Box<dyn Listener>, started: Arc<OnceLock<LazyRouter>>) 
 }
 
 /// Serves the requests on one connection.
-async fn serve_connection(connection: Box<dyn Connection>, address: SocketAddr, router: Router) {
-    let peer = Arc::new(Peer::new(address));
+async fn serve_connection(mut connection: Box<dyn Connection>, address: SocketAddr, router: Router) {
+    // Only the first byte shows whether the client uses TLS, on a port that takes both.
+    let first = tokio::time::timeout(HEADER_READ_TIMEOUT, connection.read_u8()).await;
+    let first = match first.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        Ok(first) => first,
+        Err(error) => return tracing::debug!(%error, peer = %address, "an HTTP connection failed"),
+    };
+    let peer = Arc::new(Peer::new(address, connection.channel_binding().is_some()));
+    let connection = klamm_env::ReplayingConnection { read: vec![first].into(), connection };
     let reader = Arc::clone(&peer.reader);
     let service = router.map_request(move |request: Request<hyper::body::Incoming>| {
         let mut request = request.map(Body::new);

@@ -14,6 +14,7 @@ const LOGIN_CACHE_TTL: Duration = Duration::from_secs(60);
 /// The client side of one HTTP connection.
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
+    pub(crate) has_tls: bool,
     pub(crate) reader: Arc<ResponseReader>,
     login: Mutex<Option<CachedLogin>>,
 }
@@ -27,8 +28,8 @@ struct CachedLogin {
 }
 
 impl Peer {
-    pub(crate) fn new(address: SocketAddr) -> Self {
-        Self { address, reader: Arc::default(), login: Mutex::default() }
+    pub(crate) fn new(address: SocketAddr, has_tls: bool) -> Self {
+        Self { address, has_tls, reader: Arc::default(), login: Mutex::default() }
     }
 
     /// Authenticates a request by its `Authorization` header. `address` is the client's, which can differ between requests on a proxy's

@@ -5,7 +5,7 @@ mod material;
 mod tests;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -243,8 +243,12 @@ impl WatchedCertificates {
     }
 
     async fn reload(&self) {
+        // Several ports may load the same files.
+        let mut reported = BTreeSet::new();
         for certificate in &self.all {
-            if let Err(error) = certificate.reload(&self.env).await {
+            if let Err(error) = certificate.reload(&self.env).await
+                && reported.insert(error.to_string())
+            {
                 self.failed_reloads.fetch_add(1, Relaxed);
                 tracing::error!(%error, "the certificate stays as it was");
             }

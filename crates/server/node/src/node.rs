@@ -1,12 +1,12 @@
 //! A running broker, and its shutdown. A process can run several brokers.
 
+mod access_keys;
 mod bundles;
 mod error;
 mod folder_format;
 mod readiness;
 mod settings;
 mod start;
-mod token_keys;
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},

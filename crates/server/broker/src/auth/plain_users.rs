@@ -19,6 +19,10 @@ impl PlainUsers {
         self.0.get(user).map(Vec::as_slice)
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
     /// Whether no users are configured.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -267,7 +267,7 @@ impl AccessService {
         }
     }
 
-    /// Returns the extra signed bytes that tie a session to the user's current password, or to the current OpenID provider.
+    /// Returns the extra signed bytes that tie a session to the user's current password, or to the provider's current settings.
     fn credential_binding(&self, verified: &VerifiedCredential, principal: &Principal) -> Vec<u8> {
         let logins = &self.config.logins;
         match verified {
@@ -278,7 +278,8 @@ impl AccessService {
                 logins.plain_users.digest_of(principal.name()).unwrap_or_default().to_vec()
             }
             VerifiedCredential::SingleSignOn { .. } => logins.single_sign_on.clone().into_bytes(),
-            VerifiedCredential::Anonymous | VerifiedCredential::Token { .. } => Vec::new(),
+            VerifiedCredential::Token { .. } => logins.token_binding.clone().into_bytes(),
+            VerifiedCredential::Anonymous => Vec::new(),
         }
     }
 

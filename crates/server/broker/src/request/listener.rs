@@ -90,6 +90,10 @@ pub struct LoginConfig {
     pub first_user: Option<String>,
     /// The users who may log in both with a password and through the identity provider (`sasl.oauthbearer.shared.users`).
     pub shared_users: BTreeSet<String>,
+    /// The super users who can log in by Kerberos or a certificate. A provider's user of such a name would get their rights.
+    pub issued_super_users: BTreeSet<String>,
+    /// The settings for tokens, joined into one string. A session that was made from a token ends when they change.
+    pub token_binding: String,
     /// Whether a token can have groups on any listener.
     pub has_groups: bool,
     /// Whether the administrator has set `authorization=none`.
@@ -149,11 +153,8 @@ impl Listeners {
     }
 
     /// Returns whether the configuration of any listener has a password for this user.
-    pub(crate) fn has_plain_user(&self, user: &str) -> bool {
-        self.0
-            .values()
-            .flat_map(|listener| &listener.plain_users)
-            .any(|users| users.digest_of(user).is_some())
+    pub(crate) fn plain_users(&self) -> impl Iterator<Item = &PlainUsers> {
+        self.0.values().flat_map(|listener| &listener.plain_users)
     }
 }
 

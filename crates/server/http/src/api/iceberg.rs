@@ -1,13 +1,13 @@
 //! `/api/v1/iceberg`: the status of the topics' Iceberg tables. A broker without the feature `iceberg` responds with 404.
 
-use axum::{Json, http::HeaderMap};
+use axum::{Json, http::request::Parts};
 use klamm_iceberg_api::{IcebergClient, TableDetails, TableStatus};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Path;
 use crate::{
-    caller::AnyCaller,
+    caller::{AnyCaller, peer},
     console::{cookies::is_https, oidc::console_url},
     problem::Problem,
 };
@@ -33,9 +33,9 @@ pub(super) async fn list_iceberg_tables(
 pub(super) async fn show_iceberg_table(
     AnyCaller(caller): AnyCaller,
     Path(topic): Path<String>,
-    headers: HeaderMap,
+    head: Parts,
 ) -> Result<Json<TableDetails>, Problem> {
     let status = IcebergClient::of(&caller.client()).status(&topic).await?;
-    let root = console_url(&caller.app, &headers, is_https(caller.app.has_tls, &headers));
+    let root = console_url(&caller.app, &head.headers, is_https(peer(&head).has_tls, &head.headers));
     Ok(Json(TableDetails::new(status, format!("{root}iceberg"))))
 }

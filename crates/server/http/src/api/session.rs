@@ -86,7 +86,8 @@ pub(super) async fn begin_session(
     let (broker, address) = (&app.broker, caller::client_address(&app, &head));
     let identity = broker.access.authenticate(proof, address).await?;
     let (cookie, session) = (&app.console.cookie, broker.access.issue_session(&identity).unwrap_or_default());
-    let set_cookies = cookie.replace(&session, &head.headers, is_https(app.has_tls, &head.headers));
+    let set_cookies =
+        cookie.replace(&session, &head.headers, is_https(caller::peer(&head).has_tls, &head.headers));
     let set_cookies = set_cookies
         .ok_or_else(|| Problem::bad_request("the user's name and groups do not fit into cookies"))?;
     for replaced in cookie.read(&head.headers) {
@@ -107,7 +108,7 @@ pub(super) async fn end_session(State(app): State<AppState>, head: Parts) -> Res
         ended = ended.and(app.broker.access.end_session(&session, address).await);
     }
     let ended = ended.map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()));
-    let deleted = cookie.delete(&head.headers, is_https(app.has_tls, &head.headers));
+    let deleted = cookie.delete(&head.headers, is_https(caller::peer(&head).has_tls, &head.headers));
     Ok((AppendHeaders(deleted), ended.map(|()| StatusCode::NO_CONTENT)).into_response())
 }
 

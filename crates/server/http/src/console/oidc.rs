@@ -94,7 +94,7 @@ async fn begin(State(app): State<AppState>, head: Parts) -> Result<Response, Pro
     let is_fragment = fragment.starts_with('#') && fragment.bytes().all(|byte| byte.is_ascii_graphic());
     let fragment =
         if is_fragment && fragment.len() <= URL_FRAGMENT_BYTES_MAX { fragment } else { String::new() };
-    let is_https = is_console_https(&app, provider, &head);
+    let is_https = is_console_https(provider, &head);
     let console =
         provider.console_url().map_or_else(|| console_url(&app, &head.headers, is_https), str::to_owned);
     let (url, attempt) = match provider.begin(&format!("{console}{}", &OIDC_CALLBACK_PATH[1..])).await {
@@ -111,7 +111,7 @@ async fn begin(State(app): State<AppState>, head: Parts) -> Result<Response, Pro
 async fn handle_callback(State(app): State<AppState>, head: Parts) -> Result<Response, Problem> {
     let provider = provider(&app, &head)?;
     let query = parse_query::<CallbackQuery>(Query::try_from_uri(&head.uri));
-    let (broker, is_https) = (&app.broker, is_console_https(&app, provider, &head));
+    let (broker, is_https) = (&app.broker, is_console_https(provider, &head));
     let cookie = read_attempt(&head.headers, &query.state);
     let outcome = redeem(provider, &query, cookie.as_ref()).await;
     let set_cookies = broker
@@ -170,10 +170,10 @@ fn provider<'a>(app: &'a AppState, head: &Parts) -> Result<&'a dyn IdentityProvi
 }
 
 /// A load balancer that ends TLS on layer 4 adds no header, so only the configured URL shows it.
-fn is_console_https(app: &AppState, provider: &dyn IdentityProvider, head: &Parts) -> bool {
+fn is_console_https(provider: &dyn IdentityProvider, head: &Parts) -> bool {
     let scheme = provider.console_url().and_then(|url| url.split(':').next());
     scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"))
-        || cookies::is_https(app.has_tls, &head.headers)
+        || cookies::is_https(caller::peer(head).has_tls, &head.headers)
 }
 
 /// Treats a malformed query as an empty one. That fails a callback, and makes a login return to the start page.

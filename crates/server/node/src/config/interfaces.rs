@@ -1,6 +1,6 @@
 //! Derives the settings for HTTP, gRPC and PostgreSQL clients from the configuration.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use klamm_broker::{DelegationTokens, LoginConfig, PlainUsers, Sasl, TokenValidator};
 use klamm_http::AllowedHosts;
@@ -34,6 +34,8 @@ impl Config {
                 _ => DelegationTokens::NoBearer,
             },
             first_user: self.reserved_first_user().map(str::to_owned),
+            issued_super_users: self.issued_super_users(listeners, offered.contains(&Sasl::Kerberos)),
+            token_binding: self.token_binding(),
             shared_users: self
                 .sasl_oauthbearer_shared_users
                 .split(',')
@@ -51,6 +53,44 @@ impl Config {
             valid_for: Some(Duration::from_millis(self.connections_max_reauth_ms))
                 .filter(|time| !time.is_zero()),
         }
+    }
+
+    /// Returns the super users whose names a ticket or a certificate can have, and a provider's user too.
+    fn issued_super_users(&self, listeners: &[&Door], has_kerberos: bool) -> BTreeSet<String> {
+        let maps_certificates = |listener: &&Door| {
+            let config = self.of_listener(&listener.name);
+            !listener.protocol.has_sasl()
+                && config.ssl_client_auth != "none"
+                && config.ssl_principal_mapping_rules != "DEFAULT"
+        };
+        if !has_kerberos && !listeners.iter().any(maps_certificates) {
+            return BTreeSet::new();
+        }
+        let prefixes = self
+            .and_of_listeners()
+            .flat_map(|one| [one.sasl_oauthbearer_sub_prefix, one.sasl_oauthbearer_fallback_prefix]);
+        let prefixes = Vec::from_iter(prefixes.filter(|prefix| !prefix.trim().is_empty()));
+        let names = self
+            .named_super_users()
+            .filter_map(|principal| Some(principal.strip_prefix("User:")?.to_owned()));
+        names.filter(|name| !prefixes.iter().any(|prefix| name.starts_with(prefix.trim()))).collect()
+    }
+
+    /// Returns the settings that decide which tokens are accepted, and whom they name.
+    fn token_binding(&self) -> String {
+        const KEYS: [&str; 7] = [
+            "expected.issuer",
+            "expected.audience",
+            "sub.claim.name",
+            "sub.prefix",
+            "fallback.prefix",
+            "groups.claim.name",
+            "require.verified.email",
+        ];
+        let values = |config: Self| {
+            KEYS.map(|key| config.get(&format!("sasl.oauthbearer.{key}")).unwrap_or_default()).join(" ")
+        };
+        Vec::from_iter(BTreeSet::from_iter(self.and_of_listeners().map(values))).join("\n")
     }
 
     fn enabled_mechanisms(&self) -> Vec<Sasl> {

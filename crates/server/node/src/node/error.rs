@@ -41,17 +41,33 @@ pub enum StartError {
         "this cluster has run with ACLs, but the configuration has no authorizer; set authorizer.class.name, or authorization=none to ignore them"
     )]
     AclsDropped,
-    /// The cluster has restricted a provider's users with a key that the configuration omits.
+    /// The cluster has restricted or named its users with a key that the configuration omits.
     #[error(
-        "this cluster has run with {key}, and without it a provider's users could gain rights; set it again, or to {default:?} if you \
+        "this cluster has run with {key}, and without it somebody could gain rights; set it again, or to {default:?} if you \
          mean to drop it"
     )]
-    TokenKeyDropped {
+    AccessKeyDropped {
         /// The key.
         key: &'static str,
         /// Its default value.
         default: String,
     },
+    /// A listener names a provider's users by a key that single sign-on lacks.
+    #[error(
+        "a listener has its own {key}, and single sign-on would escape the deny rules that rely on it; set it for the broker too, or \
+         to {default:?} if that is meant"
+    )]
+    KeyOnlyOfListener {
+        /// The key.
+        key: &'static str,
+        /// Its default value.
+        default: String,
+    },
+    /// The configuration has an administrator, and nobody has to log in.
+    #[error(
+        "sasl.first.user is set, but no listener authenticates clients; listen on SASL_SSL://…, or set authorization=none to serve everybody"
+    )]
+    FirstUserWithoutLogins,
     /// The SQL settings are invalid.
     #[error("can't serve SQL: {0}")]
     Sql(String),

@@ -125,6 +125,8 @@ impl StartContext<'_> {
                     return Err(StartError::LoginsDropped);
                 } else if image.protection() == Protection::Acls {
                     return Err(StartError::AclsDropped);
+                } else if !authenticates_clients && !config.sasl_first_user.is_empty() {
+                    return Err(StartError::FirstUserWithoutLogins);
                 }
             } else if has_acls {
                 tracing::warn!(

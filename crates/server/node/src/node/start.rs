@@ -13,17 +13,17 @@ use klamm_net::Server;
 use tokio::{task::JoinSet, time::timeout};
 
 use super::{
-    Klamm, bundles,
+    Klamm, access_keys, bundles,
     error::StartError,
     folder_format, readiness,
     settings::{StartContext, advertised_endpoint},
-    token_keys, wait_for_store_failure,
+    wait_for_store_failure,
 };
 #[cfg(feature = "sql")]
 use crate::sql::served::SqlService;
 use crate::{
     certificates::{Certificates, tls_probe},
-    config::{Config, Door, TlsMode},
+    config::{Config, Door},
     dynamic_config::DynamicConfig,
     faults::{FaultInjector, Faults},
     filter_schemas::FilterSchemas,
@@ -175,7 +175,7 @@ impl Klamm {
         folder_format::start_format_level_updates(&stores, &parts, &mut tasks).await;
         let authorizer = start.authorizer(&listeners, &parts)?;
         let has_acls = authorizer.has_acls();
-        let token_keys = token_keys::changes(config, &parts.image.load())?;
+        let access_keys = access_keys::changes(config, &listener_configs, &parts.image.load())?;
         let first_listener = listener_configs.first().map(|listener_config| (*listener_config).clone());
         let tunables = DynamicConfig::tunables(config, id, &parts, &stores);
         let (issuers, tokens) = logins::start_token_issuers(&env, config, &listener_configs)
@@ -250,8 +250,11 @@ impl Klamm {
         if !broker.access.record_protection(protection).await {
             tasks.spawn(Arc::clone(&broker.access).ensure_protection_recorded(protection));
         }
-        if !token_keys::record(&parts, &token_keys).await {
-            tasks.spawn(token_keys::ensure_recorded(parts.clone(), token_keys));
+        if !access_keys::record(&parts, &access_keys).await {
+            tasks.spawn(access_keys::ensure_recorded(parts.clone(), access_keys));
+        }
+        if !broker.access.reserve_configured_users().await {
+            tasks.spawn(Arc::clone(&broker.access).ensure_configured_users_reserved());
         }
         await_initial_users(&broker, config.initial_users()?, &mut tasks).await;
 
@@ -330,7 +333,6 @@ impl Klamm {
             external_registry,
             allowed_hosts: config.allowed_hosts(&config.http),
             trusted_proxies,
-            has_tls: config.http_tls(&config.http) == TlsMode::Required,
             refusal_log_limit: Arc::new(LogLimit::for_client_events()),
             metrics_partitions_max: config.klamm_metrics_partitions_max,
             console,
