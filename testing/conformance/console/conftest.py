@@ -32,7 +32,7 @@ def broker(tmp_path_factory):
 def secured(tmp_path_factory):
     """admin may do everything, viewer may describe the cluster, and guest may do nothing. Each password is NAME-secret."""
     with Launcher(tmp_path_factory.mktemp("secured")) as start:
-        broker = start(*SECURED, login="admin:admin-secret")
+        broker = start(*SECURED, "sasl.oauthbearer.groups.claim.name=groups", login="admin:admin-secret")
         for user in ["viewer", "guest"]:
             broker.call("PUT", f"/api/v1/users/{user}", {"password": f"{user}-secret"})
         acl = {"principal": "User:viewer", "permission": "allow", "operation": "describe", "resource": "cluster"}

@@ -277,7 +277,7 @@ def test_quotas_and_a_cluster_without_an_authorizer(broker, visit):
         console.sees("This cluster has no authorizer.")
     console.open("access/check?principal=User:anyone&operation=delete&resource=topic:orders")
     console.sees("so every client may.")
-    assert check(broker, "anyone", "clusteraction", "cluster") == (False, "no_authorizer", [])
+    assert check(broker, "anyone", "clusteraction", "cluster") == (True, "no_authorizer", [])
 
 
 def test_users_without_rights_see_why(secured, visit):
@@ -298,11 +298,10 @@ def test_users_without_rights_see_why(secured, visit):
 
 def test_everyone_is_allowed_where_no_rule_is(start):
     broker = start("authorization=acls", "allow.everyone.if.no.acl.found=true", "super.users=User:root")
-    deny = rule("root", "deny", "all", "topic:ruled")
-    broker.call("POST", "/api/v1/acls", [deny])
+    broker.call("POST", "/api/v1/acls", [rule("guest", "deny", "all", "topic:ruled")])
     assert check(broker, "ANONYMOUS", "write", "topic:free") == (True, "allow_everyone", [])
     assert check(broker, "ANONYMOUS", "write", "topic:ruled") == (False, "no_rule", [])
-    assert check(broker, "root", "write", "topic:ruled") == (True, "super_user", [deny])
+    assert check(broker, "root", "write", "topic:ruled") == (True, "super_user", [])
     assert [may_produce(broker.client(), topic) for topic in ["free", "ruled"]] == [True, False]
 
 

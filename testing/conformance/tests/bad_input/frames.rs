@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_conformance::{Raw, to_fetch};
+use klamm_conformance::{Raw, run_klamm, to_fetch};
 use klamm_protocol::ErrorCode;
 
 use crate::{Attacked, MIB};
@@ -91,7 +91,9 @@ fn apis_and_versions_that_are_not_there_close() {
 
 #[test]
 fn a_follower_needs_to_be_a_broker() {
-    let attacked = Attacked::start(&[]);
+    let attacked = Attacked::start(&["-cauthorization=acls", "-callow.everyone.if.no.acl.found=true"]);
+    run_klamm(&["acl", "allow", "broker", "clusteraction", "cluster", "-b", attacked.server.addr()], &[])
+        .expect_success("a rule for the cluster");
     let mut raw = attacked.connect();
     let mut request = to_fetch(&attacked.name, 0, 0);
     request.replica_id = 2;

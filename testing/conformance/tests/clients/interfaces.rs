@@ -46,7 +46,7 @@ impl Fixture {
         let common = [
             keys.as_str(),
             Issuer::SETTING,
-            "sasl.oauthbearer.shared.users=admin,alice",
+            "sasl.oauthbearer.shared.users=admin,alice,carol",
             "sasl.oauthbearer.expected.audience=klamm",
             "sasl.first.user=admin:secret",
             "http=127.0.0.1:0",

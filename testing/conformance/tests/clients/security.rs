@@ -111,7 +111,7 @@ impl Secure {
     /// With a token. Java reads it from a file.
     fn by_token(&self, expires_in_s: i64) -> Value {
         let now_s = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs() as i64;
-        let claims = json!({"sub": "alice", "iss": "me", "aud": "klamm", "scope": "kafka", "iat": now_s - 60, "exp": now_s + expires_in_s});
+        let claims = json!({"sub": "alice", "aud": "klamm", "scope": "kafka", "iat": now_s - 60, "exp": now_s + expires_in_s});
         let token = self.issuer.token(&claims.to_string());
         fs::write(self.file("token"), &token).unwrap();
         let file = format!("file://{}", self.file("token"));

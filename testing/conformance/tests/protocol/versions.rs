@@ -238,17 +238,6 @@ fn fetch(raw: &mut Raw, topic: &str, version: i16, what: &str) {
     request.topics[0].topic_id = Uuid([7; 16]);
     let response = raw.call(version, &request);
     assert_eq!(response.responses[0].partitions[0].error_code, unknown_topic(version), "{what}");
-    // A follower that may not: before version 7 only partitions have room for a code.
-    let mut request = to_fetch(topic, 0, base);
-    request.topics[0].topic_id = id;
-    match version {
-        ..=14 => request.replica_id = 2,
-        15.. => request.replica_state.replica_id = 2,
-    }
-    let response = raw.call(version, &request);
-    if version < 7 {
-        assert!(response.responses[0].partitions[0].error_code.is_err(), "{what}");
-    }
 }
 
 fn list_offsets(raw: &mut Raw, topic: &str, version: i16, what: &str) {

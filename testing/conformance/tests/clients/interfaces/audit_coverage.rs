@@ -37,7 +37,12 @@ type Table = &'static [(Class, &'static [&'static str])];
 
 /// A broker with the audit topic, on which [`USER`] may do everything.
 fn start_empty() -> Fixture {
-    let settings = [AUDIT_TOPIC, "http.trusted.proxies=127.0.0.1", "auto.create.topics.enable=true"];
+    let settings = [
+        AUDIT_TOPIC,
+        "http.trusted.proxies=127.0.0.1",
+        "auto.create.topics.enable=true",
+        "klamm.delegation.tokens=enabled",
+    ];
     let broker = Fixture::secured(&settings);
     broker.acls(USER, "allow", "all:topic all:group all:transactionalid all:cluster");
     broker

@@ -324,7 +324,7 @@ fn roles_and_groups_need_format_level_3() {
 #[test]
 #[ignore = "needs clients: ./test main"]
 fn a_login_with_groups_gets_no_delegation_token() {
-    let broker = Fixture::secured(&[GROUPS_CLAIM]);
+    let broker = Fixture::secured(&[GROUPS_CLAIM, "klamm.delegation.tokens=enabled"]);
     let request = CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() };
     let outcome = |token: &str| connect(&broker, token).call(3, &request).error_code;
     assert_eq!(outcome(&bob(&broker)), ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
@@ -370,9 +370,10 @@ fn a_rule_is_enforced_or_questioned() {
     let mut raw = connect(&broker, &broker.token("alice"));
     assert_eq!(["open", "closed"].map(|topic| create(&mut raw, topic)), [ErrorCode::NONE, TOPIC_DENIED]);
     let refused = broker.cli("acl deny alice read topic:open --host 127.0.0.0/99");
-    assert!(!refused.status.success() && refused.stderr.contains("CIDR"), "{}", refused.stderr);
-    for line in ["acl deny alice read topic:*.pay", "acl list"] {
+    assert!(!refused.status.success() && refused.stderr.contains("10.0.0.0/8"), "{}", refused.stderr);
+    assert!(!broker.cli("acl deny alice read topic:*.pay").status.success());
+    for line in ["acl allow alice read topic:*.pay", "acl list"] {
         let text = output(&broker.cli(line));
-        assert!(text.contains("has no effect") && !text.contains("denied"), "{text}");
+        assert!(text.contains("has no effect"), "{text}");
     }
 }

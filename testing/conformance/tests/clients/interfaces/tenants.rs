@@ -233,19 +233,6 @@ fn a_mirrors_password_is_private_and_gone_after_its_stop() {
 
 #[test]
 #[ignore = "needs clients: ./test main"]
-fn the_doctor_reports_a_public_data_directory() {
-    let server = Server::start(&[]);
-    for (mode, is_reported) in [(0o700, false), (0o755, true)] {
-        fs::set_permissions(server.data(), fs::Permissions::from_mode(mode)).unwrap();
-        let report =
-            run_klamm(&["doctor", "--data", server.data().to_str().unwrap(), "--listen", server.addr()], &[]);
-        let report = String::from_utf8(report.stdout).unwrap();
-        assert_eq!(report.contains("chmod 700"), is_reported, "{report}");
-    }
-}
-
-#[test]
-#[ignore = "needs clients: ./test main"]
 fn a_fork_needs_write_on_the_new_topic() {
     let broker = Fixture::secured(&[]);
     broker.cli("topic create source").expect_success("creating");

@@ -36,7 +36,7 @@ const BACKUP: Table = &[
 ];
 
 const ACCESS: Table = &[
-    (Read, &["ListRoles", "Check", "ListTeams", "ListConnections", "Identify"]),
+    (Read, &["ListRoles", "Check", "ListTeams", "ListConnections", "Identify", "Exemption"]),
     (Change("role changed"), &["AddMembers", "RemoveMembers", "DeleteRole", "SetCaps"]),
     (Change("user revoked"), &["Revoke"]),
 ];
