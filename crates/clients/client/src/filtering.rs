@@ -9,7 +9,7 @@ use klamm_records::{BatchBuilder, BatchError, Compression, HEAD_BYTES, HeaderRef
 
 use crate::{Error, Record, Result};
 
-/// The code with which a broker reports that a filter can't reach the schema registry.
+/// The code with which a broker reports that a filter can't get a record's schema.
 pub(crate) const REGISTRY_UNAVAILABLE: ErrorCode = ErrorCode::REPLICA_NOT_AVAILABLE;
 
 /// A decoder that fails for every payload, so that a filter reports when it needs a schema.
@@ -56,7 +56,8 @@ pub(crate) fn error_hint(filter: &Filter, code: ErrorCode) -> Option<&'static st
             "the broker can't read the condition, and its log says why; fields, text(), < and > need Klamm 0.1.3 or later on every broker",
         ),
         REGISTRY_UNAVAILABLE if filter.decodes() => Some(
-            "the condition needs a record's schema, and the broker can't reach the schema registry; try again",
+            "the condition needs a record's schema, and the schema registry lacks it or can't be reached; the broker's log says which. \
+             [undecodable=skip] before the condition leaves out records with unknown schemas",
         ),
         ErrorCode::TOPIC_AUTHORIZATION_FAILED if filter.decodes() => Some(
             "this needs the right to read the topic, and a condition on fields needs the right to read the records' schemas",

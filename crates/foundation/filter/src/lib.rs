@@ -51,7 +51,7 @@ pub struct Filter {
     condition: Condition,
     /// The parts of the decoded key and of the decoded value that the condition reads.
     projections: Box<[Projection; 2]>,
-    schema_context: Option<String>,
+    options: options::Options,
 }
 
 /// The reason why a text is not a valid condition.
@@ -127,7 +127,17 @@ impl Filter {
 
     /// Returns the registry context that the option `[context=NAME]` names, without its dot. It is empty for the default context.
     pub fn schema_context(&self) -> Option<&str> {
-        self.schema_context.as_deref()
+        self.options.schema_context.as_deref()
+    }
+
+    /// Whether the option `[undecodable=skip]` leaves out the records that can't be decoded.
+    pub fn skips_undecodable(&self) -> bool {
+        self.options.skips_undecodable
+    }
+
+    /// Whether the filter can't judge a payload without its schema. A search with `[decoded]` is content with the stored text.
+    pub fn needs_schema_of(&self, payload: &EncodedPayload<'_>) -> bool {
+        !self.options.skips_undecodable && (payload.needs_fields || !self.options.likes_decoded_text)
     }
 
     /// Returns the filter with the option `[context=NAME]`, if it decodes records.

@@ -11,6 +11,8 @@ const OPTIONS_BYTES_MAX: usize = 1024;
 pub(crate) struct Options {
     /// `[decoded]`: `key LIKE` and `value LIKE` also match the decoded text.
     pub(crate) likes_decoded_text: bool,
+    /// `[undecodable=skip]`: a record whose schema is unknown has no fields, and is not waited for.
+    pub(crate) skips_undecodable: bool,
     /// `[context=NAME]`: the registry context of the records' schema ids, without its dot. It is empty for the default context.
     pub(crate) schema_context: Option<String>,
 }
@@ -26,13 +28,18 @@ pub(crate) fn split_options(text: &str) -> Result<(Options, &str), FilterError> 
         }
         match option.split_once('=').map(|(name, value)| (name.trim(), value.trim())) {
             None if option.trim().eq_ignore_ascii_case("decoded") => options.likes_decoded_text = true,
+            Some((name, value))
+                if name.eq_ignore_ascii_case("undecodable") && value.eq_ignore_ascii_case("skip") =>
+            {
+                options.skips_undecodable = true;
+            }
             Some((name, context)) if name.eq_ignore_ascii_case("context") => {
                 let context = context_name(context).map_err(error)?;
                 if options.schema_context.replace(context.to_owned()).is_some_and(|other| other != context) {
                     return Err(error("the condition has two different schema contexts"));
                 }
             }
-            _ => return Err(error("expected the option [decoded] or [context=NAME]")),
+            _ => return Err(error("expected the option [decoded], [undecodable=skip] or [context=NAME]")),
         }
         rest = after;
     }

@@ -54,8 +54,7 @@ pub(crate) fn filter(text: &str) -> Result<Filter, FilterError> {
         return Err(parser.expected_error("AND, OR or the end of the condition"));
     }
     let Parser { options, projections, .. } = parser;
-    let (projections, schema_context) = (Box::new(projections), options.schema_context);
-    Ok(Filter { text: text.to_owned(), condition, projections, schema_context })
+    Ok(Filter { text: text.to_owned(), condition, projections: Box::new(projections), options })
 }
 
 struct Parser<'a> {

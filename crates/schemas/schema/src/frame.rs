@@ -35,6 +35,12 @@ impl Side {
         }
     }
 
+    /// Returns the side that a subject is for, if it is named after a topic.
+    pub fn of_subject(subject: &str) -> Option<Self> {
+        let (_, suffix) = subject.rsplit_once('-')?;
+        [Self::Key, Self::Value].into_iter().find(|side| side.name() == suffix)
+    }
+
     /// Returns the subject for a topic's keys or values under Confluent's default subject name strategy.
     pub fn subject(self, topic: &str) -> String {
         format!("{topic}-{}", self.name())
@@ -81,6 +87,13 @@ pub enum SchemaId {
     Guid(Guid),
 }
 
+impl SchemaId {
+    /// Returns false for a number that no registry assigns, as at the start of other binary data. Registries count from 1 or 100,001.
+    pub fn is_plausible(self) -> bool {
+        matches!(self, Self::Guid(_) | Self::Id(1..0x100_0000))
+    }
+}
+
 impl fmt::Display for SchemaId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -120,6 +133,17 @@ impl<'a> FramedPayload<'a> {
             (None, Some(_)) => Err(Mismatch::new("its header for the schema has neither an id nor a GUID")),
             (None, None) => Err(Mismatch::new("it does not begin with a schema's id")),
         }
+    }
+
+    /// Returns true if the id is likely to be one even if no registry has it. Serializers put GUIDs into headers, and one in 256 other
+    /// payloads begins like one.
+    pub fn expects_schema(&self) -> bool {
+        self.id.is_plausible() && (self.indexes.is_some() || matches!(self.id, SchemaId::Id(_)))
+    }
+
+    /// Returns true if the payload could as well be a 64-bit integer.
+    pub fn may_be_long(&self) -> bool {
+        self.indexes.is_none() && matches!(self.id, SchemaId::Id(_)) && self.payload.len() == 3
     }
 
     /// Returns the bytes that [`crate::Schema`] validates and decodes: the encoded record, preceded for Protobuf by the message indexes.

@@ -1,7 +1,7 @@
 //! Decodes keys and values for a fetch's filter, with the schemas that the client may read.
 //!
-//! Contract: a payload stays undecoded only for a lasting reason. Its schema counts as unknown only if the registry lacked it after the
-//! record was read. If the registry can't be reached, or the client may not read a schema whose fields it asks for, the read fails.
+//! Contract: a payload stays undecoded only if it does not fit its schema, or the filter does without. If the registry lacks a schema or
+//! can't be reached, or the client may not read a schema whose fields it asks for, the read fails. So no client gets past such a record.
 
 use std::{borrow::Cow, collections::VecDeque, sync::Arc, time::Duration};
 
@@ -35,7 +35,7 @@ type Lookup = Result<Arc<Schema>, SchemaLookupError>;
 /// The reason why a filter can't tell whether a record matches.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SchemaFailure {
-    /// The registry can't be reached.
+    /// The registry can't be reached, or lacks the schema.
     Unavailable,
     /// The client may not read the record's schema.
     Denied,
@@ -78,6 +78,8 @@ struct DecoderState {
 
 enum Obstacle {
     MissingSchema(Side, SchemaId),
+    /// The registry has no usable schema under the id. A mirror or an import may still bring it.
+    UnknownSchema(String),
     Denied,
 }
 
@@ -126,6 +128,11 @@ impl<'a> SchemaDecoder<'a> {
             match state.obstacle.take() {
                 None => return Ok(()),
                 Some(Obstacle::Denied) => return Err(SchemaFailure::Denied),
+                Some(Obstacle::UnknownSchema(reason)) => {
+                    let log = &self.incoming.service.requests.request_log;
+                    log.log_awaited_schema(self.incoming, &state.topic, &reason);
+                    return Err(SchemaFailure::Unavailable);
+                }
                 Some(_) if state.is_unavailable => return Err(SchemaFailure::Unavailable),
                 Some(Obstacle::MissingSchema(side, id)) => (side, id, side.subject(&state.topic)),
             }
@@ -276,6 +283,11 @@ impl PayloadDecoder for SchemaDecoder<'_> {
             None => return Err(state.block(Obstacle::MissingSchema(side, framed.id))),
             Some(Err(SchemaLookupError::Denied)) if payload.needs_fields => {
                 return Err(state.block(Obstacle::Denied));
+            }
+            Some(Err(SchemaLookupError::Unusable(reason)))
+                if self.filter.filter.needs_schema_of(payload) && framed.expects_schema() =>
+            {
+                return Err(state.block(Obstacle::UnknownSchema(reason)));
             }
             Some(Err(error)) => error.to_string(),
             Some(Ok(schema)) if let Some(json) = json_schema_value(&schema, &framed, payload) => {

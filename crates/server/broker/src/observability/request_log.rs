@@ -119,6 +119,14 @@ impl RequestLog {
         }
     }
 
+    /// Warns that a fetch fails because its filter needs a schema that the registry lacks.
+    pub(crate) fn log_awaited_schema(&self, incoming: &Incoming, topic: &str, error: &str) {
+        if self.unavailable_registry_lines.allows(incoming.requests.env.clock.monotonic()) {
+            let (client, error) = (&*incoming.client.name, format!("{error:.500}"));
+            warn!(target: TARGET, topic, error, client, "a filter waits for a record's schema");
+        }
+    }
+
     /// Warns that a filter treats the fields of a record as NULL, because the record can't be decoded.
     pub(crate) fn log_undecodable_record(&self, incoming: &Incoming, topic: &str, error: &str) {
         if self.undecodable_record_lines.allows(incoming.requests.env.clock.monotonic()) {
