@@ -64,6 +64,7 @@ impl Group {
         };
         let is_subscribed = |topic: &TopicName| matches!(expiry, ExpiryScope::Subscribed(topics) if topics.contains(topic.as_str()));
         let is_expired = |offset: &CommittedOffset| match offset.expire_ms {
+            None if offset.is_note() => false,
             Some(expire_ms) => wall_ms >= expire_ms,
             None => {
                 let retained_since_ms = offset.committed_ms.max(emptied_ms.unwrap_or(i64::MIN));

@@ -65,6 +65,13 @@ pub struct CommittedOffset {
 }
 
 impl CommittedOffset {
+    /// Returns whether the commit has only metadata and no position, like the progress of a copy. It lasts as long as its topic.
+    pub fn is_note(&self) -> bool {
+        self.offset == -1 && !self.metadata.is_empty()
+    }
+}
+
+impl CommittedOffset {
     /// Returns whether the offset was committed for this topic id, and not for an earlier topic with the same name. A zero id on either
     /// side always matches.
     pub fn is_of(&self, topic: TopicId) -> bool {

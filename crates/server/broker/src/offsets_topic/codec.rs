@@ -22,7 +22,8 @@ pub(super) fn record(change: GroupChange<'_>, now_ms: i64) -> Record {
             put_string(&mut key, group.as_str());
             put_string(&mut key, topic.as_str());
             key.put_i32(partition);
-            committed.map(encode_offset_commit)
+            // Lag monitors would take a note for a consumer that is stuck before the first record.
+            committed.filter(|committed| !committed.is_note()).map(encode_offset_commit)
         }
         GroupChange::Generation { group, generation, since_ms } => {
             key.put_i16(GROUP_METADATA_KEY_VERSION);

@@ -146,35 +146,31 @@ impl ShareService {
     }
 }
 
-/// Copies pending records to the dead-letter topic, or drops them if no usable topic is configured. Returns the offsets that no longer need
-/// a dead letter.
+/// Copies pending records to the dead-letter topic, or drops them if the group no longer has one. They wait while the topic is unusable.
+/// Returns the offsets that no longer need a dead letter.
 async fn copy_or_drop(
     service: &Arc<ShareService>,
     (group, leading): (&GroupId, &LeaderPartition),
     pending: &[DeadLetterRange],
     config: Option<&DeadLetterTopic>,
 ) -> Result<Vec<Range<Offset>>, ErrorCode> {
-    if let Some(config) = config {
-        match destination(service, config) {
-            Ok(topic) => {
-                return append_dead_letters(service, (group, leading), pending, (&topic, config)).await;
-            }
-            // Another user can take the letters over.
-            Err(error @ DestinationError::Unauthorized) => {
-                if service.share_sessions.log_limit.allows(service.env.clock.monotonic()) {
-                    tracing::error!(%group, topic = config.name, "dead letters wait until their topic is set again: the topic {error}");
-                }
-                return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-            }
-            Err(error) if service.share_sessions.log_limit.allows(service.env.clock.monotonic()) => {
-                let (topic, partition) = (&config.name, leading.view.id.index);
-                let offset = pending.first().map(|first| first.offsets.start);
-                tracing::error!(%group, topic, partition, offset, "records are given up without dead letters: the topic {error}");
-            }
-            Err(_) => {}
+    let Some(config) = config else {
+        return Ok(pending.iter().map(|letters| letters.offsets.clone()).collect());
+    };
+    let error = match destination(service, config) {
+        Ok(topic) => return append_dead_letters(service, (group, leading), pending, (&topic, config)).await,
+        Err(error) => error,
+    };
+    let is_denied = matches!(error, DestinationError::Unauthorized);
+    if service.share_sessions.log_limit.allows(service.env.clock.monotonic()) {
+        // Another user can take the letters over.
+        if is_denied {
+            tracing::error!(%group, topic = config.name, "dead letters wait until their topic is set again: the topic {error}");
+        } else {
+            tracing::error!(%group, topic = config.name, "dead letters wait until their topic can take them: the topic {error}");
         }
     }
-    Ok(pending.iter().map(|letters| letters.offsets.clone()).collect())
+    Err(if is_denied { ErrorCode::TOPIC_AUTHORIZATION_FAILED } else { ErrorCode::INVALID_CONFIG })
 }
 
 /// The reason why a topic cannot receive dead letters. In the log, the message follows the words "the topic".
