@@ -152,10 +152,11 @@ def test_placeholder_keeps_the_earlier_value(topic, converter):
 
 
 @pytest.mark.parametrize("converter", CONVERTERS)
-def test_placeholder_without_an_earlier_row_is_null(topic, converter):
+def test_placeholder_without_an_earlier_row_pauses(topic, converter):
     source = Source(topic, converter, **LARGE_TYPES)
     topic.create("upsert").commit(source.event("c", id, **LARGE_VALUES) for id in (1, 2))
     topic.send([source.event("d", 1), source.event("c", 1, **PLACEHOLDERS), source.event("c", 3, **PLACEHOLDERS)])
+    topic.continue_after_pause("REPLICA IDENTITY FULL")
     source.expect({"id": 2, **LARGE_VALUES}, {"id": 1}, {"id": 3}, warnings=["REPLICA IDENTITY FULL"])
     assert topic.status()["warnings"][0]["count"] == 2
 
@@ -188,13 +189,15 @@ def test_placeholder_waits_for_an_open_transaction_in_another_partition(lake, to
 
 
 @pytest.mark.parametrize("is_compacted_away", [False, True])
-def test_placeholder_after_a_compacted_value_gives_a_warning(topic, is_compacted_away):
+def test_placeholder_after_a_compacted_value_pauses(topic, is_compacted_away):
     source = Source(topic, "json", body="string")
     topic.create("upsert", config=COMPACTION).commit([source.event("c", 1, body="old")])
     topic.switch_off()
     topic.send([source.event("u", 1, body=body) for body in ("new", UNAVAILABLE if is_compacted_away else "newer")])
     wait_for("the topic is compacted", lambda: len(topic.messages()) == 1)
     topic.configure(mode="upsert")
+    if is_compacted_away:
+        topic.continue_after_pause("compacted before its export")
     topic.caught_up()
     topic.commit([source.event("u", 1, body=UNAVAILABLE)])
     topic.check_warnings(["compacted before its export"] * is_compacted_away)
@@ -266,16 +269,28 @@ def test_time_units_never_mix(topic, converter):
 
 
 @pytest.mark.parametrize("converter", ["avro", "json"])
-def test_added_default_and_dropped_column_give_warnings(lake, topic, converter):
+def test_added_default_pauses(lake, topic, converter):
     source = Source(topic, converter, city=kind("string", default="Bonn"))
     topic.create("upsert").commit([source.event("c", 1, city="Rome")])
     source.alter(note="string")
     assert topic.commit([source.event("c", 2, city="Oslo", note="n")])["warnings"] == []
     source.alter(score=kind("int32", default=7), city=None)
     topic.send([source.event("c", 3, score=7)])
+    topic.continue_after_pause("new column score")
     rows = [{"id": 1, "city": "Rome"}, {"id": 2, "city": "Oslo", "note": "n"}, {"id": 3, "score": 7}]
     source.expect(*rows, warnings=["new column score", "dropped or renamed the column city"])
     assert "column city" in next(line for line in lake.klamm("iceberg", "status").splitlines()[::-1] if "first at offset 2" in line)
+
+
+@pytest.mark.parametrize("converter", ["avro", "json"])
+def test_renamed_column_pauses_and_a_dropped_one_does_not(topic, converter):
+    source = Source(topic, converter, city="string", note="string")
+    topic.create("upsert").commit([source.event("c", 1, city="Rome", note="n")])
+    source.alter(note=None)
+    topic.commit([source.event("c", 2, city="Oslo")])
+    source.alter(city=None, town="string")
+    topic.send([source.event("c", 3, town="Bonn")])
+    assert "new column town" in topic.wait(state="paused", rows=2)["message"]
 
 
 @pytest.mark.parametrize("change", ["updateDescription", "patch"])

@@ -59,6 +59,17 @@ def test_key_with_other_fields_is_incompatible(topic, fields):
     topic.expect([{"version": 1}, {"version": 3}], warnings=["keys have changed their form"])
 
 
+def test_change_event_with_another_form_of_key_pauses(topic):
+    def event(key):
+        value = {"op": "c", "before": None, "after": {"id": key}, "source": {"connector": "postgresql", "table": "customers"}}
+        return {"key": json.dumps({"id": key}), "value": json.dumps(value)}
+
+    topic.create("upsert").send(map(event, [1, 2, "1"]))
+    assert "add-column" in topic.wait(state="paused", rows=2, lag=1)["message"]
+    topic.configure(incompatible_schema="reject")
+    topic.wait(state="running", rows=2, error_rows=1)
+
+
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
 def test_deleted_key_stays_deleted_behind_an_open_transaction(lake, topic, restarts):
     topic.create("upsert")

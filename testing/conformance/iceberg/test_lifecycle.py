@@ -87,6 +87,9 @@ def test_gap_is_reported(lake, topic, cause, end):
         set_topic_config(lake, topic.name, "retention.ms", "1")
         wait_for("retention stops waiting", lambda: not topic.messages())
     else:
+        with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
+            delete_records(lake, topic.name, 0, end)
+        topic.configure(retention_wait_ms=0)
         delete_records(lake, topic.name, 0, end)
     topic.configure(incompatible_schema="add-column")
     topic.wait(gap_offsets=end - 1, gaps=[{"partition": 0, "from": 1, "to": end}])
@@ -110,6 +113,13 @@ def test_expired_tombstone_is_a_gap(topic, cause, later_keys):
     topic.configure(incompatible_schema="add-column", mode="upsert")
     status = topic.caught_up()
     assert (status["gap_offsets"], status["gaps"]) == (1, [{"partition": 0, "from": 2, "to": 3}])
+
+
+def test_delete_records_waits_for_the_export(lake, topic):
+    topic.create(commit_interval_ms=3_600_000).commit([b"first"])
+    topic.send([b"click"] * 99)
+    delete_records(lake, topic.name, 0, 100)
+    topic.wait(rows=100, gap_offsets=0)
 
 
 def test_transactions_leave_no_gap(lake, topic):
@@ -225,6 +235,16 @@ def test_restored_topic_builds_a_table_of_its_own(tmp_path):
         restored.mode, restored.decoders = original.mode, original.decoders
         assert restored.commit([{"key": b"0", "value": None}])["location"] != location
         assert (len(original.check()), len(restored.check())) == (3, 2)
+
+
+def test_backup_fails_for_rows_that_only_the_table_has(tmp_path):
+    with running(Backend()) as lake:
+        topic = Topic(lake, "saved").create()
+        topic.commit([b"trimmed", b"kept"])
+        delete_records(lake, topic.name, 0, 1)
+        with pytest.raises(RuntimeError, match="saved.*--without-iceberg"):
+            lake.klamm("backup", "create", str(tmp_path / "backup"))
+        lake.klamm("backup", "create", str(tmp_path / "backup"), "--without-iceberg")
 
 
 def test_broker_in_memory_removes_its_tables_at_shutdown():

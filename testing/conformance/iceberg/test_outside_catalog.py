@@ -2,6 +2,7 @@
 
 import hashlib
 import threading
+import time
 from contextlib import ExitStack, contextmanager
 from unittest.mock import patch
 from urllib.parse import quote
@@ -13,6 +14,8 @@ from klamm_harness import PASSWORD, S3, S3_CREDENTIALS, poll, wait_for
 from lake import local, running
 from mock_catalog import SECRET, Catalog, sigv4
 from pyiceberg.catalog.rest import RestCatalog
+from pyiceberg.table.snapshots import Operation, Summary
+from pyiceberg.table.update import AddSnapshotUpdate, RemoveSnapshotsUpdate, SetSnapshotRefUpdate
 from topic import Topic, assert_same_rows, record
 
 # Whether the commit is applied, and the response's status. None drops the connection.
@@ -231,7 +234,7 @@ def test_comments_and_properties_stay(catalog, topic):
 
 
 CHANGES = {
-    "snapshot that Klamm did not write": insert,
+    "another engine has changed its rows": insert,
     "rolled back": lambda table: table.manage_snapshots().rollback_to_snapshot(table.snapshots()[0].snapshot_id).commit(),
     "schema that Klamm did not write": lambda table: table.update_schema().rename_column("value", "payload").commit(),
 }
@@ -249,6 +252,22 @@ def test_change_of_the_main_branch_is_never_undone(catalog, lake):
         topic.send([b"third"])
         assert reason in topic.wait(state="failing", rows=3, snapshots=1)["message"]
         assert catalog.tables["kafka", topic.name] is metadata and catalog.rows("kafka", topic.name) == rows
+
+
+@pytest.mark.parametrize("expires", [False, True], ids=["kept", "expired"])
+def test_export_continues_after_a_compaction(catalog, topic, expires):
+    topic.create(partitioning="none").commit([b"first"])
+    check(catalog, topic)
+    table = as_user(catalog, topic)
+    own = table.current_snapshot()
+    changes = {"snapshot_id": 7, "parent_snapshot_id": own.snapshot_id, "sequence_number": own.sequence_number + 1}
+    rewritten = own.model_copy(update=changes | {"summary": Summary(Operation.REPLACE), "timestamp_ms": int(time.time() * 1000)})
+    updates = [AddSnapshotUpdate(snapshot=rewritten), SetSnapshotRefUpdate(ref_name="main", type="branch", snapshot_id=7)]
+    table.catalog.commit_table(table, (), (*updates, *[RemoveSnapshotsUpdate(snapshot_ids=[own.snapshot_id])][:expires]))
+    # Unlike Java, pyiceberg forgets the id of an expired parent.
+    catalog.tables["kafka", topic.name].snapshots[-1] = rewritten
+    topic.send([b"second"])
+    assert len(check(catalog, topic, has_other_snapshots=True)) == 2
 
 
 def test_vended_credentials(catalog):

@@ -88,9 +88,12 @@ def test_record_takes_an_earlier_version_if_the_latest_does_not_fit_the_table(to
     [({"type": "string", "format": "date"}, "2024-01-01"), ({"type": "array", "items": {"type": "integer"}}, [1]), ({}, "text")],
     ids=["date", "nested", "untyped"],
 )
-def test_converted_key_that_is_no_longer_decoded_gives_a_warning(topic, kind, part):
+def test_converted_key_that_is_no_longer_decoded_pauses(topic, kind, part):
     topic.register("JSON", json.dumps({"type": "object", "properties": {"part": kind}}), reject, part="key")
-    topic.create("upsert").commit({"key": json.dumps({"part": part} | more), "value": "v"} for more in ({}, {"undeclared": None}))
+    topic.create("upsert").send({"key": json.dumps({"part": part} | more), "value": "v"} for more in ({}, {"undeclared": None}))
+    topic.wait(state="paused", rows=1)
+    topic.configure(incompatible_schema="add-column")
+    topic.caught_up()
     topic.check_warnings(["keys have changed their form"])
 
 
@@ -179,7 +182,9 @@ def test_placeholder_after_a_replayed_value(topic, is_rejected):
 def test_placeholder_after_a_row_without_a_schema(topic):
     topic.create("upsert").commit(keyed({"id": 1, "body": "text"}))
     register(topic, id="integer", body="string")
-    topic.commit(keyed({"id": 1, "body": UNAVAILABLE}))
+    topic.send(keyed({"id": 1, "body": UNAVAILABLE}))
+    topic.continue_after_pause("before the topic got its schema")
+    topic.caught_up()
     topic.check_warnings(["before the topic got its schema"])
 
 
@@ -212,3 +217,9 @@ def test_truncation_keeps_the_rows_of_an_earlier_release(lake, topic):
     lake.crash(1, forget_source_tables)
     topic.send([event("t", table="east")])
     topic.expect([{"key": str(id).encode(), "value": Text({"id": id})} for id in (1, 2)], errors=[2])
+
+
+def test_null_in_a_key_is_no_new_form_and_a_scalar_is(topic):
+    topic.create("upsert").commit(event("c", id) | {"key": json.dumps({"id": id, "region": at})} for id, at in [(1, "eu"), (2, None)])
+    topic.send([event("u", 1) | {"key": "1"}])
+    assert "the key has other fields" in topic.wait(state="paused", rows=2)["message"]

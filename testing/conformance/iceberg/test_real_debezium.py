@@ -79,7 +79,7 @@ def run(request, tmp_path_factory):
             create_topic(lake, f"{converter}.message")
             for table, partitions in TABLES.items():
                 topic = topics[converter, table] = Topic(lake, f"{converter}.public.{table}")
-                topic.create("upsert", partitions, commit_interval_ms=1000, snapshot_retention_ms=20_000)
+                topic.create("upsert", partitions, commit_interval_ms=1000, snapshot_retention_ms=20_000, incompatible_schema="add-column")
         with ExitStack() as connect, ThreadPoolExecutor() as pool:
             bootstrap, registry = ",".join(lake.plain), f"http://{lake.http[0]}"
             connectors = [Debezium(connect, database, bootstrap, each, registry=registry, prefix=each) for each in CONVERTERS]

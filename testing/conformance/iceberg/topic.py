@@ -104,6 +104,11 @@ class Topic:
             set_topic_config(self.lake, self.name, f"klamm.iceberg.{key.replace('_', '.')}", str(value))
         self.status()  # a broker applies the settings before it responds
 
+    def continue_after_pause(self, reason: str) -> None:
+        """Accepts what the export has paused for."""
+        assert reason in self.wait(state="paused")["message"]
+        self.configure(incompatible_schema="add-column")
+
     def switch_off(self) -> None:
         self.configure(mode="off")
         catalog = self.lake.pyiceberg.catalog

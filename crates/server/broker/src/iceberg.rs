@@ -33,6 +33,10 @@ pub const TABLE: &str = "klamm.iceberg.table";
 /// The topic configuration with the namespace of the Iceberg table.
 pub const NAMESPACE: &str = "klamm.iceberg.namespace";
 const DEFAULT_NAMESPACE: &str = "topics";
+const RETENTION_WAIT: &str = "klamm.iceberg.retention.wait.ms";
+/// Compaction erases deleted keys, which has a deadline.
+const DEFAULT_COMPACTION_WAIT_MS: u64 = 86_400_000;
+const EXPORT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const NOT_BUILT: &str =
     "this build of Klamm has no Iceberg export; install a package, or build with `--features iceberg`";
@@ -87,7 +91,7 @@ fn table_name<'a>(topic: &'a str, configs: &'a Configs) -> (&'a str, &'a str) {
 }
 
 fn wait_ms(configs: &Configs) -> u64 {
-    topic_config::value_or_default(configs, "klamm.iceberg.retention.wait.ms").parse().unwrap_or(0)
+    topic_config::value_or_default(configs, RETENTION_WAIT).parse().unwrap_or(0)
 }
 
 /// The table names that the earlier items of a request take.
@@ -156,6 +160,27 @@ impl MetadataService {
         Err((ErrorCode::POLICY_VIOLATION, message))
     }
 
+    /// Waits until a topic's table has the records below these offsets of its partitions. Returns false if it does not get them.
+    pub(crate) async fn await_export(&self, topic: &Topic, offsets: &[(i32, Offset)]) -> bool {
+        let waits = is_exported(&topic.configs) && wait_ms(&topic.configs) > 0;
+        let Some(service) = self.process.exports().filter(|_| waits) else { return true };
+        let is_done = || {
+            let exported =
+                |index, offset| service.exported_offset(PartitionId { topic: topic.id, index }, offset);
+            offsets.iter().all(|(index, offset)| exported(*index, *offset) >= *offset)
+        };
+        let poll = async {
+            while !is_done() {
+                tokio::time::sleep(EXPORT_POLL_INTERVAL).await;
+            }
+        };
+        // A flush starts a round at once, and ends only when the producers pause.
+        tokio::select! { biased;
+            () = poll => true,
+            why = service.flush(topic.name.as_str()) => why.is_none() || is_done(),
+        }
+    }
+
     /// Returns true if a topic has this name.
     pub fn has_topic(&self, name: &str) -> bool {
         self.local_shards.image.load().topic_named(name).is_some()
@@ -194,7 +219,11 @@ impl MaintenanceService {
         let partition = PartitionId { topic: topic.id, index };
         let exported = self.process.exports().map_or(0, |service| service.exported_offset(partition, wanted));
         // On a full disk, producers depend on the cleanup, and so may the export itself.
-        let wait_ms = if self.metadata.is_disk_full() { 0 } else { wait_ms(&topic.configs) };
+        let wait_ms = match cleanup {
+            _ if self.metadata.is_disk_full() => 0,
+            Cleanup::Compaction if !topic.configs.contains_key(RETENTION_WAIT) => DEFAULT_COMPACTION_WAIT_MS,
+            _ => wait_ms(&topic.configs),
+        };
         let (now, wait) = (self.env.clock.monotonic(), Duration::from_millis(wait_ms));
         let limit = self.cleanup_waits.lock().limit((partition, cleanup), exported..wanted, now, wait);
         if limit.has_timed_out {

@@ -223,9 +223,12 @@ impl Converter {
                 Err(Rejection::Undecodable(Side::Key, mismatch))?;
             }
             Err(_) if self.is_upsert() && self.hasher.has_converted_fields => {
-                self.warnings.push(Warning::KeyForm)
+                self.accept_key_form(keys::judge_form(true, self.settings.policy))?
             }
-            Err(_) if row.position.is_some() => self.warnings.extend(self.mapping.note_json_key(key)),
+            Err(_) if self.is_upsert() && row.position.is_some() => {
+                let checked = self.mapping.check_json_key(key, self.settings.policy);
+                self.accept_key_form(checked)?
+            }
             // The row has the bytes of a key that can't be decoded.
             _ => {}
         }
@@ -238,6 +241,17 @@ impl Converter {
         } else {
             Outcome::Upsert(key, mem::take(&mut row.unchanged))
         })
+    }
+
+    fn accept_key_form(&mut self, checked: Result<Option<Warning>, Incompatible>) -> Result<(), Stop> {
+        match checked {
+            Ok(warning) => self.warnings.extend(warning),
+            Err(reason) if self.settings.policy == OnIncompatible::Reject => {
+                Err(Rejection::Incompatible(SchemaName::PlainKey, reason.into()))?
+            }
+            Err(reason) => Err(Stop::Interrupted(Interruption::Incompatible(SchemaName::PlainKey, reason)))?,
+        }
+        Ok(())
     }
 
     /// Checks a value's change before it may alter the table's schema. Returns its row, if it has one.
@@ -442,7 +456,8 @@ impl Converter {
                             fields,
                             &bindings,
                             position.handled_ns,
-                        ));
+                            policy,
+                        )?);
                     }
                     _ => {}
                 }

@@ -186,8 +186,16 @@ fn message_indexes(key: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Returns the path, the tag and the text of each member of a JSON object that is not null, in the order of their names.
-fn json_parts(key: &[u8]) -> Option<Vec<(String, u8, String)>> {
+/// The path, the tag and the text of a member.
+type JsonPart = (String, u8, String);
+
+/// Returns each member of a JSON object that is not null, in the order of their names.
+fn json_parts(key: &[u8]) -> Option<Vec<JsonPart>> {
+    json_members(key).map(|(parts, _)| parts).filter(|parts| !parts.is_empty())
+}
+
+/// The same, and whether a member is null.
+fn json_members(key: &[u8]) -> Option<(Vec<JsonPart>, bool)> {
     let part = |path: String, json: &str| match serde_json::from_str(json) {
         Ok(text) => Some((path, TEXT_TAG, text)),
         Err(_) => (json != "null").then(|| (path, NUMBER_TAG, canonical(json, 0))),
@@ -199,12 +207,13 @@ fn json_parts(key: &[u8]) -> Option<Vec<(String, u8, String)>> {
     {
         match serde_json::from_str(payload) {
             Ok(members) => object = members,
-            Err(_) => return Some(vec![part(String::new(), payload)?]),
+            Err(_) => return Some((vec![part(String::new(), payload)?], false)),
         }
     }
     let parts: Vec<_> =
         object.iter().filter_map(|(name, json)| part(format!(".{name}"), json.get())).collect();
-    Some(parts).filter(|parts| !parts.is_empty())
+    let has_null = parts.len() < object.len();
+    Some((parts, has_null))
 }
 
 /// Returns a value without white space, and with its objects' members in order. Those that are null are left out.
@@ -244,27 +253,42 @@ pub(crate) fn check_form(
     }
     if settings.has_several_types {
         let family = format!("{:.200} in ", decoder.type_name.as_deref().unwrap_or_default());
-        return Ok(after.note_key_form(&family, &decoder.name.to_string()).then_some(Warning::KeyForm));
+        return judge_form(after.note_key_form(&family, &decoder.name.to_string()), policy);
     }
     let mut ids = Vec::new();
     add_ids(bindings, &mut ids);
     ids.sort_unstable();
     let has_new_columns = before.has_decoded(Side::Key) && ids.iter().any(|id| *id > before.last_id);
-    match after.note_key_form("columns ", &format!("{ids:?}")) || has_new_columns {
+    judge_form(after.note_key_form("columns ", &format!("{ids:?}")) || has_new_columns, policy)
+}
+
+/// Only `add-column` accepts keys that can't equal the earlier ones.
+pub(crate) fn judge_form(has_changed: bool, policy: OnIncompatible) -> Result<Option<Warning>, Incompatible> {
+    match has_changed {
         true if policy != OnIncompatible::AddColumn => Err(Incompatible::KeyFields),
         has_changed => Ok(has_changed.then_some(Warning::KeyForm)),
     }
 }
 
 impl Mapping {
-    /// Records the form of a change event's key that has no schema.
-    pub(crate) fn note_json_key(&mut self, key: &[u8]) -> Option<Warning> {
-        let form: String = json_parts(key)?
+    /// Checks the form of a change event's key that has no schema, and records it unless it is refused.
+    pub(crate) fn check_json_key(
+        &mut self,
+        key: &[u8],
+        policy: OnIncompatible,
+    ) -> Result<Option<Warning>, Incompatible> {
+        let (parts, has_null) = json_members(key).unwrap_or_default();
+        // A null shows no type.
+        if has_null {
+            return Ok(None);
+        }
+        let form: String = parts
             .iter()
             .flat_map(|(path, tag, _)| path.chars().take(50).chain([':', char::from(*tag)]))
             .take(500)
             .collect();
-        self.note_key_form("members ", &form).then_some(Warning::KeyForm)
+        judge_form(self.note_key_form("members ", &form), policy)
+            .inspect_err(|_| _ = self.origins.key_forms.remove(&format!("members {form}")))
     }
 
     /// Returns true if the form is new, and its family has another one.

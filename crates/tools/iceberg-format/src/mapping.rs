@@ -78,6 +78,11 @@ pub enum Incompatible {
         "the key has other fields or types than before, so its records would not replace the earlier rows"
     )]
     KeyFields,
+    /// The source database has given earlier rows a value in the named column, without events for them.
+    #[error(
+        "the source's new column {0:.200} has a default or replaces another, so earlier rows lack its values until you take a snapshot"
+    )]
+    SourceColumn(String),
     /// The table would be too wide.
     #[error("the table would have more than {FIELDS_MAX} fields")]
     TooManyFields,
@@ -225,14 +230,16 @@ impl Mapping {
         sources: &[Option<SourceField>],
         bindings: &[Option<Binding>],
         time_ns: i64,
-    ) -> Vec<Warning> {
+        policy: OnIncompatible,
+    ) -> Result<Vec<Warning>, Incompatible> {
         let bound = || sources.iter().flatten().zip(bindings.iter().flatten());
-        let mut warnings = Vec::new();
+        let (mut warnings, mut added) = (Vec::new(), None);
         for (source, binding) in bound().filter(|(_, binding)| binding.id > before.last_id) {
             self.origins.by_id.entry(binding.id).and_modify(|origin| origin.added_ns = Some(time_ns));
-            let lacks_values =
-                source.has_default && binding.other_ids.is_empty() && before.has_decoded(Side::Value);
-            warnings.extend(lacks_values.then(|| Warning::NewDefault(source.name.clone())));
+            if binding.other_ids.is_empty() && before.has_decoded(Side::Value) {
+                warnings.extend(source.has_default.then(|| Warning::NewDefault(source.name.clone())));
+                added = added.filter(|_| !source.has_default).or(Some(&source.name));
+            }
         }
         let present: BTreeSet<_> =
             bound().flat_map(|(_, binding)| binding.other_ids.iter().chain([&binding.id])).collect();
@@ -243,7 +250,13 @@ impl Mapping {
                 warnings.push(Warning::DroppedColumn(field.name.clone()));
             }
         }
-        warnings
+        // A new column beside a dropped one may be its new name.
+        match added {
+            Some(name) if !warnings.is_empty() && policy != OnIncompatible::AddColumn => {
+                Err(Incompatible::SourceColumn(name.clone()))
+            }
+            _ => Ok(warnings),
+        }
     }
 
     fn add_column(&mut self, name: &str, primitive: Primitive) {

@@ -13,6 +13,8 @@ pub enum SchemaName {
     Registered(SchemaId),
     /// A schema that Kafka Connect's `JsonConverter` has sent with the record.
     Embedded,
+    /// A key has no schema.
+    PlainKey,
 }
 
 impl fmt::Display for SchemaName {
@@ -20,6 +22,7 @@ impl fmt::Display for SchemaName {
         match self {
             Self::Registered(id) => write!(f, "schema {id}"),
             Self::Embedded => f.write_str("the record's own schema"),
+            Self::PlainKey => f.write_str("a key without a schema"),
         }
     }
 }

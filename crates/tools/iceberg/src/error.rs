@@ -3,7 +3,7 @@
 use std::{io, path::PathBuf, sync::Arc};
 
 use klamm_iceberg_api::ExportState;
-use klamm_iceberg_format::{FormatError, Incompatible, SchemaName};
+use klamm_iceberg_format::{FormatError, Incompatible, SchemaName, Warning};
 use klamm_store::{BlobError, ConnectError, PutError};
 
 use crate::outside::PublishError;
@@ -72,6 +72,10 @@ pub(crate) enum Error {
     )]
     Incompatible { schema: SchemaName, partition: i32, offset: i64, reason: Box<Incompatible> },
     #[error(
+        "from offset {offset} of partition {partition} on, {warning}; set klamm.iceberg.incompatible.schema to add-column to go on with such rows"
+    )]
+    Incomplete { warning: Warning, partition: i32, offset: i64 },
+    #[error(
         "the export is paused, because {0}; a reader of the topic takes it over by setting klamm.iceberg.mode again"
     )]
     Denied(Denial),
@@ -113,6 +117,7 @@ impl Error {
             | Self::Moved(_)
             | Self::Foreign(_)
             | Self::Diverged { .. }
+            | Self::Incomplete { .. }
             | Self::Incompatible { .. } => ExportState::Paused,
             _ => ExportState::Failing,
         }

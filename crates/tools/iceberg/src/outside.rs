@@ -22,7 +22,10 @@ use tokio::{
 use url::{Url, form_urlencoded};
 
 use self::login::{ClientCredentials, Login};
-pub(crate) use self::tables::{Identifier, Updated, Wanted, other_manifest_lists};
+pub(crate) use self::{
+    diff::may_have_lost_files,
+    tables::{Identifier, Updated, Wanted, other_manifest_lists},
+};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Responses hold a table's whole metadata, in which the snapshots' offsets alone can take 8 MiB.

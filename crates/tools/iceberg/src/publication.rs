@@ -1,5 +1,6 @@
 //! Keeps a table's twin in an outside catalog up to date. A table without snapshots takes that twin's UUID and location.
 
+use futures_util::future::try_join_all;
 use klamm_env::busy;
 use klamm_iceberg_format::metadata::TableMetadata;
 use serde::{Deserialize, Serialize};
@@ -10,9 +11,9 @@ use crate::{
     folder::TableFolder,
     host::{ExportedTopic, Host},
     memory::Memory,
-    outside::{Identifier, OutsideCatalog, Updated, Wanted, other_manifest_lists},
+    outside::{Identifier, OutsideCatalog, Updated, Wanted, may_have_lost_files, other_manifest_lists},
     snapshot::Change,
-    table::{Table, property},
+    table::{CONCURRENT_REQUESTS, Table, property},
 };
 
 const LINK_PROPERTY: &str = "klamm.catalog";
@@ -40,6 +41,8 @@ struct Link {
 #[derive(Default)]
 pub(crate) struct Published {
     pub(crate) is_current: bool,
+    /// True if the table has got a snapshot that the catalog can take.
+    pub(crate) has_new_snapshot: bool,
     /// The manifest lists of the snapshots that only the catalog has.
     pub(crate) other_manifest_lists: Vec<String>,
     pub(crate) warnings: Vec<String>,
@@ -138,6 +141,9 @@ impl Table {
             let _slot = memory.commit_slot().await;
             self.commit().await?;
         }
+        if may_have_lost_files(&twin, &source) {
+            self.check_files_exist().await?;
+        }
         let updated = catalog.update(&link.identifier, &mut twin, &source).await?;
         let mut published = Published { is_current: updated == Updated::Current, ..Published::default() };
         if location != self.files_folder.location {
@@ -156,10 +162,23 @@ impl Table {
                 }
                 published.other_manifest_lists = other_manifest_lists(&twin, &source);
             }
-            Updated::NeedsNewSnapshot => self.repeat_snapshot(memory).await?,
+            Updated::NeedsNewSnapshot => {
+                self.repeat_snapshot(memory).await?;
+                published.has_new_snapshot = true;
+            }
             _ => {}
         }
         Ok(published)
+    }
+
+    /// Fails unless the current snapshot is whole. It must not replace an intact one in the catalog otherwise.
+    async fn check_files_exist(&self) -> Result<()> {
+        let manifests = self.manifests.iter().map(|manifest| &manifest.path);
+        let paths = Vec::from_iter(manifests.chain(self.files.values().map(|live| &live.file.path)));
+        for paths in paths.chunks(CONCURRENT_REQUESTS) {
+            try_join_all(paths.iter().map(|path| self.files_folder.get_range(path, 0..1))).await?;
+        }
+        Ok(())
     }
 
     /// Commits a snapshot that changes nothing.

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use crate::{
     error::{Error, Result},
     export::Export,
+    folder::is_managed_by_service,
     host::{ExportedTopic, Host},
     memory::Memory,
     round::RoundEnd,
@@ -20,6 +21,8 @@ use crate::{
 const REOPEN_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(250), Duration::from_secs(30));
 /// A sweep lists all files of a table. It runs four times in the snapshots' retention, but at least this often while they expire.
 const SWEEP_INTERVAL_MS_MAX: i64 = 600_000;
+/// An idle table looks at the outside catalog this often. After another engine's compaction, no snapshot there keeps Klamm's files for long.
+const CATALOG_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// An empty table checks for records this often, so that a new user sees the first ones at once.
 const FIRST_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -39,6 +42,11 @@ pub(crate) struct Task {
 struct Upkeep {
     /// The version, and the topic's settings for its namespace and name.
     published: Option<(u64, Option<String>, String)>,
+    published_at: Duration,
+    /// True while the catalog has not taken the last commit, in a location whose service deletes the files that it does not know.
+    is_stranded: bool,
+    /// True if the next publication is due at once.
+    has_new_snapshot: bool,
     swept_at: Option<Duration>,
     catalog_warnings: Vec<String>,
 }
@@ -76,6 +84,10 @@ impl Task {
 
     fn now(&self) -> Duration {
         self.host.client.env().clock.monotonic()
+    }
+
+    fn is_stranded(&self) -> bool {
+        self.upkeep.iter().any(|upkeep| upkeep.is_stranded)
     }
 
     /// Waits for `duration`, or until the topic's settings change.
@@ -116,10 +128,12 @@ impl Task {
             });
             // Compaction gets as much time as the round took, so that it keeps up with any backlog.
             let deadline = (started_at + interval).max(self.now() + round_time);
-            while self.compact(export, &topic).await? && self.now() < deadline {}
+            while !self.is_stranded() && self.compact(export, &topic).await? && self.now() < deadline {}
             self.report_figures(export);
             self.report_state(error.as_ref());
             self.failures = 0;
+            let is_due = self.upkeep.iter().any(|upkeep| upkeep.has_new_snapshot);
+            let interval = if is_due { interval.min(FIRST_COMMIT_INTERVAL) } else { interval };
             self.wait((started_at + interval).saturating_sub(self.now())).await;
         }
     }
@@ -132,7 +146,9 @@ impl Task {
         if let Err(denial) = host.owners.authorize(topic) {
             return Ok(RoundEnd::Stopped(Error::Denied(denial)));
         } else if host.outside_catalog.is_some()
-            && (export.table.awaits_location(topic) || export.errors.awaits_location(topic))
+            && (export.table.awaits_location(topic)
+                || export.errors.awaits_location(topic)
+                || self.is_stranded())
         {
             return Ok(RoundEnd::Waiting);
         }
@@ -206,19 +222,23 @@ impl Task {
         }
         let (sweeps, mut outside) = (is_due && table.needs_sweep, Vec::new());
         let state = |table: &Table| Some((table.version, topic.namespace.clone(), topic.table.clone()));
-        if let Some(catalog) =
-            self.host.outside_catalog.as_deref().filter(|_| sweeps || upkeep.published != state(table))
-        {
+        let publishes =
+            sweeps || upkeep.published != state(table) || now >= upkeep.published_at + CATALOG_CHECK_INTERVAL;
+        if let Some(catalog) = self.host.outside_catalog.as_deref().filter(|_| publishes) {
+            (upkeep.is_stranded, upkeep.has_new_snapshot) =
+                (is_managed_by_service(&table.files_folder.location), false);
             let identifier = catalog.identifier(namespace, topic.namespace.as_deref(), &topic.table);
             let published =
                 match table.publish((&self.host, &self.memory, topic), (catalog, identifier), sweeps).await {
                     Err(error) if error.is_of_catalog() => return Ok(Some(error)),
                     published => published?,
                 };
+            upkeep.has_new_snapshot = published.has_new_snapshot;
             // Readers of the outside catalog need the files of all its snapshots.
             if !published.is_current {
                 return Ok(None);
             }
+            (upkeep.published_at, upkeep.is_stranded) = (now, false);
             (upkeep.published, outside) = (state(table), published.other_manifest_lists);
             if sweeps || upkeep.catalog_warnings.is_empty() {
                 upkeep.catalog_warnings = published.warnings;

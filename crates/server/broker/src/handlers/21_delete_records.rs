@@ -1,7 +1,9 @@
 //! DeleteRecords v0-2 (KIP-107): moves the log start offset; -1 deletes all records. The partition's state machine validates the offset.
 //! The handler can't, because readers do not see records that were acknowledged with `acks=1` until they are durable.
+//!
+//! An exported topic's records are deleted only once its Iceberg table has them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use klamm_partition::{Command, MoveLogStartError, Reply};
 use klamm_protocol::{
@@ -13,6 +15,7 @@ use crate::{
     MetadataService,
     auth::authorizer::{Operation, Resource},
     concurrent::Concurrent,
+    iceberg,
     observability::audit,
     request::{
         context::{NoResponse, Routed},
@@ -28,20 +31,28 @@ pub(crate) async fn handle<'a>(
     incoming: &Routed<'_, MetadataService>,
     request: DeleteRecordsRequest<'a>,
 ) -> Result<DeleteRecordsResponse<'a>, NoResponse> {
-    let (mut topics, mut deletions) = (Vec::with_capacity(request.topics.len()), Concurrent::new());
+    let (mut topics, mut waits) = (Vec::with_capacity(request.topics.len()), Concurrent::new());
     for topic in &request.topics {
         // As in Kafka, the last entry wins if a partition is listed twice, and a topic without partitions is omitted from the response.
-        let offsets =
+        let mut offsets =
             BTreeMap::from_iter(topic.partitions.iter().map(|each| (each.partition_index, each.offset)));
         if offsets.is_empty() {
             continue;
         }
         let (position, name) = (topics.len(), &*topic.name);
         topics.push(DeleteRecordsTopicResult { name: topic.name.clone(), partitions: Vec::new() });
+        waits
+            .add(async move { (position, name, await_export(incoming, name, &mut offsets).await, offsets) })
+            .await;
+    }
+    let mut deletions = Concurrent::new();
+    for (position, name, exported, offsets) in waits.finish().await {
         for (index, offset) in offsets {
-            deletions
-                .add(async move { (position, index, delete(incoming, name, index, offset).await) })
-                .await;
+            let deletion = async move {
+                exported?;
+                delete(incoming, name, index, offset).await
+            };
+            deletions.add(async move { (position, index, deletion.await) }).await;
         }
     }
     for (position, partition_index, result) in deletions.finish().await {
@@ -54,6 +65,31 @@ pub(crate) async fn handle<'a>(
         });
     }
     Ok(forward::delete_records(incoming, DeleteRecordsResponse { topics, ..Default::default() }).await)
+}
+
+/// Waits until a topic's table has the records that are to be deleted. It fixes the offsets, so that no later records go with them.
+async fn await_export(
+    incoming: &Routed<'_, MetadataService>,
+    name: &str,
+    offsets: &mut BTreeMap<i32, i64>,
+) -> Result<(), ErrorCode> {
+    let (service, mut wanted) = (incoming.service, Vec::new());
+    let topic = service.topic(name, Uuid::ZERO).ok().filter(|topic| iceberg::is_exported(&topic.configs));
+    let Some(topic) = topic.filter(|_| incoming.may(Operation::Delete, Resource::Topic(name))) else {
+        return Ok(());
+    };
+    for (index, offset) in offsets {
+        let Ok((view, _)) = service.locate(Arc::clone(&topic), *index).and_then(|located| located.view(-1))
+        else {
+            continue;
+        };
+        let watermarks = view.watermarks();
+        *offset = if *offset == DELETE_ALL_OFFSET { watermarks.high_watermark } else { *offset };
+        wanted.extend(
+            (*offset > watermarks.log_start).then_some((*index, watermarks.high_watermark.min(*offset))),
+        );
+    }
+    Box::pin(service.await_export(&topic, &wanted)).await.then_some(()).ok_or(ErrorCode::POLICY_VIOLATION)
 }
 
 async fn delete(

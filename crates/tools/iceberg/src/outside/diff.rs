@@ -1,4 +1,5 @@
-//! Computes the commits that bring a catalog's table (`published`) up to Klamm's metadata (`source`), and undo nobody else's change.
+//! Computes the commits that bring a catalog's table (`published`) up to Klamm's metadata (`source`), and undo nobody else's change
+//! of rows, schemas or references. After another engine's compaction, the next snapshot has Klamm's own files again.
 //!
 //! Field ids, partition spec ids and snapshot ids are the same on both sides, because files refer to them. Schema ids can differ, because
 //! catalogs merge equal schemas. They also merge equal partition specs, so the source's specs must be distinct.
@@ -25,10 +26,7 @@ pub(crate) enum Conflict {
         "has another UUID, as after a topic was recreated or its mode changed; rename or drop it there, or set klamm.iceberg.table"
     )]
     OtherTable,
-    #[error(
-        "has a current snapshot that Klamm did not write, such as that of the catalog's own compaction; {}",
-        REMEDY
-    )]
+    #[error("has a snapshot in which another engine has changed its rows; {}", REMEDY)]
     ForeignSnapshot,
     #[error("was rolled back to an earlier snapshot; {}", REMEDY)]
     RolledBack,
@@ -222,18 +220,42 @@ fn update_specs(published: &Value, source: &Value, updates: &mut Vec<Value>) -> 
     Ok(())
 }
 
-/// Returns the first snapshot that the catalog can take. It takes none at or below the sequence number of a commit to a user's branch.
+/// Returns the last snapshot of Klamm's on the main branch. Later ones may have rewritten its files, and must not have changed its rows. The
+/// catalog may have expired it since.
+fn base_snapshot<'a>(published: &'a Value, source: &'a Value) -> Result<Option<&'a Value>, Conflict> {
+    let by_id = |metadata: &'a Value| {
+        BTreeMap::from_iter(list(metadata, "snapshots").iter().map(|one| (number(one, "snapshot-id"), one)))
+    };
+    let (mut snapshots, own) = (by_id(published), by_id(source));
+    let Some(mut snapshot) = current_snapshot_id(published).and_then(|id| snapshots.remove(&id)) else {
+        return Ok(None);
+    };
+    while !is_ours(snapshot) {
+        let parent =
+            snapshot["parent-snapshot-id"].as_i64().filter(|_| snapshot["summary"]["operation"] == "replace");
+        let parent = parent.and_then(|id| snapshots.remove(&id).or(own.get(&id).copied()));
+        snapshot = parent.ok_or(Conflict::ForeignSnapshot)?;
+    }
+    Ok(Some(snapshot))
+}
+
+/// Returns true if another engine has rewritten the table and expired Klamm's last snapshot, so that its files may be gone.
+pub(crate) fn may_have_lost_files(published: &Value, source: &Value) -> bool {
+    let is_listed = |base: &Value| {
+        list(published, "snapshots").iter().any(|one| one["snapshot-id"] == base["snapshot-id"])
+    };
+    matches!(base_snapshot(published, source), Ok(Some(base)) if !is_listed(base))
+}
+
+/// Returns the first snapshot that the catalog can take. It takes none at or below the sequence number of another engine's commit.
 fn next_snapshot<'a>(published: &Value, source: &'a Value) -> Result<Option<&'a Value>, Conflict> {
     let sequence = |snapshot: &Value| number(snapshot, "sequence-number");
-    let snapshots = list(published, "snapshots");
-    if let Some(current) =
-        snapshots.iter().find(|snapshot| snapshot["snapshot-id"].as_i64() == current_snapshot_id(published))
-    {
-        if !is_ours(current) {
-            return Err(Conflict::ForeignSnapshot);
-        } else if sequence(current) > number(source, "last-sequence-number") {
+    if let Some(base) = base_snapshot(published, source)? {
+        if sequence(base) > number(source, "last-sequence-number") {
             return Err(Conflict::Ahead);
-        } else if snapshots.iter().any(|snapshot| is_ours(snapshot) && sequence(snapshot) > sequence(current))
+        } else if list(published, "snapshots")
+            .iter()
+            .any(|snapshot| is_ours(snapshot) && sequence(snapshot) > sequence(base))
         {
             return Err(Conflict::RolledBack);
         }

@@ -57,7 +57,7 @@ pub(crate) enum Updated {
     Current,
     /// Its time was over.
     Behind,
-    /// A commit to another branch has used the sequence number of the current snapshot.
+    /// Another engine's commit has used the sequence number of the current snapshot, or rewritten its files.
     NeedsNewSnapshot,
 }
 

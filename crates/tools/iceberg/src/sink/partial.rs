@@ -10,11 +10,13 @@ use std::{
 };
 
 use klamm_env::busy;
-use klamm_iceberg_format::{Columns, PartialRows, RowIndex, RowKey, Warning, system_columns::places};
+use klamm_iceberg_format::{
+    Columns, OnIncompatible, PartialRows, RowIndex, RowKey, Warning, system_columns::places,
+};
 
 use super::Sink;
 use crate::{
-    error::Result,
+    error::{Error, Result},
     file_name::{PARTIAL_FILE, RowId},
     key_index::Place,
 };
@@ -111,6 +113,9 @@ impl Sink<'_> {
         let stored = stored.map(|(index, row, _)| (index, row));
         let warning = partial.rows.complete(&partial.index, chain, stored, &mut self.rows.buffer);
         if let Some(warning) = warning.or(may_be_outdated.then_some(Warning::CompactedValue)) {
+            if self.topic.on_incompatible == OnIncompatible::Pause {
+                return Err(Error::Incomplete { warning, partition: place.partition, offset: place.offset });
+            }
             self.warn(&warning, place.partition, place.offset);
         }
         let row = self.rows.place_last_row();
