@@ -88,6 +88,9 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "klamm-backup",
         &[
+            "klamm-registry-client",
+            "klamm-registry",
+            "klamm-schema",
             "klamm-client",
             "klamm-store-object",
             "klamm-store",
@@ -193,7 +196,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     // Copies ranges of records, and returns dead letters: a client of any broker.
-    ("klamm-copy", &["klamm-client"]),
+    ("klamm-copy", &["klamm-registry-client", "klamm-schema", "klamm-client"]),
     // Iceberg's file formats, and the conversion of records to rows.
     ("klamm-iceberg-format", &["klamm-debezium", "klamm-schema"]),
     // The messages of the private API for Iceberg tables, and its client.

@@ -8,6 +8,7 @@ mod acl;
 mod apply;
 mod backup;
 mod cert;
+mod choices;
 mod client;
 mod client_file;
 mod cluster;
@@ -412,7 +413,7 @@ impl From<klamm_copy::CopyError> for CliError {
             klamm_copy::CopyError::OutsideLog { .. } => {
                 Self::failed(format!("{error}; -p PARTITION reads one partition"))
             }
-            _ => Self::failed(error),
+            _ => Self::failed(choices::explain(&error)),
         }
     }
 }

@@ -72,7 +72,7 @@ def test_groups_and_partitions_are_sorted(broker, visit):
 
 
 def test_times_name_their_zone(broker, visit):
-    broker.call("POST", "/api/v1/topics", {"name": "lz-orders"})
+    broker.call("POST", "/api/v1/topics", {"name": "lz-orders", "configs": {"retention.ms": "-1"}})
     winter, summer = 1_579_089_600_000, 1_594_814_400_000  # Noon in UTC.
     broker.call("POST", "/api/v1/topics/lz-orders/records", {"records": [{"value": "v", "timestamp": ms} for ms in (winter, summer)]})
     console = visit(broker, "topics/lz-orders", zone="America/St_Johns")

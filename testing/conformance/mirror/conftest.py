@@ -7,7 +7,7 @@ import time
 import pytest
 from klamm_harness import Launcher
 
-pytest.register_assert_rewrite("clusters", "mirrors")
+pytest.register_assert_rewrite("clusters", "mirrors", "moves")
 from clusters import Cluster, Klamm, send  # noqa: E402
 from mirrors import Mirror  # noqa: E402
 

@@ -68,15 +68,17 @@ def test_kafka_follows_the_files(kafka, name, tmp_path):
     assert kafka.partitions(name) == 0
 
 
-def test_a_copy_warns_of_an_open_transaction_and_resumes_behind_a_deleted_start(kafka, name):
+def test_a_copy_waits_for_an_open_transaction_and_resumes_behind_a_deleted_start(kafka, name):
     kafka.create(name)
     kafka.produce(name, numbered(3))
     producer = kafka.transactional(name)
     producer.begin_transaction()
     send(producer, name, [b"late"])
     arguments = ["topic", "copy", name, f"{name}-copy", "-o", 1]
-    assert "a transaction is open" in klamm(kafka, *arguments).stderr
-    producer.commit_transaction()
+    with subprocess.Popen([KLAMM, *map(str, arguments), "-b", kafka.address], env=ENVIRONMENT, stderr=subprocess.PIPE, text=True) as copy:
+        assert any("a transaction is open" in line for line in copy.stderr)
+        producer.commit_transaction()
+        assert copy.wait() == 0
     kafka.delete_records(name, 2)
     eventually(lambda: succeed(kafka, *arguments) and kafka.values(f"{name}-copy"), [*numbered(3)[1:], b"late"])
 

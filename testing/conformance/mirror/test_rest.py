@@ -25,9 +25,10 @@ def test_from_the_dry_run_to_the_stop(source, target, mirror_of, name):
     assert (verification["records"], verification["differences"]) == (5, [])
 
     assert target.call("DELETE", path) == {"read_only_topics": [name]}
-    assert target.call("POST", f"{path}/promotion", {})["obstacles"]
+    status, refusal = target.request("POST", f"{path}/promotion", {})
+    assert status == 422 and refusal["obstacles"]
     target.call("PUT", path, settings)
-    eventually(lambda: target.call("POST", f"{path}/promotion", {"topics": [], "force": False})["promoted"], [name])
+    eventually(lambda: target.request("POST", f"{path}/promotion", {"topics": [], "force": False})[1]["promoted"], [name])
     assert target.call("DELETE", path) == {"read_only_topics": []}
     assert target.request("GET", path)[0] == 404
     assert_equal(source, target, name)

@@ -48,5 +48,9 @@ export async function lastVerification(name: string, signal: AbortSignal): Promi
 
 /** No patterns mean all topics, and the end of the mirror. */
 export function promote(name: string, topics: string[], accept: string[], force: boolean): Promise<Promotion> {
-  return call<Promotion>("POST", path`api/v1/mirrors/${name}/promotion`, { body: { topics, accept, force }, timeoutMs: CHANGE_TIMEOUT_MS });
+  return call<Promotion>("POST", path`api/v1/mirrors/${name}/promotion`, { body: { topics, accept, force }, timeoutMs: CHANGE_TIMEOUT_MS }).catch((thrown: unknown) => {
+    // The response to a refused promotion lists the obstacles.
+    if (thrown instanceof ApiError && thrown.status === 422 && (thrown.body as Partial<Promotion> | undefined)?.obstacles) return thrown.body as Promotion;
+    throw thrown;
+  });
 }

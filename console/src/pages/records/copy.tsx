@@ -16,6 +16,7 @@ import { Failure } from "../../ui/states";
 import { Text } from "../../ui/text";
 import { TimeInput, partitionOptions } from "./controls";
 import type { Formats } from "./formats";
+import { useOverrides } from "./overrides";
 import { type Selection, boundsOf, conditionOf } from "./selection";
 import type { StoredRecord } from "./types";
 
@@ -120,6 +121,7 @@ function CopyForm({ first, ...props }: Props & { first: Draft }): VNode {
   const [run, setRun] = useState<Run>();
   const [activity, setActivity] = useState<"counting" | "running" | "stopping">();
   const [countError, setCountError] = useState<Error>();
+  const overrides = useOverrides();
   // A request is never aborted: the broker would finish its step, and the sums would lack it.
   const shouldStop = useRef(false);
   useEffect(() => () => void (shouldStop.current = true), []);
@@ -132,7 +134,7 @@ function CopyForm({ first, ...props }: Props & { first: Draft }): VNode {
     },
   });
   const step = async (execute: boolean, again: boolean): Promise<Step> =>
-    await call("POST", path`api/v1/topics/${topic}/${kind}`, { body: { ...requestOf(props, draft), again, execute }, timeoutMs: null });
+    await call<Step>("POST", path`api/v1/topics/${topic}/${kind}`, { body: { ...requestOf(props, draft), ...overrides.members, again, execute }, timeoutMs: null }).catch(overrides.offer);
   const dryRun = (): void => {
     setActivity("counting");
     setCountError(undefined);
@@ -183,7 +185,7 @@ function CopyForm({ first, ...props }: Props & { first: Draft }): VNode {
         {kind === "copy" ? (
           <div class="columns">
             <Input label="Target topic" hint="A missing topic is created like this one." {...bind("to")} />
-            <Select label="Placement" hint="Automatic keeps partitions if both topics have equally many." options={PLACEMENTS} {...bind("placement")} />
+            <Select label="Placement" hint="Automatic keeps partitions if both topics place keys alike." options={PLACEMENTS} {...bind("placement")} />
           </div>
         ) : (
           <Input label="Target topic" placeholder="The topic that each letter names" hint="Optional, such as a retry topic. The letters also stay here." {...bind("to")} />
@@ -209,6 +211,7 @@ function CopyForm({ first, ...props }: Props & { first: Draft }): VNode {
           {kind === "copy" && <Checkbox label="New timestamps" {...bind("new_timestamps")} />}
           <Checkbox label={WORDS[kind].again} {...bind("again")} />
         </div>
+        {overrides.controls}
       </fieldset>
       {activity && (
         <div class="row muted">

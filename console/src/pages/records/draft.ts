@@ -82,7 +82,7 @@ function base64Of(draft: Draft, name: string): string | null {
 }
 
 /** The body of `POST …/records`. JSON for a schema goes in as it was typed, so its numbers keep their digits. */
-export function requestBody(sides: Record<Side, Draft>, headers: HeaderDraft[], partition: string): string {
+export function requestBody(sides: Record<Side, Draft>, headers: HeaderDraft[], partition: string, overrides: object): string {
   const members = partition ? [`"partition":${Number(partition)}`] : [];
   const encode: Partial<Record<Side, object>> = {};
   for (const side of ["key", "value"] as const) {
@@ -100,5 +100,6 @@ export function requestBody(sides: Record<Side, Draft>, headers: HeaderDraft[], 
   const stale = Object.keys(encode).map((side) => `__${side}_schema_id`);
   const pairs = headers.filter(({ name }) => !stale.includes(name)).map(({ name, value }) => [name, base64Of(value, `The header ${name}`)]);
   members.push(`"headers_base64":${stringify(pairs)}`);
-  return `{"encode":${stale.length > 0 ? stringify(encode) : "null"},"records":[{${members.join(",")}}]}`;
+  const others = Object.entries({ ...overrides, encode: stale.length > 0 ? encode : null }).map(([name, value]) => `"${name}":${stringify(value)}`);
+  return `{${others.join(",")},"records":[{${members.join(",")}}]}`;
 }

@@ -14,6 +14,7 @@ import { toast } from "../../ui/toast";
 import { headersOf, payloadOf } from "./bytes";
 import { partitionOptions } from "./controls";
 import { type Draft, type Format, type HeaderDraft, blank, converted, draftOf, requestBody } from "./draft";
+import { useOverrides } from "./overrides";
 import { templateDraft } from "./template";
 import type { RecordDetails, Side } from "./types";
 
@@ -119,12 +120,11 @@ export function ProduceDialog({ topic, partitions, source, onSent, onClose }: Pr
       templateDraft(topic, side).then((template) => set((before) => (before === untouched && template ? template : before)), () => undefined);
     }
   }, []);
+  const overrides = useOverrides();
   const addHeader = (): void => setHeaders([...headers, { id: (headers.at(-1)?.id ?? 0) + 1, name: "", value: blank("text") }]);
   const send = async (): Promise<void> => {
-    const rawBody = requestBody({ key, value }, headers, partition);
-    await call("POST", path`api/v1/topics/${topic}/records`, { rawBody, timeoutMs: null }).catch((thrown: unknown) => {
-      throw reasonOf(thrown);
-    });
+    const rawBody = requestBody({ key, value }, headers, partition, overrides.members);
+    await call("POST", path`api/v1/topics/${topic}/records`, { rawBody, timeoutMs: null }).catch((thrown: unknown) => overrides.offer(reasonOf(thrown)));
     toast("The record was written.");
     onSent();
   };
@@ -137,6 +137,7 @@ export function ProduceDialog({ topic, partitions, source, onSent, onClose }: Pr
         <Select label="Partition" value={partition} options={partitionOptions(partitions, "By the key")} onChange={setPartition} />
         <Button icon="plus" disabled={headers.length >= EDITABLE_HEADERS_MAX} onClick={addHeader}>Add a header</Button>
       </div>
+      {overrides.controls}
     </FormDialog>
   );
 }

@@ -331,6 +331,24 @@ impl Client {
         Ok(Arc::clone(&cached))
     }
 
+    /// Returns whether the client may read a topic, without the audit event of a denial. A broker that does not say counts as yes.
+    #[klamm_env::boxed]
+    pub async fn may_read(&self, topic: &str) -> Result<bool> {
+        const READ: i32 = 1 << 3;
+        let request = MetadataRequest {
+            topics: Some(vec![MetadataRequestTopic {
+                name: Some(topic.to_owned().into()),
+                ..Default::default()
+            }]),
+            allow_auto_topic_creation: false,
+            include_topic_authorized_operations: true,
+            ..Default::default()
+        };
+        let raw_response = self.send_to_any(&request).await?;
+        let operations = raw_response.get()?.topics.first().map(|topic| topic.topic_authorized_operations);
+        Ok(operations.is_none_or(|operations| operations < 0 || operations & READ != 0))
+    }
+
     /// Returns all topics, including Kafka's internal topics.
     pub async fn topics(&self) -> Result<Vec<Topic>> {
         Ok(self.refresh(None, false).await?.topics.values().cloned().collect())

@@ -10,6 +10,21 @@ const SNIFF_BYTES: usize = 64;
 
 /// If a file's first bytes show an unsupported format, returns a description of it with the remedy, for an error message.
 pub fn describe_unsupported_format(start: &[u8]) -> Option<&'static str> {
+    let is_markup =
+        [&b"<?xml"[..], b"<!DOCTYPE", b"<!doctype", b"<html"].iter().any(|tag| start.starts_with(tag));
+    let markup = is_markup.then_some("XML or HTML; export its data as CSV or JSON");
+    describe_file_format(start).or(markup).or_else(|| describe_binary_data(start))
+}
+
+/// The same for bytes that are no text, in any format.
+fn describe_binary_data(start: &[u8]) -> Option<&'static str> {
+    let is_binary = start.iter().take(SNIFF_BYTES).filter(|byte| **byte < b'\t').count() > 2;
+    (is_binary && detect_utf16(start).is_none())
+        .then_some("in an unknown binary format; convert it to CSV, JSON or Parquet")
+}
+
+/// The same for the formats that have a signature, and no lines.
+pub fn describe_file_format(start: &[u8]) -> Option<&'static str> {
     Some(match start {
         [b'P', b'K', 3, 4, ..] => {
             "a spreadsheet (.xlsx, .ods) or another ZIP archive; save the sheet as CSV, or unpack the archive"
@@ -21,17 +36,21 @@ pub fn describe_unsupported_format(start: &[u8]) -> Option<&'static str> {
         [b'P', b'A', b'R', b'1', 0x15, ..] => "a Parquet file, not text",
         [b'O', b'b', b'j', 1, ..] => "an Avro file, not text",
         _ if start.starts_with(b"%PDF-") => "a PDF document; export its data as CSV",
-        _ if [&b"<?xml"[..], b"<!DOCTYPE", b"<!doctype", b"<html"]
-            .iter()
-            .any(|tag| start.starts_with(tag)) =>
-        {
-            "XML or HTML; export its data as CSV or JSON"
+        [b'B', b'Z', b'h', b'1'..=b'9', 0x31 | 0x17, 0x41 | 0x72, ..] => "compressed with bzip2; unpack it",
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => "compressed with xz; unpack it",
+        [4, 0x22, 0x4d, 0x18, ..] => "compressed with lz4; unpack it",
+        [0xff, 6, 0, 0, b's', b'N', ..] | [0x82, b'S', b'N', b'A', b'P', ..] => {
+            "compressed with snappy; unpack it"
         }
-        _ if start.iter().take(SNIFF_BYTES).filter(|byte| **byte < b'\t').count() > 2
-            && detect_utf16(start).is_none() =>
+        [b'7', b'z', 0xbc, 0xaf, ..] => "a 7z archive; unpack it",
+        _ if start
+            .get(257..263)
+            .is_some_and(|tag| tag == b"ustar\0" || tag == b"ustar " && start[99] == 0) =>
         {
-            "in an unknown binary format; convert it to CSV, JSON or Parquet"
+            "a tar archive; unpack it"
         }
+        _ if start.starts_with(b"ARROW1\0") => "an Arrow file, not text",
+        _ if start.starts_with(b"SQLite format 3\0") => "a SQLite database; export its rows as CSV",
         _ => return None,
     })
 }

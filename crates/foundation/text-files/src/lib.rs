@@ -20,7 +20,10 @@ pub use encoding_rs::Encoding;
 
 pub use self::{
     csv::{CsvSyntax, QuoteError},
-    encoding::{EncodingError, Transcoder, describe_unsupported_format, detect_utf16, encoding_named},
+    encoding::{
+        EncodingError, Transcoder, describe_file_format, describe_unsupported_format, detect_utf16,
+        encoding_named,
+    },
     excerpt::{excerpt, printable},
     objects::StructureError,
     options::{Notice, SplitOptions, TextFormat, TieBreaker},

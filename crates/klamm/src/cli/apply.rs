@@ -132,7 +132,7 @@ impl PlanArgs {
         let resources = files::read(&[&self.paths[..], &self.filenames].concat()).await?;
         let cluster = cluster(&self.registry, remote).await?;
         target::announce(remote).await?;
-        self.registry.announce(&cluster.registry);
+        RegistryArgs::announce(&cluster.registry);
         let options = Options { set: self.set.clone(), prunes: self.prune, allows_empty: self.allow_empty };
         let mut plan = Box::pin(Plan::new(&cluster, &resources, &options)).await?;
         Box::pin(plan.validate(&cluster, is_preview)).await?;

@@ -11,8 +11,8 @@ use std::{
 use clap::{ArgGroup, Args, Subcommand};
 use klamm::{Env, config::Kind};
 use klamm_backup::{
-    Archive, EncryptionKey, InvalidEncryptionKey, Progress, PrunePolicy, RestoreOptions, Summary,
-    TopicChoice, TopicRestoreOptions,
+    Archive, CreateOptions, EncryptionKey, InvalidEncryptionKey, Progress, PrunePolicy, RestoreOptions,
+    Summary, TopicChoice, TopicRestoreOptions,
 };
 use klamm_env::{OpenMode, Umask};
 use serde_json::{Value, json};
@@ -43,7 +43,16 @@ Examples:
 
 A backup holds records, committed offsets, schemas, configurations, users, ACLs, quotas, and SQL's tables and views.
 It has the users' salted passwords, and is encrypted only with --encryption-key-file.")]
-    Create(ArchiveArgs),
+    Create {
+        #[command(flatten)]
+        archive: ArchiveArgs,
+        /// Succeed although the backup lacks rows that only Iceberg tables still have
+        #[arg(long)]
+        without_iceberg: bool,
+        /// Share the parts of earlier backups without reading them
+        #[arg(long)]
+        no_verify: bool,
+    },
     /// List the backups at a location
     #[command(after_help = "\
 Examples:
@@ -159,7 +168,7 @@ pub(crate) struct ArchiveArgs {
 #[command(after_help = "\
 Examples:
   klamm restore backups                          the newest backup in a directory
-  klamm restore backups --no-retention           an old one, whose records retention would delete
+  klamm restore backups --no-retention           and keep its records for good
   klamm restore s3://bucket/prefix
   klamm restore backups --topic orders=orders-old --until 2026-11-21T10:00
 
@@ -181,6 +190,12 @@ pub(crate) struct RestoreArgs {
     /// Leave out SQL's tables and views
     #[arg(long)]
     without_sql: bool,
+    /// Keep the records' schema ids without a check, and leave the registry as it is
+    #[arg(long, requires = "topic")]
+    without_schemas: bool,
+    /// Leave out the groups' offsets
+    #[arg(long, requires = "topic")]
+    without_offsets: bool,
     /// Set retention.ms and retention.bytes of all topics to -1
     #[arg(long)]
     no_retention: bool,
@@ -205,12 +220,13 @@ fn parse_restore_time(text: &str) -> Result<i64, InvalidValue> {
 pub(super) async fn run(command: BackupCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let (env, progress) = (Env::os(), Progress::default());
     match command {
-        BackupCommand::Create(args) => {
+        BackupCommand::Create { archive: args, without_iceberg, no_verify } => {
             let (options, token) = remote.tested_settings().await?;
             // The archive contains salted passwords, so only its owner may read the files.
             Umask::PRIVATE.apply();
             let archive = args.location.open_or_create(&env).await?;
-            let work = Box::pin(klamm_backup::create(env, options, token, &archive, &progress));
+            let choices = CreateOptions { without_iceberg, no_verify };
+            let work = Box::pin(klamm_backup::create(env, options, token, &archive, choices, &progress));
             let summary = await_with_progress(work, &progress, args.quiet).await?;
             let line = format!(
                 "created {}, of which {} were copied",
@@ -250,8 +266,10 @@ async fn prune(env: &Env, args: PruneArgs) -> Result<(), CliError> {
 
 /// Runs `klamm restore`.
 pub(super) async fn restore(args: RestoreArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
-    let RestoreArgs { archive: args, backup, topic: topics, until, without_sql, no_retention, no_verify } =
-        args;
+    let RestoreArgs { without_schemas, without_offsets, .. } = args;
+    let RestoreArgs {
+        archive: args, backup, topic: topics, until, without_sql, no_retention, no_verify, ..
+    } = args;
     let restore_options = RestoreOptions { backup, without_sql, no_retention, no_verify };
     let (env, progress) = (Env::os(), Progress::default());
     let (options, token) = remote.tested_settings().await?;
@@ -261,7 +279,13 @@ pub(super) async fn restore(args: RestoreArgs, remote: &ConnectionArgs) -> Resul
             Box::pin(klamm_backup::restore(env, options, token, &archive, &restore_options, &progress));
         await_with_progress(work, &progress, args.quiet).await?
     } else {
-        let restore_options = TopicRestoreOptions { topics, until_ms: until, common: restore_options };
+        let restore_options = TopicRestoreOptions {
+            topics,
+            until_ms: until,
+            without_schemas,
+            without_offsets,
+            common: restore_options,
+        };
         let work = Box::pin(klamm_backup::restore_topics(
             env,
             options,

@@ -144,13 +144,13 @@ impl ConsumeArgs {
     }
 
     /// Gives the filter the context of `--schema-context`. Takes it away from the broker if it needs the schemas of `--registry-url`.
-    async fn take_local_filter(&mut self) -> Result<Option<LocalFilter>, CliError> {
+    async fn take_local_filter(&mut self, remote: &ConnectionArgs) -> Result<Option<LocalFilter>, CliError> {
         if let Some(context) = &self.schema_context {
             let filter = self.filter.take().map(|filter| filter.in_schema_context(context)).transpose();
             self.filter = filter.map_err(|error| CliError::failed(format!("--where: {error}")))?;
         }
         let Some(sides) = self.decode else { return Ok(None) };
-        let Some(registry) = self.registry.external_client().await? else { return Ok(None) };
+        let Some(registry) = self.registry.external_client(remote).await? else { return Ok(None) };
         let filter = self.filter.take_if(|filter| filter.decodes());
         Ok(filter.map(|filter| LocalFilter::new(filter, registry, &self.topic, sides.list())))
     }
@@ -169,7 +169,8 @@ impl ConsumeArgs {
         };
         let sides = format.as_ref().map_or(RecordPartsArg::Both.list(), Format::sides);
         let frame_hint = FrameHint::new(RegistryClient::of_cluster(client.clone()), &self.topic, sides);
-        Ok(Printer::new(format, decoder, frame_hint, self.count)?)
+        let has_group = self.group.is_some() || self.share_group.is_some();
+        Ok(Printer::new(format, decoder, frame_hint, self.count, has_group)?)
     }
 }
 
@@ -180,10 +181,10 @@ const LEAVE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Runs `klamm consume`.
 pub(super) async fn run(mut args: ConsumeArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
-    args.offset.into_iter().for_each(StartPosition::warn_if_in_seconds);
+    args.offset.into_iter().try_for_each(StartPosition::reject_seconds)?;
     let client = remote.client().await?;
     let mut printer = args.printer(&client, args.decoder(remote).await?)?;
-    printer.set_local_filter(args.take_local_filter().await?);
+    printer.set_local_filter(args.take_local_filter(remote).await?);
     match (consume_without_group(args, client, &mut printer).await, printer.undecoded()) {
         (Ok(()) | Err(CliError::Quiet), count @ 1..) => {
             Err(CliError::failed(format!("{} could not be decoded", plural(count, "record"))))

@@ -11,6 +11,7 @@ use serde_json::json;
 use super::{
     CliError, ConnectionArgs,
     listing::{OutputArgs, OutputTable, print},
+    registry::RegistryArgs,
     say::print_stderr,
     text,
 };
@@ -28,6 +29,8 @@ Examples:
     Set {
         /// The context's name
         name: String,
+        #[command(flatten)]
+        registry: RegistryArgs,
     },
     /// Set the current context
     #[command(after_help = "\
@@ -57,7 +60,7 @@ Examples:
     },
 }
 
-/// The saved connection settings of a cluster. The fields match those of [`ConnectionArgs`].
+/// The saved connection settings of a cluster. The fields match those of [`ConnectionArgs`] and [`RegistryArgs`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Context {
@@ -72,6 +75,8 @@ pub(super) struct Context {
     pub(super) tls_ca: Option<PathBuf>,
     pub(super) tls_cert: Option<PathBuf>,
     pub(super) tls_key: Option<PathBuf>,
+    pub(super) registry_url: Option<String>,
+    pub(super) registry_ca: Option<PathBuf>,
 }
 
 /// The contents of `contexts.toml`.
@@ -163,8 +168,9 @@ pub(super) async fn run(command: ContextCommand, remote: &ConnectionArgs) -> Res
             ConnectionArgs::overriding_variable(saved.current.as_deref()).into_iter().for_each(print_stderr);
             return listing.print(&args);
         }
-        ContextCommand::Set { name } => {
-            let context = remote.context()?;
+        ContextCommand::Set { name, registry } => {
+            let (registry_url, registry_ca) = registry.saved()?;
+            let context = Context { registry_url, registry_ca, ..remote.context()? };
             if context.bootstrap.is_none() {
                 return Err(CliError::failed("specify the cluster's address: -b HOST:PORT"));
             }
@@ -190,11 +196,6 @@ pub(super) async fn run(command: ContextCommand, remote: &ConnectionArgs) -> Res
     };
     saved.write(&env).await?;
     let current = saved.current.as_deref();
-    if message.is_none() && std::env::var_os("KLAMM_REGISTRY_URL").is_some_and(|url| !url.is_empty()) {
-        print_stderr(
-            "warning: schemas stay in the registry of KLAMM_REGISTRY_URL, whatever the context, until you unset that",
-        );
-    }
     match (message, ConnectionArgs::overriding_variable(current)) {
         (Some(message), _) => print(&message),
         (None, None) => {

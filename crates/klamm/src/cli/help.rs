@@ -50,14 +50,32 @@ const HEADINGS: &[(&[&str], &str, &[&str])] = &[
     (&["consume"], "Output", &["format", "json", "key-separator", "delimiter", "null"]),
     (&["consume"], "Groups", &["group", "group-protocol", "instance-id", "share-group", "max-records"]),
     (&["consume"], "Schemas", &["decode", "schema-context"]),
-    (&["produce", "consume", "apply", "diff", "export"], "Schemas", &["registry-url", "registry-ca"]),
+    (
+        &["produce", "consume", "apply", "diff", "export", "topic redrive", "context set"],
+        "Schemas",
+        &["registry-url", "registry-ca"],
+    ),
     (&["topic copy"], "Another cluster", &["to-context", "to-bootstrap", "to-command-config"]),
+    (
+        &["topic copy"],
+        "Schemas",
+        &["registry-url", "registry-ca", "to-registry-url", "to-registry-ca", "without-schemas"],
+    ),
+    (
+        &["produce", "topic copy"],
+        "Placement and checks",
+        &["by-key", "keep-partitions", "partitioner", "new-timestamps", "allow"],
+    ),
     (
         &["apply"],
         "Dangerous changes",
         &["allow-data-loss", "allow-key-remap", "allow-lockout", "allow-empty"],
     ),
-    (&["restore"], "Contents", &["backup", "topic", "until", "without-sql"]),
+    (
+        &["restore"],
+        "Contents",
+        &["backup", "topic", "until", "without-sql", "without-schemas", "without-offsets"],
+    ),
     (&["mirror start"], "Contents", &["topics", "exclude-topics", "skip", "registry", "registry-ca"]),
     (
         &["mirror start"],

@@ -93,8 +93,17 @@ pub(super) struct LineFormat {
     pub(super) encoders: Encoders,
 }
 
-/// A record, and the partition that its line specifies, if any.
-pub(super) type ParsedLine = (Record, Option<i32>);
+/// A record, and what else its line specifies.
+pub(super) type ParsedLine = (Record, Place);
+
+#[derive(Debug, Default, PartialEq, Eq, serde::Deserialize)]
+pub(super) struct Place {
+    #[serde(skip)]
+    pub(super) partition: Option<i32>,
+    /// With an offset, the topic and the partition are those from which the record was read.
+    pub(super) offset: Option<i64>,
+    pub(super) topic: Option<String>,
+}
 
 impl LineFormat {
     /// Returns true if a line, or its key or value, is JSON.
@@ -112,12 +121,12 @@ impl LineFormat {
         if is_blank {
             return Ok(None);
         }
-        let (record, partition) = if self.json {
+        let (record, place) = if self.json {
             self.read_json(text, now_ms)?
         } else {
-            (self.encoders.encode(self.read_plain(&line.slice_ref(text), now_ms))?, None)
+            (self.encoders.encode(self.read_plain(&line.slice_ref(text), now_ms))?, Place::default())
         };
-        Ok(Some((self.with_headers(record), partition)))
+        Ok(Some((self.with_headers(record), place)))
     }
 
     /// Adds the headers of every record before the record's own.
@@ -143,16 +152,8 @@ impl LineFormat {
     pub(super) fn read_json(&self, line: &[u8], now_ms: i64) -> Result<ParsedLine, EncodeError> {
         let (record, partition) = self.encoders.parse(line)?;
         let timestamp_ms = if record.timestamp_ms == -1 { now_ms } else { record.timestamp_ms };
-        // An offset shows that the partition is that of the topic from which the record was read.
-        #[derive(serde::Deserialize)]
-        struct Position {
-            offset: i64,
-        }
-        let position = partition.and_then(|_| serde_json::from_slice::<Position>(line).ok());
-        Ok((
-            Record { timestamp_ms, offset: position.map_or(-1, |position| position.offset), ..record },
-            partition,
-        ))
+        let place = partition.and_then(|_| serde_json::from_slice(line).ok());
+        Ok((Record { timestamp_ms, ..record }, Place { partition, ..place.unwrap_or_default() }))
     }
 }
 

@@ -1,13 +1,13 @@
 //! `klamm produce`: sends the lines, CSV rows or JSON objects of standard input or of files as records.
 
 mod cells;
-mod checks;
 mod columns;
 mod encode;
 mod failures;
 mod feed;
 mod input;
 mod line_reader;
+mod placement;
 mod reader;
 mod row_reader;
 mod source;
@@ -16,6 +16,7 @@ use std::{convert::Infallible, io::IsTerminal as _, path::PathBuf, time::Duratio
 
 use clap::{Args, ValueEnum};
 use klamm_client::{Acks, Codec, Compression, Header, Producer, ProducerOptions, Summary};
+use klamm_registry_client::RegistryClient;
 
 use self::{
     encode::EncodeArgs,
@@ -26,6 +27,7 @@ use self::{
 };
 use super::{
     CliError, ConnectionArgs, InvalidValue,
+    choices::ChoiceArgs,
     escape::Delimiter,
     lines::LineFormat,
     say::{plural, print_stderr},
@@ -77,9 +79,15 @@ pub(crate) struct ProduceArgs {
     /// A header of every record; may be repeated
     #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<Header>,
-    /// The partition, or -1 for that of the key [default: a JSON record's own, else by key as Java does; without a key any]
+    /// The partition, or -1 for that of the key [default: a JSON record's own, else that of the key; without a key any]
     #[arg(short, long, allow_hyphen_values = true, value_parser = clap::value_parser!(i32).range(-1..))]
     partition: Option<i32>,
+    /// Keep the partitions of records that `klamm consume --json` has read [default: place their keys as the topic does]
+    #[arg(long, conflicts_with = "partition")]
+    keep_partitions: bool,
+    /// Give the records the current time as their timestamp
+    #[arg(long)]
+    new_timestamps: bool,
     /// How batches are compressed: none, gzip, snappy, lz4, zstd
     #[arg(short = 'z', long = "compression", alias = "compression-codec")]
     #[arg(value_name = "CODEC", default_value = "none", value_parser = parse_codec)]
@@ -110,6 +118,8 @@ pub(crate) struct ProduceArgs {
     input: InputArgs,
     #[command(flatten)]
     schemas: EncodeArgs,
+    #[command(flatten)]
+    choices: ChoiceArgs,
 }
 
 impl ProduceArgs {
@@ -156,11 +166,13 @@ pub(super) fn parse_codec(text: &str) -> Result<Codec, InvalidValue> {
 /// Runs `klamm produce`.
 pub(super) async fn run(args: ProduceArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     args.check_format_flags()?;
-    for (name, _) in args.headers.iter().filter(|(name, value)| value.is_none() && name.contains(':')) {
-        print_stderr(format_args!("warning: the header {name:?} has no value; a header is KEY=VALUE"));
+    if let Some((name, _)) = args.headers.iter().find(|(name, value)| value.is_none() && name.contains(':')) {
+        return Err(CliError::failed(format!(
+            "the header {name:?} has no value; a header is KEY=VALUE, and --json takes any name with a null value"
+        )));
     }
     let client = remote.client().await?;
-    checks::require_readable(client.env(), &args.files).await?;
+    feed::require_readable(client.env(), &args.files).await?;
     let has_keys = args.json || args.key_separator.is_some() || args.input.key_column.is_some();
     let needs_types = matches!(args.input.format, InputFormat::Csv | InputFormat::Tsv);
     let (encoders, types) = args.schemas.encoders(&args.topic, has_keys, needs_types, remote).await?;
@@ -204,7 +216,10 @@ pub(super) async fn run(args: ProduceArgs, remote: &ConnectionArgs) -> Result<()
         types,
         reporter: failures,
     };
-    let mut feed = InputFeeder::new(client, producer, &settings, &args);
+    // Plain records only have their topic looked up in the registry, so they need not settle which one is meant.
+    let external = args.schemas.registry.external_client(remote).await.ok().flatten();
+    let registry = external.unwrap_or_else(|| RegistryClient::of_cluster(client.apart()));
+    let mut feed = InputFeeder::new(client, producer, registry, &settings, &args);
     let mut signals = Signals::new()?;
     let read_result = feed.read_all(&args.files, &mut signals).await;
     let (summary, took) = tokio::select! { biased;

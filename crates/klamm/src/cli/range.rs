@@ -6,7 +6,7 @@ use clap::Args;
 use klamm::config::Kind;
 use klamm_copy::{Moment, RecordRange, Start};
 
-use super::{CliError, InvalidValue, datetime, say::print_stderr, units};
+use super::{CliError, InvalidValue, datetime, units};
 
 /// As milliseconds, these numbers are in the first months of 1970. As seconds, they are the years 2001 to 2286.
 const PROBABLY_SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
@@ -45,14 +45,13 @@ impl FromStr for StartPosition {
 }
 
 impl StartPosition {
-    /// Warns about a timestamp that looks like seconds.
-    pub(super) fn warn_if_in_seconds(self) {
-        if let Self::In(Start::Time(ms)) = self
-            && PROBABLY_SECONDS.contains(&ms)
-        {
-            print_stderr(format_args!(
-                "warning: s@{ms} is in milliseconds, and so in 1970; for seconds, write s@{ms}000"
-            ));
+    /// Fails for a timestamp that looks like seconds.
+    pub(super) fn reject_seconds(self) -> Result<(), CliError> {
+        match self {
+            Self::In(Start::Time(ms)) if PROBABLY_SECONDS.contains(&ms) => Err(CliError::failed(format!(
+                "s@{ms} is in milliseconds, and so in 1970; for seconds, write s@{ms}000, or else the time as a date"
+            ))),
+            _ => Ok(()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Chooses the schema registry of a command: `--registry-url`, else KLAMM_REGISTRY_URL, else the cluster's own.
+//! Chooses the schema registry of a command: `--registry-url`, else that of the context or KLAMM_REGISTRY_URL, else the cluster's own.
 
 use std::{env, path::PathBuf};
 
@@ -30,32 +30,54 @@ pub(crate) struct RegistryArgs {
 }
 
 impl RegistryArgs {
+    /// Returns the flags of a second cluster's registry.
+    pub(super) fn of_other_cluster(registry_url: Option<String>, registry_ca: Option<PathBuf>) -> Self {
+        Self { registry_url, registry_ca }
+    }
+
     /// Returns true if either flag was given.
     pub(super) fn is_given(&self) -> bool {
         self.registry_url.is_some() || self.registry_ca.is_some()
     }
 
     /// Names `registry` before a change, unless it is the cluster's own.
-    pub(super) fn announce(&self, registry: &RegistryClient) {
-        if self.registry_url.is_some() || is_named_by_variable() {
+    pub(super) fn announce(registry: &RegistryClient) {
+        if registry.is_external() {
             print_stderr(format_args!("registry: {}", registry.api()));
         }
     }
 
-    /// Returns a client of the registry that the flag or the variable names, if any. It does not connect yet.
-    pub(super) async fn external_client(&self) -> Result<Option<RegistryClient>, CliError> {
-        let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
-        let url = self
-            .registry_url
-            .clone()
-            .or_else(|| Some(variable(URL_VARIABLE)?.to_string_lossy().into_owned()));
+    /// Returns the flags as a context saves them.
+    pub(super) fn saved(&self) -> Result<(Option<String>, Option<PathBuf>), CliError> {
+        let ca = self.registry_ca.as_ref().map(std::path::absolute).transpose().map_err(CliError::failed)?;
+        Ok((self.registry_url.clone(), ca))
+    }
+
+    /// Returns a client of the registry that the flag, the context or the variable names, if any. It does not connect yet.
+    pub(super) async fn external_client(
+        &self,
+        remote: &ConnectionArgs,
+    ) -> Result<Option<RegistryClient>, CliError> {
+        let variable = |name| remote.variable(name).filter(|value| !value.is_empty());
+        let ca = self.registry_ca.clone();
+        let (url, ca) = match (&self.registry_url, remote.active_context().await?, variable(URL_VARIABLE)) {
+            (Some(url), ..) => (Some(url.clone()), ca),
+            (_, Some((_, context)), _) if context.registry_url.is_some() => {
+                (context.registry_url, ca.or(context.registry_ca))
+            }
+            (_, Some((name, _)), Some(_)) => {
+                return Err(CliError::failed(format!(
+                    "{URL_VARIABLE} may name the registry of another cluster than the context {name}; unset it, pass --registry-url, \
+                     or give that flag to `klamm context set`"
+                )));
+            }
+            (.., url) => (url, ca),
+        };
         match url {
             Some(url) => {
-                client_for_url(&url, self.registry_ca.clone().or_else(|| Some(variable(CA_VARIABLE)?.into())))
-                    .await
-                    .map(Some)
+                client_for_url(&url, ca.or_else(|| Some(variable(CA_VARIABLE)?.into()))).await.map(Some)
             }
-            None if self.registry_ca.is_some() => Err(CliError::failed(
+            None if ca.is_some() => Err(CliError::failed(
                 "--registry-ca needs --registry-url; the cluster's own registry is reached with --tls-ca",
             )),
             None => Ok(None),
@@ -64,7 +86,7 @@ impl RegistryArgs {
 
     /// Returns a client of the named registry, or else of the cluster's own.
     pub(super) async fn client(&self, remote: &ConnectionArgs) -> Result<RegistryClient, CliError> {
-        match self.external_client().await? {
+        match self.external_client(remote).await? {
             Some(registry) => Ok(registry),
             None => Ok(RegistryClient::of_cluster(remote.client().await?)),
         }

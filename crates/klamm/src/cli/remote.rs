@@ -161,7 +161,7 @@ impl ConnectionArgs {
             let (options, token) = Box::pin(self.settings_from_file(&env, file)).await?;
             return Ok(Settings { options, token, guesses_mechanism: false, context: None });
         }
-        let remote = self.merged_with_context(&env).await?;
+        let remote = self.merged_with_context().await?;
         let options = Options {
             bootstrap: remote.addresses()?,
             tls: remote.connector(&env).await?,
@@ -187,7 +187,7 @@ impl ConnectionArgs {
         })
     }
 
-    fn variable(&self, name: &str) -> Option<String> {
+    pub(super) fn variable(&self, name: &str) -> Option<String> {
         std::env::var(name).ok().filter(|_| !self.ignores_variables)
     }
 
@@ -248,19 +248,24 @@ impl ConnectionArgs {
         Ok((options, kerberos.map(TokenSource::kerberos)))
     }
 
-    /// Fills the unset flags from the context. `-b` bypasses every context, and KLAMM_BOOTSTRAP the current one, so that
-    /// a context's password is not sent to another broker.
-    async fn merged_with_context(&self, env: &Env) -> Result<Self, CliError> {
+    /// Returns the context that applies, with its name. `-b` and `--command-config` bypass every context, and KLAMM_BOOTSTRAP the current
+    /// one, so that a context's password is not sent to another broker.
+    pub(super) async fn active_context(&self) -> Result<Option<(String, Context)>, CliError> {
         let name = self
             .context
             .clone()
             .or_else(|| self.variable(CONTEXT_VARIABLE).filter(|_| self.bootstrap.is_none()));
-        if name.is_none() && (self.bootstrap.is_some() || std::env::var_os(BOOTSTRAP_VARIABLE).is_some()) {
-            return Ok(self.clone());
+        if self.command_config.is_some()
+            || name.is_none() && (self.bootstrap.is_some() || std::env::var_os(BOOTSTRAP_VARIABLE).is_some())
+        {
+            return Ok(None);
         }
-        let Some((name, context)) = context::find(env, name.as_deref()).await? else {
-            return Ok(self.clone());
-        };
+        context::find(&Env::os(), name.as_deref()).await
+    }
+
+    /// Fills the unset flags from the context.
+    async fn merged_with_context(&self) -> Result<Self, CliError> {
+        let Some((name, context)) = self.active_context().await? else { return Ok(self.clone()) };
         if self.login.is_none()
             && context.login.is_some()
             && self.variable(USER_VARIABLE).is_some_and(|login| Some(login) != context.login)
@@ -314,6 +319,7 @@ impl ConnectionArgs {
             tls_ca: absolute(&self.tls_ca)?,
             tls_cert: absolute(&self.tls_cert)?,
             tls_key: absolute(&self.tls_key)?,
+            ..Context::default()
         })
     }
 

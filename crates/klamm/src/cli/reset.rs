@@ -42,6 +42,9 @@ pub(crate) struct ResetArgs {
     /// Create the group as a share group if it does not exist
     #[arg(long)]
     share: bool,
+    /// Create the group although another one has a similar name
+    #[arg(long)]
+    create: bool,
     /// Apply the change; without this it is a dry run
     #[arg(long)]
     execute: bool,
@@ -121,7 +124,12 @@ pub(super) async fn run(client: &Client, args: &ResetArgs) -> Result<(), CliErro
     let reset = Box::pin(client.prepare_reset(&args.group, &partitions, args.share)).await?;
     if reset.current.is_empty() {
         let suggestion = suggest::group(client, &args.group).await;
-        if !suggestion.is_empty() {
+        if !suggestion.is_empty() && args.execute && !args.create && !args.share {
+            let group = &args.group;
+            return Err(CliError::failed(format!(
+                "group {group} does not exist, and only --create makes it{suggestion}"
+            )));
+        } else if !suggestion.is_empty() {
             print_stderr(format_args!("group {} does not exist yet{suggestion}", args.group));
         }
     }

@@ -65,9 +65,12 @@ Examples:
         /// Only against this version
         #[arg(long, value_name = "NUMBER", value_parser = value_parser!(i32).range(1..))]
         version: Option<i32>,
-        /// Fail if the subject does not exist; without this, it is a warning
+        /// Fail if the subject does not exist [default: only if another one has a similar name]
         #[arg(long)]
         require_subject: bool,
+        /// Only validate the schema if the subject does not exist
+        #[arg(long, conflicts_with = "require_subject")]
+        new_subject: bool,
         #[command(flatten)]
         list: OutputArgs,
     },
@@ -99,7 +102,7 @@ Examples:
 pub(super) async fn run(args: SchemaArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     let registry = args.registry.client(remote).await?;
     if matches!(args.command, SchemaCommand::Delete { .. }) {
-        args.registry.announce(&registry);
+        RegistryArgs::announce(&registry);
     }
     let api = registry.api();
     match args.command {
@@ -109,8 +112,9 @@ pub(super) async fn run(args: SchemaArgs, remote: &ConnectionArgs) -> Result<(),
         SchemaCommand::Register { file, normalize, list } => {
             register(&file, normalize, &list, &registry).await
         }
-        SchemaCommand::Check { file, version, require_subject, list } => {
-            check_compatibility(&file, version, require_subject, &list, &registry).await
+        SchemaCommand::Check { file, version, require_subject, new_subject, list } => {
+            let must_exist = require_subject.then_some(true).or(new_subject.then_some(false));
+            check_compatibility(&file, version, must_exist, &list, &registry).await
         }
         SchemaCommand::Delete { subject, version, permanent } => {
             let target = version.map_or(format!("subject {subject}"), |version| {
@@ -167,7 +171,7 @@ async fn register(
 async fn check_compatibility(
     file: &SchemaFile,
     version: Option<i32>,
-    require_subject: bool,
+    must_exist: Option<bool>,
     list: &OutputArgs,
     registry: &RegistryClient,
 ) -> Result<(), CliError> {
@@ -183,8 +187,12 @@ async fn check_compatibility(
     if !exists {
         let suggestion = suggest::subject(registry.api(), subject).await;
         let message = format!("there is no subject {subject}, so {name} was compared with nothing");
-        if require_subject {
-            return Err(CliError::failed(format!("{message}{suggestion}")));
+        match must_exist {
+            Some(true) => return Err(CliError::failed(format!("{message}{suggestion}"))),
+            None if !suggestion.is_empty() => {
+                return Err(CliError::failed(format!("{message} (--new-subject accepts that){suggestion}")));
+            }
+            _ => {}
         }
         print_stderr(format_args!("warning: {message} (--require-subject fails on that){suggestion}"));
     }

@@ -83,8 +83,9 @@ async fn run_statements(args: SqlArgs, remote: &ConnectionArgs) -> Result<(), Cl
             let limits = Limits { memory_bytes: args.memory.saturating_mul(1 << 20), ..Limits::default() };
             let config =
                 DbConfig { store: args.db, client: Some(remote.client().await?), runs_views: false, limits };
-            let database = DatabaseEngine::with_registry(config, args.registry.external_client().await?)
-                .map_err(failed)?;
+            let database =
+                DatabaseEngine::with_registry(config, args.registry.external_client(remote).await?)
+                    .map_err(failed)?;
             Engine::InProcess { session: database.session(), _database: database }
         }
     };

@@ -216,13 +216,13 @@ fn json_round_trips() {
     let broker = Broker::start();
     let line =
         r#"{"key":"k","value":"é","headers":[["h","1"],["h",null]],"timestamp":1790000000000,"partition":1}"#;
-    broker.run_ok("topic|create|json|-p|2", "");
+    broker.run_ok("topic|create|json|-p|2|-c|retention.ms=-1", "");
     broker
         .run_ok("produce|json|--json|-q", format!("{line}\n{{\"value_base64\":\"/w==\",\"partition\":0}}\n"));
     let all = broker.run_ok("consume|json|-e|--json", "");
     assert!(all.contains("\"value_base64\":\"/w==\"") && all.contains("\"value\":\"é\""), "{all}");
-    broker.run_ok("topic|create|again|-p|2", "");
-    broker.run_ok("produce|again|--json|-q", &all);
+    broker.run_ok("topic|create|again|-p|2|-c|retention.ms=-1", "");
+    broker.run_ok("produce|again|--json|--keep-partitions|-q", &all);
     let sorted = |text: String| {
         let mut lines: Vec<_> = text.lines().map(str::to_owned).collect();
         lines.sort();

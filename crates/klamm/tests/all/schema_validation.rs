@@ -162,10 +162,9 @@ async fn payloads_are_validated_and_strategies_choose_the_subject() {
     };
     check(&broker, "orders", Codec::None, &[split(0), split(2)], &[(1, "extra bytes")]);
 
-    let output = broker.run("! (echo text | klamm produce orders) 2>&1");
+    let output = broker.run("! (echo text | klamm produce orders --allow plain) 2>&1");
     assert!(output.contains("the value needs a registered schema"), "{output}");
-    let post =
-        r#"curl -s --noproxy '*' -H 'content-type: application/json' -d '{"records":[{"value":"text"}]}'"#;
+    let post = r#"curl -s --noproxy '*' -H 'content-type: application/json' -d '{"records":[{"value":"text"}],"allow":["plain"]}'"#;
     let output = broker.run(&format!("{post} $HTTP/api/v1/topics/orders/records"));
     assert!(output.contains("the value needs a registered schema"), "{output}");
 

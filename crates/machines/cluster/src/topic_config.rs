@@ -32,8 +32,19 @@ pub fn configs_memory_bytes(configs: &Configs) -> usize {
 
 /// The entry that names the owner of a topic's Iceberg export.
 pub const EXPORT_OWNER: &str = "klamm.iceberg.owner";
+/// The entry of a restored topic whose retention did not run between its backup and its restore: `END_MS:LENGTH_MS` of that pause.
+pub const RETENTION_PAUSE: &str = "klamm.retention.pause";
 /// The entries that clients can neither see nor set. Those of forks are in topics from release 0.1.4, and have no effect.
-pub const INTERNAL_KEYS: [&str; 3] = [EXPORT_OWNER, "klamm.fork.owner", "klamm.fork.root"];
+pub const INTERNAL_KEYS: [&str; 4] = [EXPORT_OWNER, RETENTION_PAUSE, "klamm.fork.owner", "klamm.fork.root"];
+
+/// Returns the timestamp from which a topic keeps records, if its `retention.ms` alone would keep them from `since_ms`.
+pub fn retained_since_ms(configs: &Configs, since_ms: i64) -> i64 {
+    let pause = configs.get(RETENTION_PAUSE).and_then(|pause| pause.split_once(':'));
+    match pause.and_then(|(end, length)| end.parse::<i64>().ok().zip(length.parse::<i64>().ok())) {
+        Some((end_ms, length_ms)) if since_ms < end_ms => since_ms.saturating_sub(length_ms),
+        _ => since_ms,
+    }
+}
 
 /// Returns the definition of the topic configuration with this name.
 pub fn find(name: &str) -> Option<&'static Config> {

@@ -148,6 +148,11 @@ impl Api {
             .collect())
     }
 
+    /// Returns whether the default context has a subject.
+    pub async fn has_subjects(&self) -> Result<bool, Error> {
+        Ok(!self.get::<Vec<IgnoredAny>>("/subjects?limit=1").await?.is_empty())
+    }
+
     /// Returns the ids and GUIDs of all schemas in all contexts.
     pub(crate) async fn ids(&self) -> Result<Vec<SchemaId>, Error> {
         let wildcard = self.all_contexts_parameter().await?;
@@ -223,7 +228,11 @@ impl Api {
         )
     }
 
-    async fn version_numbers(&self, subject: &str, include_deleted: bool) -> Result<BTreeSet<i32>, Error> {
+    pub(crate) async fn version_numbers(
+        &self,
+        subject: &str,
+        include_deleted: bool,
+    ) -> Result<BTreeSet<i32>, Error> {
         let target = format!("/subjects/{}/versions?deleted={include_deleted}", percent_encoded(subject));
         Ok(none_if_not_found(self.get(&target).await)?.unwrap_or_default())
     }
@@ -285,10 +294,17 @@ impl Api {
 
     /// Returns the version of `subject` that has this schema, if there is one.
     pub async fn find(&self, subject: &str, definition: &Definition) -> Result<Option<i32>, Error> {
-        let found = self
-            .post::<Registered>(&format!("/subjects/{}", percent_encoded(subject)), json!(definition))
-            .await;
-        Ok(none_if_not_found(found)?.and_then(|found| found.version))
+        Ok(self.registration(subject, definition).await?.and_then(|found| found.version))
+    }
+
+    pub(crate) async fn registration(
+        &self,
+        subject: &str,
+        definition: &Definition,
+    ) -> Result<Option<Registered>, Error> {
+        none_if_not_found(
+            self.post(&format!("/subjects/{}", percent_encoded(subject)), json!(definition)).await,
+        )
     }
 
     /// Imports a version from another registry, preserving its number, id and GUID. The subject must be in IMPORT mode.

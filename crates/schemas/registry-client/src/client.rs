@@ -84,6 +84,11 @@ impl RegistryClient {
         Self { api: Api(Arc::new(transport), self.api.1.clone()), ..self.clone() }
     }
 
+    /// Returns whether the registry is reached by a URL, and not as a cluster's own.
+    pub fn is_external(&self) -> bool {
+        matches!(*self.api.0, Transport::Http(_))
+    }
+
     /// Returns the client for the registry's REST routes, which neither parses nor caches schemas.
     pub fn api(&self) -> &Api {
         &self.api

@@ -26,6 +26,8 @@ pub struct Decoded {
     pub record: Record,
     /// The sides (key or value) that could not be decoded, each with the reason.
     pub failures: Vec<(Side, String)>,
+    /// Whether one of them names a schema that the registry lacks, and may still get.
+    pub lacks_schema: bool,
     decoded: Vec<Side>,
 }
 
@@ -52,11 +54,17 @@ impl Decoder {
     /// If the registry is unavailable or rejects the credentials. Problems with the record or its schema are reported in
     /// [`Decoded::failures`] instead.
     pub async fn decode(&self, record: &Record) -> Result<Decoded, Error> {
-        let mut result = Decoded { record: record.clone(), failures: Vec::new(), decoded: Vec::new() };
+        let mut result = Decoded {
+            record: record.clone(),
+            failures: Vec::new(),
+            lacks_schema: false,
+            decoded: Vec::new(),
+        };
         for (side, subject) in &self.sides {
             let Some(bytes) = payload(&mut result.record, *side) else { continue };
             let header = record.headers.iter().rfind(|(name, _)| name == side.header());
-            match self.decode_side(*side, subject, bytes, header.and_then(|(_, id)| id.as_deref())).await {
+            let header = header.and_then(|(_, id)| id.as_deref());
+            match self.decode_side(*side, subject, (bytes, header), &mut result.lacks_schema).await {
                 Ok(json) => {
                     *bytes = json.into();
                     result.decoded.push(*side);
@@ -75,8 +83,8 @@ impl Decoder {
         &self,
         side: Side,
         subject: &str,
-        payload: &[u8],
-        header: Option<&[u8]>,
+        (payload, header): (&[u8], Option<&[u8]>),
+        lacks_schema: &mut bool,
     ) -> Result<String, Error> {
         let framed = FramedPayload::parse(payload, header)?;
         match self.registry.schema(subject, framed.id).await {
@@ -86,7 +94,10 @@ impl Decoder {
                 "it does not begin with a schema's id, but with zero bytes, as a plain number does",
             )
             .into()),
-            Err(error) => Err(error),
+            Err(error) => {
+                *lacks_schema |= matches!(error, Error::Record(_));
+                Err(error)
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 //! other registry by its URL.
 //!
 //! Code map: [`Api`] calls the REST routes, and [`RegistryClient`] adds schema parsing and a cache. [`Decoder`] and [`Encoders`] convert
-//! records to JSON and back. [`Importer`] copies one registry into another.
+//! records to JSON and back. [`Importer`] copies one registry into another, and a [`Portable`] one schema.
 //!
 //! Contract: errors and `Debug` output never show a URL's user or password. Each request has a time limit, and each response a size limit.
 
@@ -18,6 +18,7 @@ mod pacer;
 mod references;
 mod rights;
 mod subject;
+mod transfer;
 mod transport;
 mod wire;
 
@@ -28,4 +29,5 @@ pub use encoder::{EncodeError, Encoders, SchemaChoice};
 pub use error::Error;
 pub use http::{UrlError, check_url};
 pub use import::{Import, ImportProgress, ImportScope, Importer, Report};
+pub use transfer::Portable;
 pub use wire::{Definition, Reference, Registered, SubjectVersion};

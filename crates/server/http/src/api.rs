@@ -6,6 +6,7 @@ mod acl_check;
 mod apply;
 mod browse;
 mod check;
+pub(crate) mod choices;
 mod clients;
 mod cluster;
 mod configs;

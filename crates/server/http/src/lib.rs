@@ -67,7 +67,7 @@ use tower::ServiceExt as _;
 #[cfg(feature = "sql")]
 pub use self::api::sql::Sql;
 pub use self::{
-    api::topic_rates::TopicRates,
+    api::{choices::TopicFindings, topic_rates::TopicRates},
     chores::ChoreSlots,
     console::{
         Console, ConsoleMode, PathPrefix,
@@ -127,6 +127,8 @@ pub struct AppState {
     pub console: Arc<Console>,
     /// The earlier measurements from which the list of topics derives their rates.
     pub topic_rates: Arc<TopicRates>,
+    /// What writes have recently found out about their topics.
+    pub topic_findings: Arc<TopicFindings>,
     /// The slots of copies and applies.
     pub chores: ChoreSlots,
     /// The name by which the console calls the cluster. It may be empty.

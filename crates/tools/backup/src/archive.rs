@@ -47,6 +47,8 @@ pub struct Archive {
     folder_url: Option<String>,
     key: Option<EncryptionKey>,
     entropy: Arc<dyn Entropy>,
+    /// The names of the parts that this run has written.
+    written: parking_lot::Mutex<std::collections::BTreeSet<String>>,
 }
 
 fn is_url(location: &str) -> bool {
@@ -97,6 +99,7 @@ impl Archive {
             folder_url: objects.is_folder.then_some(url),
             key: None,
             entropy: Arc::clone(&env.entropy),
+            written: Default::default(),
         })
     }
 
@@ -270,7 +273,13 @@ impl Archive {
             Some(key) => self.encrypt(key, &name, contents),
             None => contents,
         };
-        self.blobs.put(&name, contents).await.map_err(|error| self.error(error))
+        self.blobs.put(&name, contents).await.map_err(|error| self.error(error))?;
+        self.written.lock().insert(name);
+        Ok(())
+    }
+
+    pub(crate) fn has_written(&self, folder: &str, part: &Part) -> bool {
+        self.written.lock().contains(&format!("{folder}/{}", part.name()))
     }
 
     /// Reads and verifies a part, and returns its body and its aborted transactions. `label` names the part's partition or file in errors.

@@ -41,6 +41,10 @@ impl ClusterClient {
         Ok(cluster)
     }
 
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
     pub(crate) fn env(&self) -> &Env {
         self.client.env()
     }

@@ -7,6 +7,7 @@
 mod chain;
 mod cut;
 mod files;
+mod iceberg;
 mod log;
 mod registry;
 mod share_groups;
@@ -27,6 +28,7 @@ use crate::{
     concurrently,
     manifest::{Manifest, PartitionBackup, topic_names},
     prune, tables,
+    verify::check_parts,
 };
 
 /// The maximum number of cuts to try before the backup fails.
@@ -38,6 +40,15 @@ const CAUGHT_UP_THRESHOLD_BYTES: u64 = 64 << 20;
 
 /// The request for the cluster's metadata without users, ACLs and quotas.
 const CATALOG_WITHOUT_SECURITY: ExportCatalog = ExportCatalog { with_security: false, knows_registry: true };
+
+/// The options of a backup.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct CreateOptions {
+    /// Whether the backup counts as whole without the rows that only Iceberg tables have.
+    pub without_iceberg: bool,
+    /// Whether the parts of earlier backups are shared without being read.
+    pub no_verify: bool,
+}
 
 /// The context that all steps of one backup share.
 struct BackupRun<'a> {
@@ -59,6 +70,7 @@ pub async fn create(
     options: Options,
     token: Option<TokenSource>,
     archive: &Archive,
+    create_options: CreateOptions,
     progress: &Progress,
 ) -> Result<Summary> {
     progress.start_phase("copying", None);
@@ -84,6 +96,12 @@ pub async fn create(
         cuts += 1;
         match Box::pin(run.copy_to_cut(cut, &mut copies)).await {
             Ok(manifest) => {
+                if !create_options.no_verify {
+                    match Box::pin(check_parts(archive, &manifest, progress)).await {
+                        Err(Error::Damaged(faults)) => return Err(Error::SharesDamage(faults)),
+                        checked => checked?,
+                    }
+                }
                 archive.put_manifest(MANIFESTS_FOLDER, &manifest).await?;
                 if !Box::pin(prune::is_safe_from_prune(archive, &manifest, &earlier)).await? {
                     archive
@@ -93,7 +111,11 @@ pub async fn create(
                 }
                 progress.note(notes);
                 progress.note([manifest.omitted_state_note()]);
-                return Ok(manifest.summary());
+                let topics = iceberg::irreplaceable_tables(&manifest);
+                return match topics.is_empty() || create_options.without_iceberg {
+                    true => Ok(manifest.summary()),
+                    false => Err(Error::LacksIcebergRows { id: manifest.id, topics }),
+                };
             }
             Err(Error::Changed(_)) if cuts < CUT_ATTEMPTS_MAX => {}
             Err(error) => return Err(error),

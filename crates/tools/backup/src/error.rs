@@ -42,6 +42,45 @@ pub enum Error {
     /// The cluster to restore into is not empty: it already has groups.
     #[error("the cluster is not empty: it has groups; stop its clients, and restore into a new cluster")]
     HasGroups,
+    /// A group whose offsets would be restored is running.
+    #[error(
+        "group {0} has members, which would skip its unread records; stop them first, or pass --without-offsets"
+    )]
+    GroupHasMembers(String),
+    /// The cluster's registry has other versions in a subject of a restored topic.
+    #[error(
+        "the subject {0} has other schemas in this cluster; restore the topic under another name, or pass --without-schemas"
+    )]
+    SubjectTaken(String),
+    /// The cluster's registry has another schema under an id of the backup.
+    #[error(
+        "topic {topic} needs the schema id {id}, which has another schema in this cluster; restore it into an empty cluster such as \
+         `klamm dev` and take it from there with `klamm topic copy`, or keep the ids as they are with --without-schemas"
+    )]
+    SchemaIdTaken {
+        /// The topic's name in the backup.
+        topic: String,
+        /// The id.
+        id: klamm_schema::SchemaId,
+    },
+    /// A call to the cluster's schema registry failed.
+    #[error("the topics' schemas can't be restored: {0}; --without-schemas leaves them out")]
+    Registry(#[from] klamm_registry_client::Error),
+    /// The backup exists, but Iceberg tables have rows that it lacks.
+    #[error(
+        "backup {id} was created, but lacks the rows that only the Iceberg tables of these topics still have: {}; \
+         back their store up by other means, and pass --without-iceberg",
+        topics.join(", ")
+    )]
+    LacksIcebergRows {
+        /// The backup's id.
+        id: String,
+        /// The exported topics.
+        topics: Vec<String>,
+    },
+    /// Files that a new backup would share with earlier ones are damaged.
+    #[error("no backup was created, because it would share damaged files; delete these, and run the command again:\n{}", .0.join("\n"))]
+    SharesDamage(Vec<String>),
     /// The archive's store failed, or the archive lacks the requested backup or topic.
     #[error("{location}: {reason}")]
     Archive {

@@ -25,7 +25,7 @@ mod verify;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 pub use archive::Archive;
-pub use create::create;
+pub use create::{CreateOptions, create};
 pub use encryption::{EncryptionKey, InvalidEncryptionKey};
 pub use error::{Error, KeyMismatch, Result};
 pub use klamm_backup_api::{CheckPage, check_page};
@@ -33,8 +33,8 @@ pub use manifest::Summary;
 pub use progress::Progress;
 pub use prune::{PruneOutcome, PrunePolicy, prune};
 pub use restore::{
-    RestoreOptions, restore,
-    topics::{TopicChoice, TopicRestoreOptions, restore_topics},
+    RestoreOptions, TopicChoice, restore,
+    topics::{TopicRestoreOptions, restore_topics},
 };
 pub use verify::verify;
 

@@ -234,6 +234,16 @@ impl Manifest {
         let mut omitted =
             vec!["the brokers' own configuration", "transactional ids", "the members of groups"];
         omitted.extend(self.has_share_groups().then_some("the delivery counts of share groups"));
+        let is_exported = |topic: &klamm_backup_api::Topic| {
+            topic.configs.get("klamm.iceberg.mode").is_some_and(|mode| mode != "off")
+        };
+        omitted.extend(
+            self.catalog
+                .topics
+                .iter()
+                .any(is_exported)
+                .then_some("Iceberg tables, which start anew from the records"),
+        );
         omitted.extend(self.catalog.omitted.iter().map(String::as_str));
         format!("not in the backup: {}", omitted.join("; "))
     }

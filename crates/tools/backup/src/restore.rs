@@ -4,6 +4,9 @@
 //! Invariant: every step is idempotent, and the cluster itself tracks the progress. A restore that was killed resumes when it is run again.
 
 mod log;
+mod offsets;
+mod retention;
+mod schemas;
 pub(crate) mod topics;
 mod until;
 
@@ -24,6 +27,15 @@ use crate::{
     manifest::{Manifest, SqlCatalogEntry, TableFile, registry_folder, table_folder, topic_names},
     verify::check_parts,
 };
+
+/// A topic to restore.
+#[derive(Debug, Clone)]
+pub struct TopicChoice {
+    /// The topic's name in the backup.
+    pub source: String,
+    /// The name to give the topic in the cluster.
+    pub target: String,
+}
 
 /// The maximum number of groups in one `CommitGroups` call.
 const GROUPS_PER_CALL: usize = 64;
@@ -63,7 +75,8 @@ pub async fn restore(
     progress: &Progress,
 ) -> Result<Summary> {
     let mut manifest = archive.manifest(restore_options.backup.as_deref()).await?;
-    let notes = apply_options(&mut manifest, restore_options, env.clock.wall_ms());
+    let backup_ms = manifest.created_ms;
+    let notes = apply_options(&mut manifest, restore_options, backup_ms, env.clock.wall_ms());
     let cluster = ClusterClient::connect(env, options, token).await?;
     let mut begin = BeginRestore {
         backup: manifest.id.clone(),
@@ -112,14 +125,18 @@ pub async fn restore(
     Ok(summary)
 }
 
-/// Applies the options to a manifest. Returns notes about data that the restored cluster will lack.
-fn apply_options(manifest: &mut Manifest, restore_options: &RestoreOptions, now_ms: i64) -> Vec<String> {
+/// Applies the options to a manifest that has the records up to `backup_ms`. Returns notes about data that the restored cluster will lack.
+fn apply_options(
+    manifest: &mut Manifest,
+    restore_options: &RestoreOptions,
+    backup_ms: i64,
+    now_ms: i64,
+) -> Vec<String> {
     let mut notes = Vec::new();
     if restore_options.without_sql && !manifest.entries.is_empty() {
         notes.push(format!("{} SQL tables and views are left out", manifest.entries.len()));
         (manifest.entries, manifest.files) = (Vec::new(), Vec::new());
     }
-    let age_ms = now_ms - manifest.created_ms;
     for topic in &mut manifest.catalog.topics {
         if restore_options.no_retention {
             for key in ["retention.ms", "retention.bytes"] {
@@ -127,15 +144,7 @@ fn apply_options(manifest: &mut Manifest, restore_options: &RestoreOptions, now_
                 topic.retention.insert(key.to_owned(), "-1".to_owned());
             }
         }
-        let deletes = topic.retention.get("cleanup.policy").is_some_and(|policy| policy.contains("delete"));
-        let retention_ms = topic.retention.get("retention.ms").and_then(|ms| ms.parse::<i64>().ok());
-        if deletes && retention_ms.is_some_and(|ms| (0..age_ms).contains(&ms)) {
-            notes.push(format!(
-                "the backup is older than the retention.ms of topic {}, which will delete its records; a restore \
-                 with --no-retention keeps them",
-                topic.name
-            ));
-        }
+        retention::pause(topic, backup_ms, now_ms);
     }
     notes
 }
@@ -169,8 +178,7 @@ impl RestoreRun<'_> {
             )
         });
         concurrently(logs).await?;
-        concurrently(manifest.groups.chunks(GROUPS_PER_CALL).map(|groups| self.import_groups(groups)))
-            .await?;
+        self.import_groups(&manifest.id, &manifest.groups).await?;
         // A SQL table becomes visible when its catalog entry is written, so write all its files first.
         concurrently(manifest.files.iter().map(|file| self.import_table_file(file))).await?;
         concurrently(manifest.entries.iter().map(|entry| self.import_catalog_entry(entry))).await?;
@@ -194,9 +202,13 @@ impl RestoreRun<'_> {
         Ok(())
     }
 
-    async fn import_groups(&self, groups: &[Group]) -> Result<()> {
-        let request = CommitGroups { backup: self.manifest.id.clone(), groups: groups.to_vec() };
-        self.cluster.retry(async || self.commit_group_offsets(&request).await).await
+    /// `restore` is the id with which the cluster, or the groups' topic, is closed.
+    async fn import_groups(&self, restore: &str, groups: &[Group]) -> Result<()> {
+        let import = async |groups: &[Group]| {
+            let request = CommitGroups { backup: restore.to_owned(), groups: groups.to_vec() };
+            self.cluster.retry(async || self.commit_group_offsets(&request).await).await
+        };
+        concurrently(groups.chunks(GROUPS_PER_CALL).map(import)).await.map(drop)
     }
 
     /// Sends the groups' offsets to all brokers. Each broker commits those of the groups that it coordinates.
@@ -227,24 +239,5 @@ impl RestoreRun<'_> {
     async fn write_chunk(&self, path: &str, chunk: u32, chunks: u32, bytes: Bytes) -> Result<()> {
         let request = WriteFile { backup: self.manifest.id.clone(), path: path.to_owned(), chunk, chunks };
         self.cluster.call_controller(&request, bytes).await.map(drop)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn warns_about_expired_records_unless_retention_is_disabled() {
-        let retention = [("cleanup.policy", "delete"), ("retention.ms", "1000")];
-        let retention =
-            retention.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        let mut manifest = Manifest::default();
-        manifest.catalog.topics.push(Topic { name: "t".to_owned(), retention, ..Topic::default() });
-        assert!(apply_options(&mut manifest, &RestoreOptions::default(), 1000).is_empty());
-        assert!(apply_options(&mut manifest, &RestoreOptions::default(), 1001)[0].contains("--no-retention"));
-        let restore_options = RestoreOptions { no_retention: true, ..RestoreOptions::default() };
-        assert!(apply_options(&mut manifest, &restore_options, 1001).is_empty());
-        assert_eq!(manifest.catalog.topics[0].configs["retention.ms"], "-1");
     }
 }

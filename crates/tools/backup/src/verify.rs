@@ -44,7 +44,7 @@ pub(crate) async fn check_parts(archive: &Archive, manifest: &Manifest, progress
     if faults.is_empty() { Ok(()) } else { Err(Error::Damaged(faults)) }
 }
 
-/// Reads and verifies one part. Returns descriptions of its damage, or an empty list if it is intact.
+/// Reads and verifies one part, unless this run has just written it. Returns descriptions of its damage, or an empty list if it is intact.
 async fn check_part(
     archive: &Archive,
     folder: &str,
@@ -52,10 +52,13 @@ async fn check_part(
     label: &str,
     progress: &Progress,
 ) -> Result<Vec<String>> {
-    let read = archive.read_part(folder, part, label).await;
+    let read = match archive.has_written(folder, part) {
+        true => Ok(()),
+        false => archive.read_part(folder, part, label).await.map(drop),
+    };
     progress.add(part.bytes);
     match read {
-        Ok(_) => Ok(Vec::new()),
+        Ok(()) => Ok(Vec::new()),
         Err(Error::Damaged(faults)) => Ok(faults),
         Err(error) => Err(error),
     }

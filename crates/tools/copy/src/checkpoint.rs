@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, ops::Range};
 use klamm_client::Record;
 use serde::{Deserialize, Serialize};
 
-use crate::{CopyError, Placement, TimeWindow};
+use crate::{CopyError, Partitioner, Placement, TimeWindow};
 
 const NOTE_BYTES_MAX: usize = 4000;
 const NOTES_MAX: usize = 128;
@@ -21,6 +21,17 @@ pub(crate) struct Checkpoint {
     pub(crate) selection: String,
     pub(crate) window: TimeWindow,
     pub(crate) placement: Option<Placement>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) partitioner: Option<Partitioner>,
+    /// The id of the anchor. Offsets are deleted with their topic, so another id shows that both were restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) anchor: Option<String>,
+    /// The id of the source's cluster. A restored cluster has another, and so its jobs have other names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster: Option<String>,
+    /// The numbers of partitions of the source and the anchor, for which the placement was chosen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) partitions: Option<(usize, usize)>,
     /// The time at which this run has fixed its end.
     pub(crate) started_ms: i64,
     /// For each partition, the next offset and the end of this run.

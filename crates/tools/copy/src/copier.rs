@@ -3,16 +3,16 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use klamm_client::{Record, Topic, TopicPartition};
-use serde_json::json;
 
 use crate::{
     CopyError, Destination, Job, Moment, Placement, RecordRange,
     checkpoint::Checkpoint,
-    extent::{Extent, gaps, resume},
-    job::fingerprint,
+    earlier::{check_tombstones, earlier_progress, topic_id, topic_ids},
+    extent::{Extent, gap_warning, resume},
     reader::{ReadEvent, Reader},
     redrive::{Redrive, Redriven},
-    target::{TargetTopic, retention_ms},
+    survey::Survey,
+    target::{self, TargetPlan, TargetTopic},
     undecodable,
     writer::Writer,
 };
@@ -40,7 +40,7 @@ pub struct Progress {
 }
 
 enum Route {
-    Topic(TargetTopic),
+    Topic(Box<TargetTopic>),
     Origin(Box<Redrive>),
 }
 
@@ -58,13 +58,6 @@ pub struct Copier {
     step_bytes: usize,
 }
 
-fn topic_ids(job: &Job) -> String {
-    let id = |client: &klamm_client::Client, name| {
-        client.known().topics.get(name).map(|topic| topic.id.to_string())
-    };
-    fingerprint(&json!([id(&job.source, job.topic.as_str()), id(&job.target, job.anchor())]))
-}
-
 impl Copier {
     /// Checks the job, fixes its end, and finds the progress of earlier runs. It creates a missing target last.
     ///
@@ -75,53 +68,68 @@ impl Copier {
         let started_ms = job.source.env().clock.wall_ms();
         let window = job.range.window(started_ms)?;
         let mut extent = Box::pin(Extent::find(&job, window)).await?;
-        let mut route = match &job.destination {
-            Destination::Topic { name, placement, resets_timestamps } => {
-                let target =
-                    Box::pin(TargetTopic::find(&job, &source, (name, *placement, *resets_timestamps)))
-                        .await?;
+        let anchor = target::find(&job, job.anchor()).await?;
+        match &job.destination {
+            Destination::Topic { name, .. } => {
                 let takes_all = job.range == RecordRange::default() && job.filter.is_none();
                 if job.is_replay() && takes_all && !job.repeats {
                     return Err(CopyError::OntoItself(name.clone()));
                 }
-                Route::Topic(target)
             }
-            Destination::Origin { topic, letters } => {
-                if !letters.is_empty() {
-                    extent.narrow(&job.topic, letters)?;
-                }
-                Route::Origin(Box::new(Redrive::new(&job.target, &job.topic, topic.clone()).await?))
+            Destination::Origin { letters, .. } if !letters.is_empty() => {
+                extent.narrow(&job.topic, letters)?
             }
-        };
-        let mut writer = Box::pin(Writer::start(&job)).await?;
-        let (is_copy, is_missing) =
-            (matches!(route, Route::Topic(_)), matches!(&route, Route::Topic(target) if !target.exists));
-        let old = if is_missing { None } else { Box::pin(writer.load()).await? };
-        let old = old.filter(|old| old.topics == topic_ids(&job));
-        if is_copy && !job.repeats && old.as_ref().is_some_and(|old| old.selection != job.selection()) {
-            return Err(CopyError::OtherJob(writer.name().to_owned()));
+            Destination::Origin { .. } => {}
         }
-        if let Some(error) = extent.deleted_start.filter(|_| old.is_none() || job.repeats || !is_copy) {
+        let mut writer = Box::pin(Writer::start(&job)).await?;
+        let old = if anchor.is_some() { earlier_progress(&job, &writer).await? } else { None };
+        let is_copy = matches!(job.destination, Destination::Topic { .. });
+        if let Some(error) = extent.deleted_start.take().filter(|_| old.is_none() || job.repeats || !is_copy)
+        {
             return Err(error);
         }
         let (mut warnings, has_created_topic) =
-            (Vec::from_iter(extent.warning), is_missing && !job.is_dry_run);
-        if let Route::Topic(target) = &mut route {
-            if let (Destination::Topic { placement: None, .. }, Some(placement)) =
-                (&job.destination, old.as_ref().and_then(|old| old.placement))
-            {
-                target.placement = placement;
+            (Vec::from_iter(extent.warning.take()), anchor.is_none() && !job.is_dry_run);
+        let count = source.partitions.len();
+        let partitions = Some((count, anchor.as_ref().map_or(count, |anchor| anchor.partitions.len())));
+        let mut survey = Survey::new(&job.source, job.source_registry(), source.clone());
+        let (route, placement, partitioner) = match &job.destination {
+            Destination::Topic { name, placement, resets_timestamps } => {
+                if let Some(old) = &old {
+                    check_tombstones(&job, &mut survey, &extent, old).await?;
+                }
+                let plan = TargetPlan {
+                    name,
+                    existing: anchor,
+                    asked: *placement,
+                    earlier: old.as_ref().map_or((None, None), |old| match old.placement {
+                        // The keys of a topic that has grown have other partitions.
+                        Some(Placement::Partition)
+                            if old.partitions.is_some() && old.partitions != partitions =>
+                        {
+                            (None, None)
+                        }
+                        placement => (placement, old.partitioner),
+                    }),
+                    is_first_run: old.is_none(),
+                    resets_timestamps: *resets_timestamps,
+                };
+                let target = Box::new(Box::pin(TargetTopic::open(&job, survey, plan, &mut warnings)).await?);
+                let (placement, partitioner) = (target.placement, target.partitioner());
+                (Route::Topic(target), Some(placement), partitioner)
             }
-            target.check_placement(&job, &source)?;
-            if has_created_topic {
-                warnings.extend(Box::pin(target.create(&job, &source)).await?);
+            Destination::Origin { topic, .. } => {
+                let redrive = Box::pin(Redrive::new(&job, survey, topic.clone(), old.is_some())).await?;
+                (Route::Origin(Box::new(redrive)), None, None)
             }
-            target.retention_ms =
-                retention_ms(&job.target, &target.name).await.filter(|_| !target.resets_timestamps);
-        }
-        let placement = if let Route::Topic(target) = &route { Some(target.placement) } else { None };
+        };
+        let anchor = topic_id(&job.target, job.anchor());
         let mut checkpoint = Checkpoint {
             placement,
+            partitioner,
+            anchor: anchor.clone(),
+            cluster: job.source.known().cluster_id.clone(),
+            partitions,
             topics: topic_ids(&job),
             selection: job.selection(),
             window,
@@ -132,9 +140,10 @@ impl Copier {
         };
         if let Some(old) = old {
             if is_copy && !job.repeats && !job.is_replay() {
-                warnings.extend(Box::pin(gaps(&job, &checkpoint, &old)).await);
+                warnings.extend(gap_warning(&job, &checkpoint, &old));
             }
-            checkpoint = Checkpoint { placement, ..resume(&job, checkpoint, old) };
+            checkpoint =
+                Checkpoint { placement, partitioner, anchor, partitions, ..resume(&job, checkpoint, old) };
             if !checkpoint.returned.is_empty() {
                 for (of, log) in
                     job.source.log_ranges(&job.source.partitions(&job.topic, None).await?, false).await?
@@ -296,21 +305,9 @@ impl Copier {
             Route::Origin(_) => return Box::pin(self.return_letter(partition, record)).await,
             Route::Topic(target) => target,
         };
-        let age_ms = now_ms.saturating_sub(record.timestamp_ms);
-        if target
-            .retention_ms
-            .take_if(|retention_ms| age_ms > *retention_ms && record.timestamp_ms >= 0)
-            .is_some()
-        {
-            self.warnings.push(format!(
-                "some records are older than the retention.ms of {}, which will delete them soon; raise it, or copy with new timestamps",
-                target.name
-            ));
-        }
-        if target.resets_timestamps {
-            record.timestamp_ms = now_ms;
-        }
-        self.writer.send((&target.name, target.partition(&record, partition)), &record, from).await?;
+        let to = target.prepare(&mut record, partition, now_ms).await?;
+        self.checkpoint.partitioner = target.partitioner();
+        self.writer.send((&target.name, to), &record, from).await?;
         count(&mut self.progress, &mut self.checkpoint, &target.name);
         Ok(())
     }
@@ -328,7 +325,6 @@ impl Copier {
             return Ok(());
         }
         let redriven = redrive.route(letter, partition).await?;
-        self.warnings.append(&mut redrive.warnings);
         match redriven {
             Redriven::To(to, record) => {
                 self.writer.send((&to.topic, to.partition), &record, (partition, offset)).await?;

@@ -2,12 +2,25 @@
 
 use klamm_client::{ErrorCode, TopicPartition};
 
+use crate::Refusal;
+
 /// The reason why a copy can't start or continue.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
     /// A call to a cluster failed.
     #[error(transparent)]
     Client(#[from] klamm_client::Error),
+    /// A call to a schema registry failed.
+    #[error("the records' schemas can't be copied: {0}")]
+    Registry(#[from] klamm_registry_client::Error),
+    /// The result would be wrong, or only the user can judge it.
+    #[error(transparent)]
+    Unsafe(#[from] Refusal),
+    /// The client may not read the configuration that a new target needs.
+    #[error(
+        "the target can't be created like {0} without the right DescribeConfigs on that; create it first"
+    )]
+    HiddenConfiguration(String),
     /// The first offset does not exist.
     #[error("offset {offset} is outside {of}, which goes from {start} to {end}")]
     OutsideLog {
@@ -71,7 +84,9 @@ pub enum CopyError {
     #[error("topic {0} was deleted during the copy")]
     Recreated(String),
     /// The source returns nothing.
-    #[error("{0} has returned no records for two minutes; it may be offline")]
+    #[error(
+        "{0} has returned no records for two minutes; it may be offline, or a transaction may be open in it"
+    )]
     Stalled(TopicPartition),
 }
 

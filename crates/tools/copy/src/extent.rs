@@ -1,33 +1,31 @@
 //! Finds the offsets that a run reads: those of its range, without those that earlier runs have covered.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use klamm_client::{Isolation, TopicPartition};
+use klamm_client::{At, Client, Isolation, TopicPartition};
 
 use crate::{
     CopyError, Destination, Job, RecordRange, Start, TimeWindow, checkpoint::Checkpoint,
-    target::tombstone_retention_ms,
+    reader::STALLED_AFTER,
 };
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 fn has_fixed_start(job: &Job) -> bool {
     job.range.since.is_none() && matches!(job.range.start, Start::Beginning | Start::Offset(_))
 }
 
-/// Returns warnings about what neither the earlier runs nor this one will copy.
-pub(crate) async fn gaps(job: &Job, fresh: &Checkpoint, old: &Checkpoint) -> Vec<String> {
+/// Returns a warning if the range begins behind the end of the last run.
+pub(crate) fn gap_warning(job: &Job, fresh: &Checkpoint, old: &Checkpoint) -> Option<String> {
     let gap =
         |(partition, (next, _)): (&i32, &(i64, i64))| Some((next - old.unread.get(partition)?.1).max(0));
     let skipped: i64 = fresh.unread.iter().filter_map(gap).sum();
-    let is_skipped = skipped > 0 && old.offsets_left() == 0 && !has_fixed_start(job);
-    let tombstones_ms = tombstone_retention_ms(&job.source, &job.topic).await;
-    let may_miss_tombstones = tombstones_ms.is_some_and(|ms| fresh.started_ms - old.started_ms > ms);
-    let warnings = [
-        is_skipped.then(|| format!("the range begins {skipped} offsets behind the end of the last run, and leaves those out")),
-        may_miss_tombstones.then(|| {
-            format!("the last run is older than the delete.retention.ms of {}, so the target may keep keys that were deleted since", job.topic)
-        }),
-    ];
-    warnings.into_iter().flatten().collect()
+    (skipped > 0 && old.offsets_left() == 0 && !has_fixed_start(job)).then(|| {
+        format!("the range begins {skipped} offsets behind the end of the last run, and leaves those out")
+    })
 }
 
 /// Returns the checkpoint with which a run begins. An unfinished run of the same job keeps its end. Otherwise `fresh` has the new ends, and
@@ -60,38 +58,57 @@ pub(crate) fn resume(job: &Job, mut fresh: Checkpoint, old: Checkpoint) -> Check
     Checkpoint { records: old.records, returned: old.returned, ..fresh }
 }
 
+/// Waits until the transactions that are open now have ended.
+async fn wait_until_stable(client: &Client, partitions: &[TopicPartition]) -> Result<(), CopyError> {
+    let (ends, clock) = (client.offsets(partitions, At::Latest, false).await?, &client.env().clock);
+    let deadline = clock.monotonic() + STALLED_AFTER;
+    loop {
+        let stable = client.offsets(partitions, At::Latest, true).await?;
+        match stable.into_iter().find(|(of, stable)| ends.get(of).is_some_and(|end| stable < end)) {
+            None => return Ok(()),
+            Some((of, _)) if clock.monotonic() > deadline => return Err(CopyError::Stalled(of)),
+            Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
 /// The offsets that a job's range has now.
 pub(crate) struct Extent {
     /// For each partition, the first offset and the end.
     pub(crate) offsets: BTreeMap<i32, (i64, i64)>,
     /// The error for a first offset that was deleted. Only a job that has passed it can go on.
     pub(crate) deleted_start: Option<CopyError>,
-    /// The warning about a transaction that hides later records.
+    /// The warning about a transaction that the run must wait for.
     pub(crate) warning: Option<String>,
 }
 
 impl Extent {
     pub(crate) async fn find(job: &Job, window: TimeWindow) -> Result<Self, CopyError> {
         let (client, topic) = (&job.source, &job.topic);
-        let logs = client.log_ranges(&client.partitions(topic, job.range.partition).await?, false).await?;
-        let (found, deleted_start) =
-            match job.range.offsets(client, topic, window, Isolation::ReadCommitted).await {
-                Err(error @ CopyError::OutsideLog { offset, start, .. }) if offset < start => {
-                    let range = RecordRange { start: Start::Beginning, ..job.range };
-                    (range.offsets(client, topic, window, Isolation::ReadCommitted).await?, Some(error))
-                }
-                found => (found?, None),
-            };
-        let limit = job.range.until_offset.unwrap_or(i64::MAX);
-        let held =
-            found.iter().find(|(of, range)| logs.get(*of).is_some_and(|log| range.end < log.end.min(limit)));
-        let warning = held.map(|(of, range)| {
-            format!(
-                "a transaction is open in {of}, so this run ends at offset {}; a later run continues there",
-                range.end
-            )
-        });
-        let offsets = found.iter().map(|(of, range)| (of.partition, (range.start, range.end))).collect();
+        let partitions = client.partitions(topic, job.range.partition).await?;
+        // An open transaction hides the records behind it, so the run waits for its end. The last N can't even be counted before that.
+        let isolation = match job.range.start {
+            Start::Last(_) => {
+                Box::pin(wait_until_stable(client, &partitions)).await.map(|()| Isolation::ReadCommitted)?
+            }
+            _ => Isolation::ReadUncommitted,
+        };
+        let (found, deleted_start) = match job.range.offsets(client, topic, window, isolation).await {
+            Err(error @ CopyError::OutsideLog { offset, start, .. }) if offset < start => {
+                let range = RecordRange { start: Start::Beginning, ..job.range };
+                (range.offsets(client, topic, window, isolation).await?, Some(error))
+            }
+            found => (found?, None),
+        };
+        let stable = client.offsets(&partitions, At::Latest, true).await?;
+        let (mut offsets, mut warning) = (BTreeMap::new(), None);
+        for (of, range) in found {
+            let end = range.end;
+            if range.start < end && stable.get(&of).is_some_and(|stable| *stable < end) {
+                warning = Some(format!("a transaction is open in {of}, so the copy waits for its end"));
+            }
+            offsets.insert(of.partition, (range.start, end.max(range.start)));
+        }
         Ok(Self { offsets, deleted_start, warning })
     }
 

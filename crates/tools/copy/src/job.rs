@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 
 use crc_fast::{CrcAlgorithm, checksum};
 use klamm_client::{Client, Compression, Filter};
+use klamm_registry_client::RegistryClient;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::RecordRange;
+use crate::{Choices, RecordRange};
 
 /// The rule that gives a copied record its partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Placement {
-    /// The partition of its key, as in Java's producer. Records without a key keep their order.
+    /// The partition that the topic's producers give its key. Records without a key keep their order.
     Key,
     /// The partition that it has in the source.
     Partition,
@@ -25,7 +26,7 @@ pub enum Destination {
     Topic {
         /// The topic's name.
         name: String,
-        /// Without it, that of earlier runs applies. Else the records keep their partitions if both topics have equally many, and are placed by key otherwise.
+        /// Without it, that of earlier runs applies. Else the records keep their partitions if both topics place keys alike, and are placed by key otherwise.
         #[serde(skip)]
         placement: Option<Placement>,
         /// Whether the records get the time of the copy as their timestamp.
@@ -56,6 +57,14 @@ pub struct Job {
     pub target: Client,
     /// The topics that get the records.
     pub destination: Destination,
+    /// The registry of the source's schemas, if it is not its cluster's own.
+    pub source_registry: Option<RegistryClient>,
+    /// The same for the target. Within a cluster, the default is the source's.
+    pub target_registry: Option<RegistryClient>,
+    /// Whether the records keep their schema ids, and no registry is changed.
+    pub leaves_schemas: bool,
+    /// What the user has decided.
+    pub choices: Choices,
     /// The compression of the written batches.
     pub compression: Compression,
     /// The transactional id, and the group with the progress. Without it, a name is derived from the job.
@@ -78,14 +87,22 @@ pub(crate) fn fingerprint(value: &Value) -> String {
 impl Job {
     /// Returns the fingerprint of all that decides which records go to which topic.
     pub(crate) fn selection(&self) -> String {
-        let (cluster, filter) =
-            (self.source.known().cluster_id.clone(), self.filter.as_ref().map(Filter::to_string));
+        self.selection_in(self.source.known().cluster_id.as_deref())
+    }
+
+    /// The same for a source in the cluster with this id.
+    pub(crate) fn selection_in(&self, cluster: Option<&str>) -> String {
+        let filter = self.filter.as_ref().map(Filter::to_string);
         fingerprint(&json!([cluster, self.topic, self.range, filter, self.destination]))
     }
 
     /// Returns whether the source and the target are one cluster. Both must have been contacted.
     pub fn is_within_cluster(&self) -> bool {
         self.source.known().cluster_id == self.target.known().cluster_id
+    }
+
+    pub(crate) fn source_registry(&self) -> RegistryClient {
+        self.source_registry.clone().unwrap_or_else(|| RegistryClient::of_cluster(self.source.apart()))
     }
 
     /// Returns whether the job writes to the topic that it reads.

@@ -9,7 +9,7 @@ use crate::{CopyError, Job};
 const RESPONSE_BYTES_MAX: i32 = 8 << 20;
 const DECODED_BYTES_MAX: usize = 32 << 20;
 /// This exceeds the longest throttle time of a quota.
-const STALLED_AFTER: Duration = Duration::from_secs(120);
+pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(120);
 
 /// The next thing that a reader has found.
 pub(crate) enum ReadEvent {

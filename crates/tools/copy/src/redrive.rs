@@ -2,13 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_client::{Client, ConfigEntry, Error, ErrorCode, Fetcher, Isolation, Record, TopicPartition};
+use klamm_client::{
+    Client, ConfigEntry, ConfigOwner, Error, ErrorCode, Fetcher, Isolation, Record, TopicPartition,
+};
+use klamm_registry_client::RegistryClient;
+use klamm_schema::Side;
 
 use crate::{
-    CopyError,
+    Choices, CopyError, Guard, Job, Refusal, Risk,
     job::hash,
     letters::{self, LetterOrigin},
-    target::{partition_by_key, tombstone_retention_ms},
+    survey::Survey,
 };
 
 /// The number of origins that are remembered, to recognise a second letter about the same record.
@@ -16,6 +20,7 @@ const RECENT_ORIGINS_MAX: usize = 50_000;
 /// A record that is this much newer than its letter belongs to a later topic of the same name.
 const CLOCK_SKEW_MS_MAX: i64 = 1_000;
 const DEAD_LETTER_TOPIC_KEY: &str = "errors.deadletterqueue.topic.name";
+const DEFAULT_OFFSETS_RETENTION_MINUTES: i64 = 7 * 24 * 60;
 const ORIGINALS_BYTES_MAX: usize = 1 << 20;
 
 /// The reason why a dead letter stays where it is. Each message continues a sentence about the letter.
@@ -53,35 +58,64 @@ pub(crate) struct Redrive {
     source: String,
     /// The groups that are known to write letters there, each with a topic that it reads.
     genuine: BTreeSet<(String, String)>,
-    pub(crate) warnings: Vec<String>,
+    registry: RegistryClient,
+    choices: Choices,
+    /// The timestamp before which a letter may have been returned by a run whose progress has expired.
+    forgotten_ms: i64,
     /// The topic that gets all records.
     topic: Option<String>,
-    /// The partitions of the existing topics that letters have named.
-    partition_counts: BTreeMap<String, usize>,
+    /// The existing topics that letters have named.
+    guards: BTreeMap<String, Guard>,
     /// The origins of returned letters, with the hashes of their keys and values.
     recent: BTreeSet<(LetterOrigin, [Option<u64>; 2])>,
     /// The last records that were read from an origin.
     originals: Option<(TopicPartition, Vec<Record>)>,
 }
 
+/// Returns the time for which Apache Kafka keeps the offsets of a group without members.
+async fn offsets_retention_ms(client: &Client) -> i64 {
+    let broker = client.known().brokers.keys().next().copied().unwrap_or_default();
+    let configs = client.configs(&ConfigOwner::Broker(broker)).await.unwrap_or_default();
+    let entry = configs.iter().find(|entry| entry.name == "offsets.retention.minutes");
+    entry.and_then(|entry| entry.value.as_ref()?.parse().ok()).unwrap_or(DEFAULT_OFFSETS_RETENTION_MINUTES)
+        * 60_000
+}
+
 impl Redrive {
-    pub(crate) async fn new(client: &Client, source: &str, topic: Option<String>) -> Result<Self, CopyError> {
+    pub(crate) async fn new(
+        job: &Job,
+        mut letters: Survey,
+        topic: Option<String>,
+        has_progress: bool,
+    ) -> Result<Self, CopyError> {
+        let client = &job.target;
         if let Some(topic) = &topic {
             client.topic(topic, false).await?;
         }
+        // Klamm keeps the progress as long as the topic.
+        let may_have_expired = !has_progress && !job.repeats && letters.cleanup().await?.segment_ms.is_some();
+        let forgotten_ms = match may_have_expired {
+            true => client.env().clock.wall_ms() - offsets_retention_ms(client).await,
+            false => i64::MIN,
+        };
         Ok(Self {
             client: client.apart(),
-            source: source.to_owned(),
+            source: job.topic.clone(),
             genuine: BTreeSet::new(),
-            warnings: Vec::new(),
+            registry: letters.registry,
+            choices: job.choices.clone(),
+            forgotten_ms,
             topic,
-            partition_counts: BTreeMap::new(),
+            guards: BTreeMap::new(),
             recent: BTreeSet::new(),
             originals: None,
         })
     }
 
     pub(crate) async fn route(&mut self, mut letter: Record, partition: i32) -> Result<Redriven, CopyError> {
+        if (0..self.forgotten_ms).contains(&letter.timestamp_ms) {
+            return Err(Refusal::Forgotten { topic: self.source.clone() }.into());
+        }
         let origin = letters::open(&mut letter);
         let Some(topic) = self.topic.clone().or_else(|| Some(origin.as_ref()?.topic.clone())) else {
             return Ok(Redriven::Stays(Undeliverable::NoOrigin));
@@ -112,11 +146,23 @@ impl Redrive {
                 return Ok(Redriven::Duplicate);
             }
         }
-        // The old partition is right for the key under any partitioner.
-        let old =
-            origin.filter(|origin| origin.topic == topic && (0..count as i32).contains(&origin.partition));
-        let partition =
-            old.map_or_else(|| partition_by_key(&letter, partition, count), |origin| origin.partition);
+        let guard = self.guards.get_mut(&topic).expect("its partitions were counted");
+        if !guard.choices.allowed.contains(&Risk::Overwrite)
+            && guard.survey.cleanup().await?.tombstones_ms.is_some()
+        {
+            return Err(Refusal::Overwrite { topic }.into());
+        }
+        let old = origin.filter(|origin| origin.topic == topic);
+        if old.is_none() {
+            guard.check_schema(&letter, Side::Key).await?;
+            guard.check_schema(&letter, Side::Value).await?;
+        }
+        let partition = match (old, &letter.key) {
+            // The old partition is right for the key under any partitioner.
+            (Some(old), _) if (0..count as i32).contains(&old.partition) => old.partition,
+            (_, Some(key)) => guard.partition_of(key).await?,
+            (_, None) => partition % count as i32,
+        };
         Ok(Redriven::To(TopicPartition { topic, partition }, Record { timestamp_ms: -1, ..letter }))
     }
 
@@ -134,27 +180,20 @@ impl Redrive {
     }
 
     async fn partition_count(&mut self, name: &str) -> Result<Option<usize>, CopyError> {
-        if let Some(count) = self.partition_counts.get(name) {
-            return Ok(Some(*count));
+        if let Some(guard) = self.guards.get(name) {
+            return Ok(Some(guard.partitions()));
         }
         let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         if name.starts_with("__") || !(1..250).contains(&name.len()) || !name.bytes().all(is_legal) {
             return Ok(None);
         }
-        let count = match self.client.topic(name, false).await {
+        let topic = match self.client.topic(name, false).await {
             Err(Error::NoTopic { .. }) => return Ok(None),
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => return Ok(None),
-            topic => topic?.partitions.len(),
+            topic => topic?,
         };
-        if self.topic.as_ref().is_none_or(|target| target == name)
-            && tombstone_retention_ms(&self.client, name).await.is_some()
-        {
-            self.warnings.push(format!(
-                "{name} is compacted, so a returned record replaces any newer one with its key"
-            ));
-        }
-        self.partition_counts.insert(name.to_owned(), count);
-        Ok(Some(count))
+        let guard = Guard::new(&self.client, self.registry.clone(), topic, self.choices.clone());
+        Ok(Some(self.guards.entry(name.to_owned()).or_insert(guard).partitions()))
     }
 
     /// Returns whether the group that a letter names reads its topic, and writes its letters here. Any writer of the dead-letter topic can

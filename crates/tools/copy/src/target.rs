@@ -1,10 +1,13 @@
-//! The topic that a copy writes to: its creation, the placement of records, and its retention.
+//! The topic that a copy writes to: its creation, and what each record needs to keep its meaning there.
 
-use klamm_client::{
-    Client, ConfigEntry, ConfigOwner, Error, ErrorCode, NewTopic, Record, Topic, partitioner,
+use klamm_client::{At, ConfigEntry, ConfigOwner, Error, ErrorCode, NewTopic, Record, Topic};
+use klamm_registry_client::{Error as RegistryError, RegistryClient};
+use klamm_schema::Side;
+
+use crate::{
+    CopyError, Guard, Job, Partitioner, Placement, RecordRange, Refusal, Risk, partitioner::KeyEvidence,
+    schemas::SchemaCarrier, survey::Survey,
 };
-
-use crate::{CopyError, Job, Placement};
 
 /// The keys that decide which records a topic accepts and keeps. In another cluster, their defaults may differ.
 const KEEPING_KEYS: [&str; 6] = [
@@ -25,6 +28,8 @@ const UNINHERITED_PREFIXES: [&str; 7] = [
     "leader.replication.",
     "follower.replication.",
 ];
+/// The longest time for which a broker is expected to keep expired records until its next check.
+const RETENTION_DELAY_MS_MAX: i64 = 3_600_000;
 
 /// Returns whether a new topic takes a value of its source.
 fn is_inherited(ConfigEntry { name, own, .. }: &ConfigEntry, is_same_cluster: bool) -> bool {
@@ -34,122 +39,270 @@ fn is_inherited(ConfigEntry { name, own, .. }: &ConfigEntry, is_same_cluster: bo
     }
 }
 
-/// Returns the age of a record's own timestamp at which a topic deletes it. Returns None if it never does, or the client may not know.
-pub async fn retention_ms(client: &Client, topic: &str) -> Option<i64> {
-    let configs = client.configs(&ConfigOwner::Topic(topic.to_owned())).await.ok()?;
-    let value = |key| configs.iter().find(|entry| entry.name == key)?.value.as_deref();
-    let deletes = value("cleanup.policy")?.contains("delete")
-        && value("message.timestamp.type") != Some("LogAppendTime");
-    value("retention.ms")?.parse().ok().filter(|ms| deletes && *ms >= 0)
+/// Looks a topic up, and returns None if it does not exist.
+pub(crate) async fn find(job: &Job, name: &str) -> Result<Option<Topic>, CopyError> {
+    match job.target.topic(name, false).await {
+        Err(Error::NoTopic { .. }) => Ok(None),
+        found => Ok(Some(found?)),
+    }
 }
 
-/// Returns the time for which a topic keeps tombstones, if it is known to be compacted.
-pub(crate) async fn tombstone_retention_ms(client: &Client, topic: &str) -> Option<i64> {
-    let configs = client.configs(&ConfigOwner::Topic(topic.to_owned())).await.ok()?;
-    let value = |key| configs.iter().find(|entry| entry.name == key)?.value.as_deref();
-    value("delete.retention.ms")
-        .filter(|_| value("cleanup.policy").is_some_and(|policy| policy.contains("compact")))?
-        .parse()
-        .ok()
-}
-
-/// Returns the partition of a record's key among `count`. Records without a key stay together with those of their partition.
-pub(crate) fn partition_by_key(record: &Record, source_partition: i32, count: usize) -> i32 {
-    let index = match &record.key {
-        Some(key) => partitioner::of_key(key, count),
-        None => source_partition.unsigned_abs() as usize,
+/// Creates a topic like the source, and adds warnings about what it lacks.
+async fn create(
+    job: &Job,
+    source: &Topic,
+    name: &str,
+    warnings: &mut Vec<String>,
+) -> Result<Topic, CopyError> {
+    let configs = match job.source.configs(&ConfigOwner::Topic(job.topic.clone())).await {
+        Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+            return Err(CopyError::HiddenConfiguration(job.topic.clone()));
+        }
+        configs => configs?,
     };
-    (index % count.max(1)) as i32
+    let (inherited, others): (Vec<_>, Vec<_>) =
+        configs.iter().partition(|entry| is_inherited(entry, job.is_within_cluster()));
+    // Klamm's replication factor is a configuration key.
+    let is_klamm = configs.iter().any(|entry| entry.name.starts_with("klamm."));
+    let replicas = |topic: &Topic| topic.partitions.iter().map(|one| one.replicas.len()).max().unwrap_or(1);
+    let new = NewTopic {
+        name: name.to_owned(),
+        partitions: Some(source.partitions.len() as i32),
+        replicas: (job.is_within_cluster() && !is_klamm).then_some(replicas(source) as i16),
+        configs: inherited
+            .iter()
+            .filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?)))
+            .collect(),
+    };
+    job.target.create_topic(&new).await?;
+    let created = job.target.topic(name, false).await?;
+    let (own, wanted, source) = (replicas(&created), replicas(source), &job.topic);
+    let missing = Vec::from_iter(others.iter().filter(|entry| entry.own).map(|entry| entry.name.as_str()));
+    if !missing.is_empty() {
+        warnings.push(format!("topic {name} does not get these keys of {source}: {}", missing.join(", ")));
+    }
+    if own < wanted && !job.is_within_cluster() {
+        warnings.push(format!("topic {name} has the replication factor {own}, and {source} has {wanted}"));
+    }
+    Ok(created)
+}
+
+/// Returns whether records can keep their partitions in a topic that has equally many.
+fn are_placed_alike(source: &KeyEvidence, target: &KeyEvidence) -> bool {
+    match (source, target) {
+        (KeyEvidence::None, _) | (_, KeyEvidence::None) | (KeyEvidence::Unknown, KeyEvidence::Unknown) => {
+            true
+        }
+        (KeyEvidence::Fits(_), _) => target.shared_rule(source).is_some(),
+        _ => false,
+    }
+}
+
+/// Returns the rule for copied keys: that of the target's keys, or else that of the source's, whose producers will move to the target.
+/// `is_asked` is true if the user wants the records placed by key, whatever the source shows.
+fn choose_partitioner(source: &KeyEvidence, target: &KeyEvidence, is_asked: bool) -> Option<Partitioner> {
+    match (target, source.candidates()) {
+        (KeyEvidence::None, [only]) => Some(*only),
+        (KeyEvidence::None, rules) => is_asked.then(|| rules.first().copied().unwrap_or(Partitioner::Java)),
+        _ => target.shared_rule(source).or(target.candidates().first().copied()),
+    }
+}
+
+/// How a run is to write its records.
+pub(crate) struct TargetPlan<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) existing: Option<Topic>,
+    /// The user's choice.
+    pub(crate) asked: Option<Placement>,
+    /// The placement and the partitioner of earlier runs.
+    pub(crate) earlier: (Option<Placement>, Option<Partitioner>),
+    pub(crate) is_first_run: bool,
+    pub(crate) resets_timestamps: bool,
 }
 
 pub(crate) struct TargetTopic {
     pub(crate) name: String,
     pub(crate) placement: Placement,
-    pub(crate) resets_timestamps: bool,
-    pub(crate) exists: bool,
-    pub(crate) partitions: usize,
-    /// The retention, until a record has exceeded it.
-    pub(crate) retention_ms: Option<i64>,
+    is_placement_asked: bool,
+    resets_timestamps: bool,
+    /// From this timestamp on, the target deletes no record sooner than the source does.
+    expected_since_ms: i64,
+    source: Survey,
+    guard: Guard,
+    /// None if the records keep their schema ids.
+    schemas: Option<SchemaCarrier>,
+    /// By [`Side`]: whether the source has been found to have plain records among those with a schema, which are then copied too.
+    takes_plain: [bool; 2],
 }
 
 impl TargetTopic {
-    /// Looks the topic up. It changes nothing.
-    pub(crate) async fn find(
+    /// Decides the placement. Unless the job is a dry run, it then creates the missing subjects and the missing topic.
+    pub(crate) async fn open(
         job: &Job,
-        source: &Topic,
-        (name, placement, resets_timestamps): (&str, Option<Placement>, bool),
+        mut source: Survey,
+        plan: TargetPlan<'_>,
+        warnings: &mut Vec<String>,
     ) -> Result<Self, CopyError> {
-        let existing = match job.target.topic(name, false).await {
-            Err(Error::NoTopic { .. }) => None,
-            found => Some(found?),
+        let TargetPlan { name, existing, asked, earlier, is_first_run, resets_timestamps } = plan;
+        let is_shared = job.target_registry.is_none() && job.is_within_cluster();
+        let registry = match &job.target_registry {
+            Some(registry) => registry.clone(),
+            None if is_shared => source.registry.clone(),
+            None => RegistryClient::of_cluster(job.target.apart()),
         };
-        let partitions = existing.as_ref().unwrap_or(source).partitions.len();
-        let default =
-            if partitions == source.partitions.len() { Placement::Partition } else { Placement::Key };
-        let (name, placement) = (name.to_owned(), placement.unwrap_or(default));
+        let mut choices = job.choices.clone();
+        let asked = asked.or(choices.partitioner.map(|_| Placement::Key));
+        choices.partitioner = choices.partitioner.or(earlier.1);
+        // A dry run has no missing target, and takes the source for it.
+        let (is_missing, count) = (existing.is_none(), source.topic.partitions.len());
+        let client = if is_missing { &job.source } else { &job.target };
+        let mut guard =
+            Guard::new(client, registry.clone(), existing.unwrap_or_else(|| source.topic.clone()), choices);
+        let placement = match asked.or(earlier.0) {
+            Some(placement) => placement,
+            None if is_missing || job.is_replay() => Placement::Partition,
+            None if guard.partitions() != count => Placement::Key,
+            None => match guard.survey.keys().await? {
+                target if *target == KeyEvidence::None || are_placed_alike(source.keys().await?, target) => {
+                    Placement::Partition
+                }
+                _ => Placement::Key,
+            },
+        };
+        let partition = job.range.partition.unwrap_or(count as i32 - 1);
+        if placement == Placement::Partition && partition >= guard.partitions() as i32 {
+            return Err(CopyError::TooFewPartitions { topic: name.to_owned(), partition });
+        }
+        if job.is_replay()
+            && !guard.choices.allowed.contains(&Risk::Overwrite)
+            && source.cleanup().await?.tombstones_ms.is_some()
+        {
+            return Err(Refusal::Overwrite { topic: name.to_owned() }.into());
+        }
+        let mut schemas = None;
+        if !(job.is_dry_run || job.is_replay() || job.leaves_schemas) {
+            let copied = async {
+                let carrier = SchemaCarrier::new(&source, registry.clone(), name).await?;
+                carrier
+                    .copy_subjects(&mut source, (is_first_run && !is_missing).then_some(&mut guard))
+                    .await
+                    .map(|()| carrier)
+            };
+            match Box::pin(copied).await {
+                Err(CopyError::Registry(error @ RegistryError::Refused { .. })) if is_shared => {
+                    warnings.push(format!(
+                        "topic {name} gets no subject, and its records keep their schemas: {error}"
+                    ));
+                }
+                carrier => schemas = Some(carrier?).filter(|_| !is_shared),
+            }
+        }
+        if is_missing && !job.is_dry_run {
+            let created = Box::pin(create(job, &source.topic, name, warnings)).await?;
+            guard = Guard::new(&job.target, registry, created, guard.choices);
+        }
+        let expected_since_ms =
+            Box::pin(expiry_of_source(job, placement, &mut source, &mut guard.survey)).await?;
+        let (name, is_placement_asked, takes_plain) =
+            (name.to_owned(), asked.is_some(), [job.is_replay(); 2]);
         Ok(Self {
             name,
             placement,
+            is_placement_asked,
             resets_timestamps,
-            exists: existing.is_some(),
-            partitions,
-            retention_ms: None,
+            expected_since_ms,
+            source,
+            guard,
+            schemas,
+            takes_plain,
         })
     }
 
-    /// Fails if the topic has too few partitions for the placement.
-    pub(crate) fn check_placement(&self, job: &Job, source: &Topic) -> Result<(), CopyError> {
-        let partition = job.range.partition.unwrap_or(source.partitions.len() as i32 - 1);
-        match self.placement == Placement::Partition && partition >= self.partitions as i32 {
-            true => Err(CopyError::TooFewPartitions { topic: self.name.clone(), partition }),
-            false => Ok(()),
+    /// Returns the rule for keys, once it is known.
+    pub(crate) fn partitioner(&self) -> Option<Partitioner> {
+        self.guard.choices.partitioner
+    }
+
+    /// Checks a record of this partition of the source, and adapts it. Returns its partition in the target.
+    pub(crate) async fn prepare(
+        &mut self,
+        record: &mut Record,
+        partition: i32,
+        now_ms: i64,
+    ) -> Result<i32, CopyError> {
+        if self.resets_timestamps {
+            record.timestamp_ms = now_ms;
+        }
+        if record.timestamp_ms < self.expected_since_ms {
+            self.guard.check_age(record, now_ms).await?;
+        }
+        let mut has_new_key = false;
+        for side in [Side::Key, Side::Value] {
+            if !self.takes_plain[side as usize]
+                && let Err(refusal) = self.guard.check_schema(record, side).await
+            {
+                if self.source.framed_payloads(side).await.is_none_or(|framed| framed.is_empty()) {
+                    return Err(refusal);
+                }
+                self.takes_plain[side as usize] = true;
+            }
+            if let Some(schemas) = &mut self.schemas {
+                has_new_key |= schemas.translate(&mut self.source, record, side).await? && side == Side::Key;
+            }
+        }
+        // Producers hash a key with its schema id.
+        let is_by_key = self.placement == Placement::Key || has_new_key && !self.is_placement_asked;
+        let count = self.guard.partitions();
+        match &record.key {
+            Some(key) if is_by_key && count > 1 => {
+                let rule = match self.partitioner() {
+                    Some(rule) => rule,
+                    None => Box::pin(self.find_partitioner()).await?,
+                };
+                Ok(rule.partition(key, count))
+            }
+            // Records without a key stay together with those of their partition.
+            _ => Ok(partition % count as i32),
         }
     }
 
-    /// Creates the topic like the source. Returns warnings about what it lacks.
-    pub(crate) async fn create(&mut self, job: &Job, source: &Topic) -> Result<Vec<String>, CopyError> {
-        let configs = match job.source.configs(&ConfigOwner::Topic(job.topic.clone())).await {
-            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => None,
-            configs => Some(configs?),
-        };
-        let (inherited, others): (Vec<_>, Vec<_>) =
-            configs.iter().flatten().partition(|entry| is_inherited(entry, job.is_within_cluster()));
-        // Klamm's replication factor is a configuration key.
-        let is_klamm = configs.iter().flatten().any(|entry| entry.name.starts_with("klamm."));
-        let replicas =
-            |topic: &Topic| topic.partitions.iter().map(|one| one.replicas.len()).max().unwrap_or(1);
-        let new = NewTopic {
-            name: self.name.clone(),
-            partitions: Some(self.partitions as i32),
-            replicas: (job.is_within_cluster() && !is_klamm).then_some(replicas(source) as i16),
-            configs: inherited
-                .iter()
-                .filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?)))
-                .collect(),
-        };
-        job.target.create_topic(&new).await?;
-        self.exists = true;
-        let (own, wanted) = (replicas(&job.target.topic(&self.name, false).await?), replicas(source));
-        let (name, source) = (&self.name, &job.topic);
-        let fewer = (own < wanted && !job.is_within_cluster())
-            .then(|| format!("topic {name} has the replication factor {own}, and {source} has {wanted}"));
-        let missing =
-            Vec::from_iter(others.iter().filter(|entry| entry.own).map(|entry| entry.name.as_str()))
-                .join(", ");
-        let keys = match configs {
-            None => Some(format!(
-                "topic {name} has the default configuration: that of {source} needs DescribeConfigs"
-            )),
-            Some(_) => (!missing.is_empty())
-                .then(|| format!("topic {name} does not get these keys of {source}: {missing}")),
-        };
-        Ok(keys.into_iter().chain(fewer).collect())
+    async fn find_partitioner(&mut self) -> Result<Partitioner, CopyError> {
+        self.guard.partitioner().await?;
+        let (source, target) = (self.source.keys().await?, self.guard.survey.keys().await?);
+        // With equal counts, the keys of an unknown rule may belong where they are.
+        let is_open = *source == KeyEvidence::Unknown && !self.is_placement_asked;
+        let chosen = choose_partitioner(source, target, self.is_placement_asked);
+        let chosen =
+            chosen.filter(|_| !is_open || self.source.topic.partitions.len() != self.guard.partitions());
+        let chosen = chosen.ok_or_else(|| Refusal::UnclearPartitioner { topic: self.name.clone() })?;
+        Ok(*self.guard.choices.partitioner.insert(chosen))
     }
+}
 
-    pub(crate) fn partition(&self, record: &Record, source_partition: i32) -> i32 {
-        match self.placement {
-            Placement::Partition => source_partition,
-            Placement::Key => partition_by_key(record, source_partition, self.partitions),
-        }
+/// Returns the timestamp from which the target deletes only records that the source is about to delete too.
+async fn expiry_of_source(
+    job: &Job,
+    placement: Placement,
+    source: &mut Survey,
+    target: &mut Survey,
+) -> Result<i64, CopyError> {
+    let (own, cleanup) = (target.cleanup().await?, source.cleanup().await?);
+    let Some(target_ms) = own.retention_ms.filter(|_| !own.has_append_times) else { return Ok(i64::MIN) };
+    let Some(source_ms) = cleanup.retention_ms.filter(|ms| *ms <= target_ms && !job.is_replay()) else {
+        return Ok(i64::MAX);
+    };
+    // A restored or exported topic keeps records beyond its retention.
+    let delay_ms =
+        (source_ms / 2).min(RETENTION_DELAY_MS_MAX).saturating_add(cleanup.segment_ms.unwrap_or(0));
+    let overdue_ms = job.source.env().clock.wall_ms().saturating_sub(target_ms).saturating_sub(delay_ms);
+    // A newer record keeps the old ones behind it, but only if it is copied into the same partition.
+    let whole = RecordRange { partition: job.range.partition, ..RecordRange::default() };
+    if job.range != whole || job.filter.is_some() || placement == Placement::Key {
+        return Ok(overdue_ms);
     }
+    let partitions = job.source.partitions(&job.topic, job.range.partition).await?;
+    let logs = job.source.log_ranges(&partitions, false).await?;
+    let firsts = job.source.offsets(&partitions, At::Time(overdue_ms), false).await?;
+    let begins_in_time = logs.iter().all(|(of, log)| firsts.get(of).is_none_or(|first| *first <= log.start));
+    Ok(if begins_in_time { i64::MIN } else { overdue_ms })
 }

@@ -1,4 +1,4 @@
-//! Finds the records that a condition on fields could not test. The broker leaves them out like those that do not match.
+//! Finds the records that a condition on fields could not test, because they do not fit their schemas. The broker leaves them out like those that do not match.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,9 @@ fn condition(filter: &Filter) -> Option<Filter> {
     let tests = Vec::from_iter(
         ["key", "value"].into_iter().filter(is_tested).map(|part| format!("text({part}) like '\0%'")),
     );
-    let condition: Filter = tests.join(" or ").parse().ok().filter(|_| filter.decodes())?;
+    let condition = format!("[undecodable=skip]{}", tests.join(" or "));
+    let condition: Filter =
+        condition.parse().ok().filter(|_| filter.decodes() && !filter.skips_undecodable())?;
     match filter.schema_context() {
         Some(context) => condition.in_schema_context(context).ok(),
         None => Some(condition),
@@ -45,6 +47,6 @@ pub(crate) async fn count(
         }
     }
     Ok(first.map(|(of, offset)| {
-        (count, format!("the condition can't decode {count} records, the first at offset {offset} of {of}; their schema is missing, or does not fit"))
+        (count, format!("the condition can't decode {count} records, the first at offset {offset} of {of}; they do not fit their schemas"))
     }))
 }

@@ -65,17 +65,34 @@ impl Writer {
 
     /// Reads the checkpoint of the last run, if there was one.
     pub(crate) async fn load(&self) -> Result<Option<Checkpoint>, CopyError> {
+        self.load_of(&self.name).await
+    }
+
+    /// Reads the checkpoints of the other copies to the same topic that have derived names, as far as the client may.
+    pub(crate) async fn load_others(&self) -> Vec<Checkpoint> {
+        let (prefix, mut found) = (format!("{}.copy-", self.anchor.topic), Vec::new());
+        for group in self.client.groups().await.unwrap_or_default() {
+            if group.id.strip_prefix(&prefix).is_some_and(|hash| !hash.contains('.')) && group.id != self.name
+            {
+                found.extend(self.load_of(&group.id).await.ok().flatten());
+            }
+        }
+        found
+    }
+
+    async fn load_of(&self, name: &str) -> Result<Option<Checkpoint>, CopyError> {
         let (mut notes, mut count) = (Vec::new(), 1);
+        let is_own_run = self.producer.is_some() && name == self.name;
         while notes.len() < count {
-            let group = group_of_note(&self.name, notes.len());
-            let note = self.client.committed_note(&group, &self.anchor, self.producer.is_some()).await;
+            let group = group_of_note(name, notes.len());
+            let note = self.client.committed_note(&group, &self.anchor, is_own_run).await;
             notes.push(note.map_err(|error| explain(&group, error))?);
             if notes[0].is_empty() && self.client.committed(&group, None).await?.is_empty() {
                 return Ok(None);
             }
             count = note_count(&notes[0]).unwrap_or(0);
         }
-        Checkpoint::decode(&notes).map(Some).ok_or_else(|| CopyError::OtherJob(self.name.clone()))
+        Checkpoint::decode(&notes).map(Some).ok_or_else(|| CopyError::OtherJob(name.to_owned()))
     }
 
     /// Adds a record to the transaction. `from` is its partition and offset in the source.

@@ -36,7 +36,7 @@ impl Fixture {
     }
 
     fn open(settings: &[&str]) -> Self {
-        Self::start("127.0.0.1:0", settings)
+        Self::start("127.0.0.1:0", &[&["authorization=none"], settings].concat())
     }
 
     fn start(listen: &str, settings: &[&str]) -> Self {

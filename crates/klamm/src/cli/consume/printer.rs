@@ -25,6 +25,8 @@ pub(super) struct Printer {
     records_left: Option<u64>,
     local_filter: Option<LocalFilter>,
     undecoded: usize,
+    /// Whether a group would be done with a record that is passed. The printer then stops at one whose schema may still come.
+    has_group: bool,
 }
 
 impl Printer {
@@ -33,6 +35,7 @@ impl Printer {
         decoder: Option<Decoder>,
         frame_hint: FrameHint,
         count: Option<u64>,
+        has_group: bool,
     ) -> io::Result<Self> {
         Ok(Self {
             stdout: StdoutWriter::new()?,
@@ -43,6 +46,7 @@ impl Printer {
             records_left: count,
             local_filter: None,
             undecoded: 0,
+            has_group,
         })
     }
 
@@ -125,6 +129,11 @@ impl Printer {
                         "klamm: {partition}, offset {}: can't decode the {}: {error}",
                         record.offset,
                         side.name()
+                    ));
+                }
+                if decoded.lacks_schema && self.has_group {
+                    return Err(CliError::failed(
+                        "the group stays at that record until the registry has its schema; a run without --decode passes it",
                     ));
                 }
                 self.undecoded += 1;

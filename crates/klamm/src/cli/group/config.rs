@@ -71,7 +71,7 @@ pub(super) async fn run(client: &Client, command: GroupConfigCommand) -> Result<
             && let Some(remedy) = dead_letter_obstacle(client, topic).await
         {
             print_stderr(format_args!(
-                "warning: records will be given up without a dead letter until you {remedy}"
+                "warning: dead letters will wait, and eventually stop the group, until you {remedy}"
             ));
         }
     }

@@ -42,7 +42,7 @@ pub(super) struct EncodeArgs {
     #[arg(long, value_name = "NAME")]
     key_message: Option<String>,
     #[command(flatten)]
-    registry: RegistryArgs,
+    pub(super) registry: RegistryArgs,
 }
 
 impl EncodeArgs {

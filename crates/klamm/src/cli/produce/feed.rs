@@ -1,6 +1,7 @@
 //! Feeds a producer with records from standard input or files, and shows the progress.
 
 use std::{
+    collections::VecDeque,
     fmt::Display,
     io::{ErrorKind, Write as _},
     path::{Path, PathBuf},
@@ -8,8 +9,11 @@ use std::{
     time::Duration,
 };
 
-use klamm_client::{Client, Error, Origin, Producer, Summary};
+use klamm::Env;
+use klamm_client::{Client, Error, Origin, Producer, Record, Summary, Topic};
+use klamm_copy::{Choices, Guard};
 use klamm_env::OpenMode;
+use klamm_registry_client::RegistryClient;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _},
     net::unix::pipe,
@@ -18,11 +22,12 @@ use tokio::{
 
 use super::{
     ProduceArgs,
-    checks::RecordChecks,
+    input::InputFormat,
+    placement::Placer,
     reader::Reader,
-    source::{InputError, InputEvent, NumberedRecord, ReadSettings},
+    source::{InputError, InputEvent, InputProblem, NumberedRecord, ReadSettings, STANDARD_INPUT},
 };
-use crate::cli::{CliError, say::plural, signals::Signals, suggest};
+use crate::cli::{CliError, choices::explain, say::plural, signals::Signals, suggest};
 
 const CHUNK_BYTES: usize = 256 << 10;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -30,6 +35,26 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 const PAUSE_AFTER: Duration = Duration::from_millis(500);
 /// A broker that creates no topics responds like one that is still creating the topic, so the client retries until its timeout.
 const CREATION_HINT_AFTER: Duration = Duration::from_secs(5);
+/// JSON records and CSV files can be refused for a late line. Up to this size, all records are checked before the first is sent.
+const HELD_BYTES_MAX: usize = 64 << 20;
+
+/// Fails if a later input is missing, before the first one is sent.
+pub(super) async fn require_readable(env: &Env, files: &[PathBuf]) -> Result<(), CliError> {
+    // Opening and closing a pipe would end its writer.
+    for file in files
+        .iter()
+        .skip(1)
+        .filter(|file| *file != Path::new("-") && (!file.exists() || file.is_file() || file.is_dir()))
+    {
+        let opened = if file.is_dir() {
+            Err(ErrorKind::IsADirectory.into())
+        } else {
+            env.disk.open(file, OpenMode::Read).await
+        };
+        opened.map_err(|error| CliError::failed(format!("can't read {}: {error}", file.display())))?;
+    }
+    Ok(())
+}
 
 /// Reads the inputs, converts them to records and sends these to the producer.
 pub(super) struct InputFeeder<'a> {
@@ -37,11 +62,17 @@ pub(super) struct InputFeeder<'a> {
     producer: Producer,
     settings: &'a ReadSettings,
     topic: String,
-    /// The number of the topic's partitions, once it was looked up.
-    partition_count: Option<usize>,
+    registry: RegistryClient,
+    choices: Choices,
+    /// The checks of the topic, once it was looked up.
+    guard: Option<Guard>,
+    placer: Placer,
     /// The value of `-p`.
     partition: Option<i32>,
-    checks: RecordChecks<'a>,
+    has_sent: bool,
+    resets_timestamps: bool,
+    /// The checked records that are not sent yet, and the bytes that may still be added to them.
+    held: (VecDeque<(Origin, Option<i32>, Record)>, usize),
     /// The index of the input that is being read.
     input: usize,
     /// The number of invalid lines, which were never passed to the producer's queue.
@@ -55,18 +86,25 @@ impl<'a> InputFeeder<'a> {
     pub(super) fn new(
         client: Client,
         producer: Producer,
+        registry: RegistryClient,
         settings: &'a ReadSettings,
         args: &ProduceArgs,
     ) -> Self {
         let started_at = client.env().clock.monotonic();
+        let is_csv = matches!(args.input.format, InputFormat::Csv | InputFormat::Tsv);
         Self {
-            checks: RecordChecks::new(client.clone(), &args.topic, &settings.reporter),
             client,
             producer,
             settings,
             topic: args.topic.clone(),
-            partition_count: None,
+            registry,
+            choices: args.choices.choices(),
+            guard: None,
+            placer: Placer::new(args.partition, args.keep_partitions),
             partition: args.partition,
+            has_sent: false,
+            resets_timestamps: args.new_timestamps,
+            held: (VecDeque::new(), if args.json || is_csv { HELD_BYTES_MAX } else { 0 }),
             input: 0,
             invalid_lines: 0,
             started_at,
@@ -101,7 +139,8 @@ impl<'a> InputFeeder<'a> {
     }
 
     /// Flushes the producer, and waits for the outcome of every record. Returns the totals and the elapsed time.
-    pub(super) async fn finish(self) -> Result<(Summary, Duration), CliError> {
+    pub(super) async fn finish(mut self) -> Result<(Summary, Duration), CliError> {
+        self.release().await?;
         let summary = self.producer.finish().await?;
         self.settings.reporter.clear_progress();
         let took = self.client.env().clock.monotonic() - self.started_at;
@@ -109,7 +148,7 @@ impl<'a> InputFeeder<'a> {
     }
 
     async fn read_standard_input(&mut self) -> Result<(), CliError> {
-        self.read_stream(tokio::io::stdin(), "standard input").await
+        self.read_stream(tokio::io::stdin(), STANDARD_INPUT).await
     }
 
     async fn read_stream(&mut self, mut input: impl AsyncRead + Unpin, name: &str) -> Result<(), CliError> {
@@ -130,6 +169,7 @@ impl<'a> InputFeeder<'a> {
                 }
                 None => {
                     self.push(&mut reader, InputEvent::Pause).await?;
+                    self.release().await?;
                     pause_at = None;
                 }
             }
@@ -167,6 +207,12 @@ impl<'a> InputFeeder<'a> {
             match reader.next(now_ms) {
                 Ok(Some(record)) => self.send(record, now_ms).await?,
                 Ok(None) => break,
+                Err(InputError {
+                    line,
+                    problem: problem @ (InputProblem::RepeatedHeader | InputProblem::Totals),
+                }) => {
+                    return Err(self.refuse(Origin { input: self.input, line }, problem));
+                }
                 Err(InputError { line, problem }) => {
                     self.report_invalid(line, &problem);
                     return Err(CliError::failed("the rest of the input was not read"));
@@ -178,11 +224,11 @@ impl<'a> InputFeeder<'a> {
     }
 
     async fn send(&mut self, (line, read): NumberedRecord, now_ms: i64) -> Result<(), CliError> {
-        let (record, line_partition) = match read {
+        let (mut record, place) = match read {
             Ok(parsed) => parsed,
             Err(error) => {
                 self.report_invalid(line, &error);
-                if self.settings.format.json && self.partition_count.is_none() && self.invalid_lines == 1 {
+                if self.settings.format.json && self.guard.is_none() && self.invalid_lines == 1 {
                     self.settings.reporter.hint(
                         "--json reads records with key and value; --format json makes a value of each object",
                     );
@@ -190,33 +236,81 @@ impl<'a> InputFeeder<'a> {
                 return Ok(());
             }
         };
-        let count = match self.partition_count {
-            Some(count) => count,
-            None => Box::pin(self.create_missing_topic()).await?,
+        let guard = match &mut self.guard {
+            Some(guard) => guard,
+            None => {
+                let topic = Box::pin(self.create_missing_topic()).await?;
+                self.guard.insert(Guard::new(
+                    &self.client,
+                    self.registry.clone(),
+                    topic,
+                    self.choices.clone(),
+                ))
+            }
         };
-        self.partition_count = Some(count);
-        self.checks.check(&record, now_ms).await;
-        let partition = match self.partition {
-            Some(flag) => (flag != -1).then_some(flag),
-            None => line_partition.map(|own| self.checks.partition(&record, own, count)),
-        };
+        if self.resets_timestamps {
+            record.timestamp_ms = now_ms;
+        }
         let origin = Origin { input: self.input, line };
-        match self.producer.send(&self.topic, partition, &record, origin).await {
+        let checked = async {
+            guard.check(&record, now_ms).await?;
+            if let Some(topic) = place.topic.as_ref().filter(|_| self.settings.format.encoders.is_empty()) {
+                guard.check_origin(&record, topic).await?;
+            }
+            self.placer.partition(guard, &record, &place).await
+        };
+        let partition = checked.await.map_err(|error| self.refuse(origin, explain(&error)))?;
+        let (held, free_bytes) = &mut self.held;
+        if *free_bytes == 0 {
+            return self.write(origin, partition, &record).await;
+        }
+        *free_bytes = free_bytes.saturating_sub(size_of::<Record>() + record.bytes_max());
+        held.push_back((origin, partition, record));
+        if *free_bytes == 0 { self.release().await } else { Ok(()) }
+    }
+
+    /// Drops the held records, and returns the error that ends the reading.
+    fn refuse(&mut self, origin: Origin, reason: impl Display) -> CliError {
+        self.held.0.clear();
+        let outcome = if self.has_sent { "the lines before it were sent" } else { "nothing was written" };
+        self.settings.reporter.report(origin, 1, reason);
+        CliError::failed(outcome)
+    }
+
+    /// Sends the held records, and holds no further ones. Cancel-safe.
+    async fn release(&mut self) -> Result<(), CliError> {
+        self.held.1 = 0;
+        while let Some((origin, partition, record)) = self.held.0.front().cloned() {
+            self.write(origin, partition, &record).await.inspect_err(|_| self.held.0.clear())?;
+            self.held.0.pop_front();
+        }
+        Ok(())
+    }
+
+    async fn write(
+        &mut self,
+        origin: Origin,
+        partition: Option<i32>,
+        record: &Record,
+    ) -> Result<(), CliError> {
+        self.has_sent = true;
+        match self.producer.send(&self.topic, partition, record, origin).await {
             // The partition came from the line and not from `-p`, so only this line fails.
             Err(error @ Error::NoPartition { .. }) if self.partition.is_none() => {
-                self.report_invalid(line, &error)
+                self.invalid_lines += 1;
+                self.settings.reporter.report(origin, 1, error);
             }
             sent => sent?,
         }
         Ok(())
     }
 
-    /// Has the broker create the topic if it does not exist, and says so, because its name may be mistyped. Returns its partition count.
-    async fn create_missing_topic(&self) -> Result<usize, CliError> {
+    /// Has the broker create the topic if it does not exist, and says so, because its name may be mistyped.
+    async fn create_missing_topic(&self) -> Result<Topic, CliError> {
         let (client, name) = (&self.client, &self.topic);
         match client.topic(name, false).await {
             Err(Error::NoTopic { .. }) => {}
-            found => return Ok(found?.partitions.len()),
+            found => return Ok(found?),
         }
         let suggestion = suggest::topic(client, name).await;
         if let (Some(partition @ 1..), Some(broker)) = (self.partition, client.known().brokers.keys().next())
@@ -250,7 +344,7 @@ impl<'a> InputFeeder<'a> {
         })?;
         let partitions = plural(topic.partitions.len(), "partition");
         self.settings.reporter.hint(format_args!("created topic {name} with {partitions}{suggestion}"));
-        Ok(topic.partitions.len())
+        Ok(topic)
     }
 
     fn report_invalid(&mut self, line: u64, reason: &dyn Display) {

@@ -79,6 +79,15 @@ pub(super) struct CsvArgs {
     /// CSV: write every cell as a string, unless a schema gives its type
     #[arg(long)]
     pub(super) all_text: bool,
+    /// CSV: what to do with a last row of totals, and with rows of text that equal the header [default: refuse the file]
+    #[arg(long, value_enum, value_name = "ACTION")]
+    pub(super) doubtful_rows: Option<DoubtfulRows>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum DoubtfulRows {
+    Skip,
+    Keep,
 }
 
 fn parse_encoding(text: &str) -> Result<InputEncoding, InvalidValue> {

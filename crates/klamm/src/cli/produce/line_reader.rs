@@ -4,16 +4,20 @@
 //! without the mark. `--encoding binary`, or a delimiter that is not text, turns this off.
 
 use bytes::Bytes;
-use klamm_text_files::{Encoding, EncodingError, Transcoder, describe_unsupported_format, detect_utf16};
+use klamm_text_files::{Encoding, EncodingError, Transcoder, describe_file_format, detect_utf16};
 
 use super::{
     input::InputEncoding,
-    source::{InputError, InputEvent, InputProblem, NumberedRecord, ReadSettings},
+    source::{InputError, InputEvent, InputProblem, NumberedRecord, ReadSettings, STANDARD_INPUT},
 };
 use crate::cli::lines::{DelimiterSplitter, LineError, TooLong, UTF8_BYTE_ORDER_MARK};
 
 /// The size limit of a line. Brokers accept requests of 100 MiB by default, and the line must be held in memory.
 const LINE_BYTES_MAX: usize = (100 << 20) - (64 << 10);
+const SNIFFED_BYTES: usize = 8 << 10;
+const CONTROL_KINDS_MAX: usize = 3;
+/// Less binary data on standard input is taken for a few records from `printf`.
+const PIPED_FILE_BYTES_MIN: usize = 256;
 const UTF32_BYTE_ORDER_MARKS: [&[u8]; 2] = [b"\xff\xfe\0\0", b"\0\0\xfe\xff"];
 
 /// Returns true if more bytes are needed to tell whether the input starts with a byte order mark, and with which.
@@ -143,15 +147,25 @@ impl<'a> LineReader<'a> {
     }
 }
 
+/// Returns true if the input would be cut wherever its bytes happen to be a line feed. Text has few kinds of control characters.
+fn is_binary_file(name: &str, start: &[u8]) -> bool {
+    let start = &start[..start.len().min(SNIFFED_BYTES)];
+    let controls = (0..b' ').filter(|byte| !byte.is_ascii_whitespace() && start.contains(byte));
+    (name != STANDARD_INPUT || start.len() >= PIPED_FILE_BYTES_MIN)
+        && start.contains(&b'\n')
+        && str::from_utf8(start).is_err_and(|error| error.error_len().is_some())
+        && detect_utf16(start).is_none()
+        && controls.count() > CONTROL_KINDS_MAX
+}
+
 /// Returns the encoding of an input that begins with `start`, or `None` if nothing says that it is text.
 fn detect_encoding(
     name: &str,
     start: &[u8],
     settings: &ReadSettings,
 ) -> Result<Option<&'static Encoding>, InputProblem> {
-    if UTF32_BYTE_ORDER_MARKS.iter().any(|mark| start.starts_with(mark))
-        && let Some(description) = describe_unsupported_format(start)
-    {
+    let unknown = || is_binary_file(name, start).then_some("in an unknown binary format");
+    if let Some(description) = describe_file_format(start).or_else(unknown) {
         return Err(InputProblem::Encoding(EncodingError::NotText { description }));
     }
     let (marked, specified) =

@@ -3,7 +3,7 @@
 //! Contract: each row that gives no record is an error or is counted in a warning, unless it is blank. If the dialect is ambiguous, nothing
 //! is sent, because records can't be taken back.
 
-use std::{collections::HashMap, ops::Range};
+use std::{borrow::Cow, collections::HashMap, ops::Range};
 
 use klamm_client::Record;
 use klamm_text_files::{
@@ -13,9 +13,13 @@ use serde_json::value::RawValue;
 
 use super::{
     columns::Columns,
+    input::DoubtfulRows,
     source::{InputError, InputEvent, InputProblem, NumberedRecord, ReadSettings, RecordError},
 };
-use crate::cli::{lines::ParsedLine, say::plural};
+use crate::cli::{
+    lines::{ParsedLine, Place},
+    say::plural,
+};
 
 pub(super) struct RowReader<'a> {
     settings: &'a ReadSettings,
@@ -28,10 +32,8 @@ pub(super) struct RowReader<'a> {
     /// The columns of a CSV file, from its first piece on.
     columns: Option<Columns<'a>>,
     skipped_rows: usize,
-    /// The line number of the last row, if that looks like the sum of the others.
-    totals_line: Option<u64>,
-    /// The line number of the first row that equals the header. Among columns of strings, such a row may be data.
-    repeated_header_line: Option<u64>,
+    /// A row that is the sum of the others, unless another row follows.
+    totals: Option<NumberedRecord>,
     is_at_end: bool,
     /// The reason why the input can't be read beyond the records in `splitter`.
     error: Option<SplitError>,
@@ -54,8 +56,7 @@ impl<'a> RowReader<'a> {
             unread: 0..0,
             columns: None,
             skipped_rows: 0,
-            totals_line: None,
-            repeated_header_line: None,
+            totals: None,
             is_at_end: false,
             error: None,
         }
@@ -90,28 +91,39 @@ impl<'a> RowReader<'a> {
                 return Ok(Some(read_json(text, line, self.settings, now_ms)));
             };
             let mut cells = Vec::new();
+            let is_checked = self.settings.input.csv.doubtful_rows != Some(DoubtfulRows::Keep);
             let read = match dialect.split_record(text, &mut cells) {
-                Ok(()) => {
-                    self.totals_line = is_totals_row(&cells).then_some(line);
-                    if cells
-                        .iter()
-                        .zip(&dialect.names)
-                        .all(|(cell, (name, is_unnamed))| *is_unnamed || cell.trim() == name.as_str())
-                    {
-                        self.repeated_header_line.get_or_insert(line);
-                    }
-                    columns.record(&cells, line, now_ms).map(|record| (record, None))
-                }
                 Err(SkipReason::Blank) => continue,
                 Err(SkipReason::Empty | SkipReason::Header) => {
                     self.skipped_rows += usize::from(!text.is_empty());
                     continue;
                 }
+                _ if self.totals.is_some() => {
+                    self.unread.start = index;
+                    return Ok(self.totals.take());
+                }
+                Ok(()) if is_checked && equals_header(&cells, dialect) => {
+                    self.skip_doubtful(line, InputProblem::RepeatedHeader)?;
+                    continue;
+                }
+                Ok(()) => columns.record(&cells, line, now_ms).map(|record| (record, Place::default())),
                 Err(SkipReason::Quote(cause)) => Err(RecordError::Quote(cause)),
                 Err(SkipReason::CellCount(found)) => Err(cell_count_error(dialect, found, text)),
             };
-            return Ok(Some((line, read)));
+            if !is_checked || !is_totals_row(&cells) {
+                return Ok(Some((line, read)));
+            }
+            self.totals = Some((line, read));
         }
+    }
+
+    /// Skips a row that may or may not be data, if the user has said so.
+    fn skip_doubtful(&mut self, line: u64, problem: InputProblem) -> Result<(), InputError> {
+        if self.settings.input.csv.doubtful_rows.is_none() {
+            return Err(InputError { line, problem });
+        }
+        self.skipped_rows += 1;
+        Ok(())
     }
 
     /// Advances to the next piece. Returns false if there is none yet.
@@ -123,7 +135,7 @@ impl<'a> RowReader<'a> {
                 return Err(error.into());
             }
             if std::mem::take(&mut self.is_at_end) {
-                self.report_end();
+                self.end()?;
             }
             return Ok(false);
         };
@@ -158,9 +170,7 @@ impl<'a> RowReader<'a> {
                 Notice::TitleRows { count, example } => {
                     format!("skipped {}, from \"{example}\" on; --skip-lines sets their number", plural(count, "title row"))
                 }
-                Notice::NumbersAsHeader => {
-                    "the first row has years or counts from 0, and is read as the header; otherwise pass --first-row data".to_owned()
-                }
+                Notice::NumbersAsHeader => return Err(InputProblem::NumbersInFirstRow),
                 Notice::NoHeader => {
                     "the first row looks like data; --columns names the columns, or --first-row header takes its cells".to_owned()
                 }
@@ -170,23 +180,23 @@ impl<'a> RowReader<'a> {
         Ok(())
     }
 
-    fn report_end(&self) {
-        let reporter = &self.settings.reporter;
+    fn end(&mut self) -> Result<(), InputError> {
+        if let Some((line, _)) = self.totals.take() {
+            self.skip_doubtful(line, InputProblem::Totals)?;
+        }
         if self.skipped_rows > 0 {
             let rows = plural(self.skipped_rows, "row");
-            reporter
-                .warn(self.name, format_args!("skipped {rows} with only empty cells or a repeated header"));
+            let message = format_args!("skipped {rows} with only empty cells, a repeated header or totals");
+            self.settings.reporter.warn(self.name, message);
         }
-        if let Some(line) = self.repeated_header_line {
-            reporter.warn(self.name, format_args!("line {line} repeats the header, and is read as data"));
-        }
-        if let Some(line) = self.totals_line {
-            reporter.warn(
-                self.name,
-                format_args!("line {line} looks like a sum of the other rows, and is read as data"),
-            );
-        }
+        Ok(())
     }
+}
+
+/// Among columns of strings, such a row may be data.
+fn equals_header(cells: &[Cow<'_, str>], dialect: &CsvDialect) -> bool {
+    let mut named = cells.iter().zip(&dialect.names).filter(|(_, (_, is_unnamed))| !is_unnamed).peekable();
+    named.peek().is_some() && named.all(|(cell, (name, _))| cell.trim() == name.as_str())
 }
 
 fn cell_count_error(dialect: &CsvDialect, found: usize, row: &str) -> RecordError {
@@ -209,7 +219,7 @@ fn read_json(text: &str, line: u64, settings: &ReadSettings, now_ms: i64) -> Num
 
 fn json_record(value: &RawValue, settings: &ReadSettings, now_ms: i64) -> Result<ParsedLine, RecordError> {
     let format = &settings.format;
-    let (record, partition): (Record, _) = match &settings.input.key_column {
+    let (record, place): (Record, _) = match &settings.input.key_column {
         _ if format.json => format.read_json(value.get().as_bytes(), now_ms)?,
         None => format.read_json(format!(r#"{{"value":{value}}}"#).as_bytes(), now_ms)?,
         Some(name) => {
@@ -217,7 +227,7 @@ fn json_record(value: &RawValue, settings: &ReadSettings, now_ms: i64) -> Result
             format.read_json(format!(r#"{{"key":{key},"value":{value}}}"#).as_bytes(), now_ms)?
         }
     };
-    Ok((format.with_headers(record), partition))
+    Ok((format.with_headers(record), place))
 }
 
 /// Returns the object's field with this name, or else the nested field of a path such as `customer.id`.

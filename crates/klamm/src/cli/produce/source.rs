@@ -6,6 +6,9 @@ use klamm_text_files::{EncodingError, QuoteError, SplitProblem};
 use super::{encode::RecordTypes, failures::FailureReporter, input::InputArgs};
 use crate::cli::lines::{LineError, LineFormat, ParsedLine};
 
+/// The name of the input that is no file.
+pub(super) const STANDARD_INPUT: &str = "standard input";
+
 /// The rules by which each input becomes records.
 pub(super) struct ReadSettings {
     pub(super) input: InputArgs,
@@ -51,6 +54,7 @@ pub(super) enum RecordError {
     NotNumber { column: String, cell: String },
 }
 
+const DOUBT_REMEDY: &str = "--doubtful-rows skip or --doubtful-rows keep decides";
 const QUOTE_REMEDY: &str = "double the quotes within a cell, or pass --no-quotes";
 
 /// The rest of an input can't be read.
@@ -63,6 +67,10 @@ pub(super) struct InputError {
 /// The reason of an [`InputError`].
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InputProblem {
+    #[error("the row repeats the header, or is data; {DOUBT_REMEDY}")]
+    RepeatedHeader,
+    #[error("the last row is a sum of the others, or data; {DOUBT_REMEDY}")]
+    Totals,
     #[error("{0}{remedy}", remedy = split_remedy(.0))]
     Split(SplitProblem),
     #[error("{0}; --encoding NAME names another encoding, and --encoding binary keeps every byte")]
@@ -79,6 +87,10 @@ pub(super) enum InputProblem {
         "the first row has no separator, unlike later ones; pass --skip-lines with the number of title lines, or else --separator"
     )]
     OneColumn,
+    #[error(
+        "the first row has years or counts from 0, so it may be the header or data; pass --first-row header or --first-row data"
+    )]
+    NumbersInFirstRow,
     #[error("--columns has {given} names, and the first row has {found} cells")]
     ColumnCount { given: usize, found: usize },
     #[error("there is no column {name:?} for the key; the columns are {columns}")]

@@ -5,16 +5,16 @@ use std::{path::PathBuf, pin::pin};
 use clap::Args;
 use klamm_client::{Client, Codec, Compression, Filter};
 use klamm_copy::{Copier, CopyError, Destination, Job, Placement, Progress};
-use klamm_registry_client::RegistryClient;
-use klamm_schema::Side;
 use klamm_text_files::printable;
 
 use crate::cli::{
     CliError, ConnectionArgs, InvalidValue,
+    choices::{ChoiceArgs, explain},
     listing::print,
     produce::parse_codec,
     progress::ProgressPoller,
     range::{BoundsArgs, StartPosition},
+    registry::RegistryArgs,
     say::{plural, print_stderr},
     signals::Signals,
     target,
@@ -46,6 +46,10 @@ struct JobArgs {
     /// Only count the records
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    choices: ChoiceArgs,
+    #[command(flatten)]
+    registry: RegistryArgs,
 }
 
 /// The arguments of `klamm topic copy`.
@@ -65,11 +69,11 @@ pub(crate) struct CopyArgs {
     target: String,
     #[command(flatten)]
     job: JobArgs,
-    /// Place each record by its key, as Java's producer does [default if the partition counts differ]
+    /// Place each record by its key; as Java's producer does, unless the keys show another rule [default if the partition counts differ]
     #[arg(long)]
     by_key: bool,
-    /// Keep each record's partition [default if the partition counts are equal]
-    #[arg(long, conflicts_with = "by_key")]
+    /// Keep each record's partition [default if both topics have equally many, and place keys alike]
+    #[arg(long, conflicts_with_all = ["by_key", "partitioner"])]
     keep_partitions: bool,
     /// Give the records the time of the copy as their timestamp
     #[arg(long)]
@@ -83,6 +87,15 @@ pub(crate) struct CopyArgs {
     /// The target's settings in a client.properties file
     #[arg(long, value_name = "FILE")]
     to_command_config: Option<PathBuf>,
+    /// The target's schema registry, if it is not its cluster's own
+    #[arg(long, value_name = "URL")]
+    to_registry_url: Option<String>,
+    /// Trust the CA certificates in this file for that registry
+    #[arg(long, value_name = "FILE", requires = "to_registry_url")]
+    to_registry_ca: Option<PathBuf>,
+    /// Keep the records' schema ids, and change no registry
+    #[arg(long, conflicts_with = "to_registry_url")]
+    without_schemas: bool,
 }
 
 /// The arguments of `klamm topic redrive`.
@@ -116,63 +129,72 @@ fn parse_letter(text: &str) -> Result<(i32, i64), InvalidValue> {
 }
 
 impl JobArgs {
-    fn job(
+    async fn job(
         self,
-        (source, topic): (Client, String),
-        target: Client,
+        (remote, topic): (&ConnectionArgs, String),
+        target: Option<Client>,
         destination: Destination,
     ) -> Result<Job, CliError> {
-        self.offset.into_iter().for_each(StartPosition::warn_if_in_seconds);
-        let (range, compression) =
-            (self.bounds.range(self.partition, self.offset)?, Compression::of(self.codec));
-        let Self { filter, name, again: repeats, dry_run: is_dry_run, .. } = self;
-        Ok(Job { source, topic, range, filter, target, destination, compression, name, repeats, is_dry_run })
+        self.offset.into_iter().try_for_each(StartPosition::reject_seconds)?;
+        let source = remote.client().await?;
+        Ok(Job {
+            topic,
+            range: self.bounds.range(self.partition, self.offset)?,
+            filter: self.filter,
+            target: target.unwrap_or_else(|| source.clone()),
+            source,
+            destination,
+            source_registry: self.registry.external_client(remote).await?,
+            target_registry: None,
+            leaves_schemas: false,
+            choices: self.choices.choices(),
+            compression: Compression::of(self.codec),
+            name: self.name,
+            repeats: self.again,
+            is_dry_run: self.dry_run,
+        })
     }
+}
+
+async fn open(job: &Job) -> Result<Copier, CliError> {
+    Box::pin(Copier::open(job.clone())).await.map_err(|error| match error {
+        CopyError::OntoItself(_) => CliError::failed(format!("{error} with --again")),
+        error => error.into(),
+    })
 }
 
 pub(super) async fn copy(args: CopyArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     let other = ConnectionArgs::of_other_cluster(args.to_context, args.to_bootstrap, args.to_command_config);
     let written = if other.names_cluster() { &other } else { remote };
-    let (source, target) = (remote.client().await?, written.client().await?);
     let placement =
         args.by_key.then_some(Placement::Key).or(args.keep_partitions.then_some(Placement::Partition));
     let destination =
         Destination::Topic { name: args.target.clone(), placement, resets_timestamps: args.new_timestamps };
-    let job = args.job.job((source.clone(), args.source.clone()), target, destination)?;
+    let mut job = args.job.job((remote, args.source), Some(written.client().await?), destination).await?;
+    if other.names_cluster() || args.to_registry_url.is_some() {
+        let registry = RegistryArgs::of_other_cluster(args.to_registry_url, args.to_registry_ca);
+        job.target_registry = registry.external_client(&other).await?;
+    }
+    job.leaves_schemas = args.without_schemas;
     target::announce(written).await?;
-    let copier = Box::pin(Copier::open(job.clone())).await.map_err(|error| match error {
-        CopyError::OntoItself(_) => CliError::failed(format!("{error} with --again")),
-        error => error.into(),
-    })?;
+    let copier = open(&job).await?;
     if let Some(count) = copier.created_partitions() {
         print_stderr(format_args!("created topic {} with {}", args.target, plural(count, "partition")));
     }
-    if placement.is_none() && copier.placement() == Some(Placement::Key) {
+    if placement.is_none() && job.choices.partitioner.is_none() && copier.placement() == Some(Placement::Key)
+    {
         print_stderr(
-            "the records are placed by key, because the partition counts differ or an earlier run did so",
-        );
-    }
-    if !job.is_within_cluster() && has_schema(source, &args.source).await {
-        print_stderr(
-            "warning: the records keep their schema ids, so the target's registry needs the same; `klamm schema import` copies them",
+            "the records are placed by key, because the topics place keys differently or an earlier run did so",
         );
     }
     run(copier, &job, "copied").await
 }
 
-async fn has_schema(client: Client, topic: &str) -> bool {
-    matches!(
-        RegistryClient::of_cluster(client).api().version(&Side::Value.subject(topic), None, false).await,
-        Ok(Some(_))
-    )
-}
-
 pub(super) async fn redrive(args: RedriveArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
-    let client = remote.client().await?;
     let destination = Destination::Origin { topic: args.target, letters: args.letters.into_iter().collect() };
-    let job = args.job.job((client.clone(), args.topic), client, destination)?;
+    let job = args.job.job((remote, args.topic), None, destination).await?;
     target::announce(remote).await?;
-    run(Box::pin(Copier::open(job.clone())).await?, &job, "returned").await
+    run(open(&job).await?, &job, "returned").await
 }
 
 async fn run(mut copier: Copier, job: &Job, verb: &str) -> Result<(), CliError> {
@@ -199,6 +221,7 @@ async fn run(mut copier: Copier, job: &Job, verb: &str) -> Result<(), CliError> 
             Err(CliError::failed(format!("{} could not be {verb}", plural(*missed as usize, "record"))))
         }
         Ok(false) => Err(CliError::failed("stopped by a signal; the same command resumes")),
+        Err(error @ CopyError::Unsafe(_)) => Err(CliError::failed(explain(&error))),
         Err(error) => Err(CliError::failed(format!("{error}; the same command resumes"))),
     }
 }

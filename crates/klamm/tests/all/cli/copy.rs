@@ -164,7 +164,10 @@ fn a_rerun_keeps_its_placement_and_does_not_replay_a_replay() {
     for partitions in [2, 3] {
         broker.run(&format!("topic|alter|t|-p|{partitions}"), b"");
         broker.run_ok("produce|t|-K|:|-p|0", &input);
-        broker.run_ok("topic|copy|t|wide", "");
+        broker.run_ok(
+            &format!("topic|copy|t|wide|{}", if partitions == 2 { "--partitioner=java" } else { "" }),
+            "",
+        );
     }
     let mut places = sorted(&broker, "wide", "%k %p");
     places.dedup();
@@ -215,5 +218,8 @@ fn a_condition_sees_decoded_records_and_reports_the_others() {
 
     broker.run_ok("produce|t", b"\0\0\0\0\x09\x02");
     let (_, err, succeeded) = broker.run("topic|copy|t|a|--where|value.n > 9", b"");
-    assert!(!succeeded && err.contains("offset 2 of t[0]"), "{err}");
+    assert!(!succeeded && err.contains("t[0] at 2"), "{err}");
+    broker.run_ok("produce|t", b"\0\0\0\0\x01\xff");
+    let (_, err, succeeded) = broker.run("topic|copy|t|c|-o|3|--where|value.n > 9", b"");
+    assert!(!succeeded && err.contains("offset 3 of t[0]"), "{err}");
 }

@@ -83,25 +83,23 @@ fn commands_name_the_cluster_that_they_reach() {
     let named = shell(&format!(
         "export KLAMM_REGISTRY_URL={registry}; klamm context use staging; klamm schema delete s --context staging"
     ));
-    assert!(
-        named.contains("KLAMM_REGISTRY_URL")
-            && named.contains(&format!("registry: the schema registry at {registry}\n")),
-        "{named}"
-    );
+    assert!(named.contains("KLAMM_REGISTRY_URL may name the registry of another cluster"), "{named}");
+    let named = shell(&format!("klamm schema delete s --context staging --registry-url {registry}"));
+    assert!(named.contains(&format!("registry: the schema registry at {registry}\n")), "{named}");
     assert_eq!(production.run_ok("help|topic|copy", ""), production.run_ok("topic|copy|--help", ""));
 }
 
 #[test]
-fn produce_warns_of_records_that_will_surprise() {
+fn produce_refuses_records_that_will_surprise() {
     let broker = Broker::start();
     broker.run_ok("topic|create|t|-p|3", "");
     broker.run_ok("schema|register|typed-value|-|--type|avro", r#""string""#);
-    for (line, input, warning) in [
+    for (line, input, remedy) in [
         ("produce|t|--json", r#"{"value":"a","timestamp":1000}"#, "retention.ms"),
-        ("produce|t|--json", r#"{"key":"a","partition":7,"offset":0}"#, "-p -1"),
+        ("produce|t|--json", r#"{"key":"a","partition":7,"offset":0}"#, "--keep-partitions"),
         ("produce|typed", "plain", "--encode"),
     ] {
         let (_, err, succeeded) = broker.run(line, input.as_bytes());
-        assert!(succeeded && err.contains(warning), "{input}: {err}");
+        assert!(!succeeded && err.contains(remedy), "{input}: {err}");
     }
 }

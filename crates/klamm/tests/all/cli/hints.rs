@@ -42,9 +42,10 @@ fn suggests_similar_names() {
 
     let (_, stderr, succeeded) = broker.run("schema|check|orders-valeu|-|-t|avro", br#""int""#);
     assert!(
-        succeeded && stderr.starts_with("warning: there is no subject") && stderr.contains("orders-value?"),
+        !succeeded && stderr.contains("there is no subject") && stderr.contains("orders-value?"),
         "{stderr}"
     );
+    broker.run_ok("schema|check|orders-valeu|-|-t|avro|--new-subject", r#""int""#);
     assert!(!broker.run("schema|check|orders-valeu|-|-t|avro|--require-subject", br#""int""#).2);
     broker.run_ok("schema|check|orders-value|-|-t|avro|--require-subject", r#""string""#);
 }

@@ -153,7 +153,6 @@ fn records_keep_their_boundaries() {
 fn doubtful_input_is_reported() {
     let broker = Broker::start();
     for (topic, flags, input, message) in [
-        ("header", "--format|csv", "a,b\nx,y\na,b\n", "line 3 repeats the header"),
         ("dates", "--format|csv|--dates|mdy", "a,b\n1,31/12/2026\n", "31/12/2026 does not fit --dates"),
         ("nan", "--format|csv", "a,b\n1,2.5\n2,NaN\n", "NaN is not a number"),
         ("spaces", "--format|csv", "a;b\n1;1 200\n2;3\n", "ambiguous numbers such as 1 200"),
@@ -162,6 +161,22 @@ fn doubtful_input_is_reported() {
     ] {
         let (_, stderr, succeeded) = broker.load(topic, flags, input);
         assert!(succeeded && stderr.contains(message), "{topic}: {stderr}");
+    }
+}
+
+#[test]
+fn a_row_that_may_not_be_data_needs_a_decision() {
+    let broker = Broker::start();
+    for (topic, input, rows) in
+        [("header", "a,b\nx,y\na,b\nv,w\n", 3), ("totals", "a,b\nsum,1\nx,2\nTotal,3\n\n", 3)]
+    {
+        let (records, stderr, succeeded) = broker.load(topic, "--format|csv", input);
+        assert!(!succeeded && records.is_empty() && stderr.contains("--doubtful-rows"), "{topic}: {stderr}");
+        for (action, expected) in [("skip", rows - 1), ("keep", rows)] {
+            let flags = format!("--format|csv|--doubtful-rows|{action}");
+            let (records, stderr, succeeded) = broker.load(&format!("{topic}-{action}"), &flags, input);
+            assert_eq!((succeeded, records.lines().count()), (true, expected), "{topic}: {stderr}");
+        }
     }
 }
 

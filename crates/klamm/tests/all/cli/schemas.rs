@@ -115,7 +115,7 @@ fn three_formats_are_produced_and_consumed() {
     let copied = broker.run_ok("consume|orders|-e|--json|--decode|both", "");
     assert!(copied.contains(r#""key":"a","#) && copied.contains(&format!(r#""value":{big}"#)), "{copied}");
 
-    broker.run_ok("produce|orders", "plain\n");
+    broker.run_ok("produce|orders|--allow|plain", "plain\n");
     broker.run_ok("produce|orders|--json|--encode|both", format!("{copied}{{\"key\":\"gone\"}}"));
     let all = format!("{big}\n{}\nNULL\n", r#"{"n":9007199254740993,"note":""}"#);
     for reader in ["", "--group|g|--from-beginning"] {
@@ -151,7 +151,7 @@ fn rest_and_tools_use_the_own_registry_or_another() {
     assert_eq!(second.json("schema|list"), json!([]));
     let big = r#"{"n":9007199254740993}"#;
     for (broker, http) in [(&first, &first_http), (&second, &second_http)] {
-        broker.run_ok("produce|orders", "plain\n");
+        broker.run_ok("produce|orders|--allow|plain", "plain\n");
         let post = |choice: &str, value: &str| {
             let body = format!(
                 r#"{{"encode":{{"value":{choice}}},"records":[{{"value":{big}}},{{"value":{value}}}]}}"#

@@ -101,7 +101,7 @@ configs! {
     "klamm.iceberg.commit.interval.ms" = "10000", IntRange(100, 3_600_000), None;
     /// A higher number starts a new Iceberg table from the topic's records. The earlier table stays in its folder.
     "klamm.iceberg.generation" = "0", Int(0), None;
-    /// What happens if a field no longer fits its Iceberg column: pause the export, add-column beside the old one, or reject the records.
+    /// What happens if a record does not fit its Iceberg table, or lacks values: pause the export, add-column, or reject the record.
     "klamm.iceberg.incompatible.schema" = "pause", OneOf(&["pause", "add-column", "reject"]), None;
     /// Exports the topic as an Iceberg table: append gives a row for each record, and upsert the latest row of each key.
     "klamm.iceberg.mode" = "off", OneOf(&["off", "append", "upsert"]), None;
@@ -113,8 +113,8 @@ configs! {
     "klamm.iceberg.partitioning" = "day", OneOf(&["none", "hour", "day", "month", "year"]), None;
     /// How long a replaced or deleted row may stay in the Iceberg table's current files, in milliseconds.
     "klamm.iceberg.purge.interval.ms" = "86400000", Long(0), None;
-    /// How long retention and compaction wait for the export of a record to the Iceberg table, in milliseconds.
-    "klamm.iceberg.retention.wait.ms" = "86400000", Long(0), None;
+    /// How long retention and compaction wait for a record's export to the Iceberg table, in milliseconds. Unless it is set, compaction waits a day.
+    "klamm.iceberg.retention.wait.ms" = "9223372036854775807", Long(0), None;
     /// How long a replaced snapshot of the Iceberg table stays readable, in milliseconds.
     "klamm.iceberg.snapshot.retention.ms" = "3600000", Long(0), None;
     /// The name of the Iceberg table. Empty: the topic's name.

@@ -127,11 +127,26 @@ async fn submit_move_steps(shard: &PartitionShard, steps: Vec<Move>) -> Result<M
     last.ok_or_else(|| Failure::retriable("the partition changed during its import"))
 }
 
+/// Fails unless the cluster, or each topic in which the groups have offsets, is closed for this restore.
+fn require_restoring_topics(caller: &Caller, request: &api::CommitGroups) -> Result<(), Failure> {
+    let image = caller.service.local_shards.image.load();
+    let is_closed =
+        |id: Option<TopicId>| id.and_then(|id| image.restoring_topic(id)) == Some(request.backup.as_str());
+    let has_closed_topics = |group: &api::Group| {
+        group.offsets.iter().all(|offset| is_closed(image.topic_named(&offset.topic).map(|topic| topic.id)))
+            && group.share_topics.iter().all(|topic| is_closed(super::topic_id(&topic.topic_id).ok()))
+    };
+    match image.restoring_backup().is_none() && request.groups.iter().all(has_closed_topics) {
+        true => caller.require(Operation::Alter, Resource::Cluster),
+        false => caller.require_restoring(&request.backup),
+    }
+}
+
 pub(super) async fn restore_groups(
     caller: &Caller,
     request: api::CommitGroups,
 ) -> Result<api::CommittedGroups, Failure> {
-    caller.require_restoring(&request.backup)?;
+    require_restoring_topics(caller, &request)?;
     let mut commits = Vec::new();
     for group in request.groups {
         if caller.service.coordinators.coordinator_shard(&group.name).is_ok() {

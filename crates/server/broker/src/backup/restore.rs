@@ -7,7 +7,7 @@ use klamm_backup_api::{self as api, Failure};
 use klamm_cluster::{
     Cluster, Command, ConfigChange, ConfigOwner, ConfigsChange, NewTopic, OFFSETS_PER_RESERVATION, Reply,
     SecurityChange,
-    topic_config::{Configs, EXPORT_OWNER, INTERNAL_KEYS, STORAGE_CLASS},
+    topic_config::{Configs, EXPORT_OWNER, INTERNAL_KEYS, RETENTION_PAUSE, STORAGE_CLASS},
 };
 use klamm_model::{FormatLevel, PartitionId, ProducerId, StorageClass, TopicId};
 use klamm_protocol::ErrorCode;
@@ -327,7 +327,9 @@ pub(super) fn plan_restored_topic(
     let (name, default) = (&topic.name, service.config.storage_class);
     let (image, mut configs, mut notes) =
         (service.local_shards.image.load(), topic.configs.clone(), Vec::new());
-    configs.retain(|key, _| key == EXPORT_OWNER || !INTERNAL_KEYS.contains(&key.as_str()));
+    configs.retain(|key, _| {
+        [EXPORT_OWNER, RETENTION_PAUSE].contains(&key.as_str()) || !INTERNAL_KEYS.contains(&key.as_str())
+    });
     if image.format_level() < FormatLevel::OWNERS && configs.remove(EXPORT_OWNER).is_some() {
         notes
             .push(format!("the export of topic {name} has no owner: this cluster's format level is too low"));

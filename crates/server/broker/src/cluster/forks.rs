@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use klamm_cluster::{
     Command, NewTopic, Topic,
-    topic_config::{Configs, ICEBERG_MODE, INTERNAL_KEYS},
+    topic_config::{Configs, ICEBERG_MODE, INTERNAL_KEYS, RETENTION_PAUSE},
 };
 use klamm_model::{PartitionId, StorageClass};
 use klamm_protocol::ErrorCode;
@@ -73,7 +73,8 @@ impl Fork {
         offsets_topic::require_stored_topic(source.id, "forked")?;
         // A fork copies no records, but its table would.
         let is_inherited = |name: &str| {
-            ![ICEBERG_MODE, crate::iceberg::TABLE].contains(&name) && !INTERNAL_KEYS.contains(&name)
+            name == RETENTION_PAUSE
+                || ![ICEBERG_MODE, crate::iceberg::TABLE].contains(&name) && !INTERNAL_KEYS.contains(&name)
         };
         for (name, value) in source.configs.iter().filter(|(name, _)| is_inherited(name)) {
             configs.entry(name.clone()).or_insert_with(|| value.clone());

@@ -94,7 +94,12 @@ impl MaintenanceService {
                 true => Some(clock.wall_ms()),
                 false => clock.may_expire().then(|| clock.steady_ms()),
             };
-            let Some(keep) = retention_limits(&tunables.log.with(&topic.configs), now_ms) else { continue };
+            let Some(mut keep) = retention_limits(&tunables.log.with(&topic.configs), now_ms) else {
+                continue;
+            };
+            keep.since_ms = keep
+                .since_ms
+                .map(|since_ms| klamm_cluster::topic_config::retained_since_ms(&topic.configs, since_ms));
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let Some(shard) = shards.get(&partition.shard) else { continue };
                 let id = PartitionId { topic: topic.id, index };

@@ -6,11 +6,14 @@ use std::{collections::BTreeMap, time::Duration};
 
 use axum::{Json, http::StatusCode};
 use klamm_client::{Codec, Compression, Filter};
-use klamm_copy::{Copier, CopyError, Destination, Job, Moment, Placement, RecordRange, Start};
+use klamm_copy::{Choices, Copier, CopyError, Destination, Job, Moment, Placement, RecordRange, Start};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Body, Path};
+use super::{
+    Body, Path,
+    choices::{Allowance, PartitionerName, choices, explain},
+};
 use crate::{
     caller::{AnyCaller, Caller},
     problem::Problem,
@@ -45,7 +48,7 @@ pub(super) struct CopyRange {
 #[derive(Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 enum CopyPlacement {
-    /// The partition of its key, as in Java's producer.
+    /// The partition of its key.
     Key,
     /// The partition that it has in the source.
     Partition,
@@ -60,11 +63,16 @@ pub(super) struct CopyRequest {
     /// The records; all if omitted.
     #[serde(default)]
     range: CopyRange,
-    /// By default, the records keep their partitions if both topics have equally many, and are placed by key otherwise.
+    /// By default, the records keep their partitions if both topics have equally many and place keys alike, and are placed by key otherwise.
     placement: Option<CopyPlacement>,
     /// Give the records the time of the copy as their timestamp.
     #[serde(default)]
     new_timestamps: bool,
+    /// The rule for keys; by default the one that the existing keys follow.
+    partitioner: Option<PartitionerName>,
+    /// The outcomes to accept that are otherwise refused.
+    #[serde(default)]
+    allow: Vec<Allowance>,
     /// Also copy the records that earlier runs of this request have copied.
     #[serde(default)]
     again: bool,
@@ -93,6 +101,11 @@ pub(super) struct RedriveRequest {
     /// Only these letters of the range. Empty chooses all.
     #[serde(default)]
     letters: Vec<LetterPosition>,
+    /// The rule for keys; by default the one that the existing keys follow.
+    partitioner: Option<PartitionerName>,
+    /// The outcomes to accept that are otherwise refused.
+    #[serde(default)]
+    allow: Vec<Allowance>,
     /// Also return the letters that were returned before.
     #[serde(default)]
     again: bool,
@@ -124,11 +137,13 @@ impl From<CopyError> for Problem {
     fn from(error: CopyError) -> Self {
         let status = match error {
             CopyError::Client(error) => return error.into(),
+            CopyError::Registry(error) => return error.into(),
+            CopyError::Unsafe(refusal) => return Self::new(StatusCode::CONFLICT, explain(&refusal)),
             CopyError::OutsideLog { .. }
             | CopyError::EmptyRange
             | CopyError::OntoItself(_)
             | CopyError::TooFewPartitions { .. } => StatusCode::BAD_REQUEST,
-            CopyError::ProgressDenied { .. } => StatusCode::FORBIDDEN,
+            CopyError::ProgressDenied { .. } | CopyError::HiddenConfiguration(_) => StatusCode::FORBIDDEN,
             CopyError::Refused { error: ref cause, .. } => Self::from((**cause).clone()).into_parts().0,
             CopyError::Stalled(_) => StatusCode::SERVICE_UNAVAILABLE,
             CopyError::OtherJob(_)
@@ -154,7 +169,9 @@ pub(super) async fn copy_records(
     });
     let destination =
         Destination::Topic { name: request.to, placement, resets_timestamps: request.new_timestamps };
-    Box::pin(step(&caller, topic, request.range, destination, (request.again, request.execute))).await
+    let choices = choices(request.partitioner, &request.allow);
+    Box::pin(step(&caller, topic, request.range, destination, (choices, request.again, request.execute)))
+        .await
 }
 
 /// Return dead letters to their topics, a few seconds at a time
@@ -167,7 +184,9 @@ pub(super) async fn redrive_records(
 ) -> Result<Json<CopyStep>, Problem> {
     let letters = request.letters.iter().map(|letter| (letter.partition, letter.offset)).collect();
     let destination = Destination::Origin { topic: request.to, letters };
-    Box::pin(step(&caller, topic, request.range, destination, (request.again, request.execute))).await
+    let choices = choices(request.partitioner, &request.allow);
+    Box::pin(step(&caller, topic, request.range, destination, (choices, request.again, request.execute)))
+        .await
 }
 
 async fn step(
@@ -175,7 +194,7 @@ async fn step(
     topic: String,
     range: CopyRange,
     destination: Destination,
-    (repeats, executed): (bool, bool),
+    (choices, repeats, executed): (Choices, bool, bool),
 ) -> Result<Json<CopyStep>, Problem> {
     let CopyRange { partition, offset, until_offset, since, until, r#where } = range;
     if until_offset.is_some_and(|offset| offset < 0) {
@@ -198,6 +217,11 @@ async fn step(
             .map(|filter| filter.with_decoded_like().unwrap_or(filter)),
         target: caller.client(),
         destination,
+        source_registry: caller.app.external_registry.as_ref().map(|_| super::schemas::registry(caller)),
+        target_registry: None,
+        // The broker would change an external registry with its own rights.
+        leaves_schemas: caller.app.external_registry.is_some(),
+        choices,
         compression: Compression::of(Codec::Lz4),
         name: None,
         repeats,

@@ -2,7 +2,7 @@
 //!
 //! Contract: no response contains a secret from the settings, not even the error for a malformed body.
 
-use axum::Json;
+use axum::{Json, http::StatusCode};
 use klamm_mirror_api::{MirrorClient, MirrorStatus, Plan, Promotion, Settings, Verification};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -139,13 +139,15 @@ pub(super) async fn show_verification(
     Ok(Json(mirrors(&caller).verification(&name).await?))
 }
 
-/// Make a mirror's topics writable, unless the response lists obstacles
+/// Make a mirror's topics writable, unless there are obstacles
 #[utoipa::path(post, path = "/api/v1/mirrors/{name}/promotion", tag = "mirrors", params(("name" = String, Path)),
-    request_body = Promote, responses((status = 200, body = Promotion), Problem, MirrorSourceProblem))]
+    request_body = Promote, responses((status = 200, body = Promotion), (status = 422, body = Promotion, description = "Nothing was promoted"), Problem, MirrorSourceProblem))]
 pub(super) async fn promote_mirror(
     caller: Caller,
     Path(name): Path<String>,
     Body(promote): Body<Promote>,
-) -> Result<Json<Promotion>, Problem> {
-    Ok(Json(mirrors(&caller).promote(&name, &promote.topics, &promote.accept, promote.force).await?))
+) -> Result<(StatusCode, Json<Promotion>), Problem> {
+    let promotion = mirrors(&caller).promote(&name, &promote.topics, &promote.accept, promote.force).await?;
+    let is_refused = promotion.promoted.is_empty() && !promotion.obstacles.is_empty();
+    Ok((if is_refused { StatusCode::UNPROCESSABLE_ENTITY } else { StatusCode::OK }, Json(promotion)))
 }

@@ -17,6 +17,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::{
     Body, Path, Query,
+    choices::{Allowance, PartitionerName, check_and_place, choices},
     page::validate_limit,
     schemas::{Encode, deserialize_optional_object},
 };
@@ -110,6 +111,11 @@ pub(super) struct New {
     /// The schemas that keys and values are encoded with.
     #[serde(default, deserialize_with = "deserialize_optional_object")]
     encode: Option<Encode>,
+    /// The rule for keys; by default the one that the existing keys follow.
+    partitioner: Option<PartitionerName>,
+    /// The outcomes to accept that are otherwise refused.
+    #[serde(default)]
+    allow: Vec<Allowance>,
 }
 
 /// Deserializes a list of up to [`RECORDS_MAX`] records.
@@ -289,6 +295,10 @@ pub(super) async fn produce(
     .await?;
     for (record, _) in records.iter_mut().filter(|(record, _)| record.timestamp_ms == -1) {
         record.timestamp_ms = now_ms;
+    }
+    if !records.is_empty() {
+        let found = (&client, client.topic(&topic, false).await?);
+        Box::pin(check_and_place(&caller, found, choices(new.partitioner, &new.allow), &mut records)).await?;
     }
     let failures = Arc::<Mutex<Vec<Failed>>>::default();
     let reported = Arc::clone(&failures);

@@ -337,6 +337,7 @@ impl Klamm {
             metrics_partitions_max: config.klamm_metrics_partitions_max,
             console,
             topic_rates: Arc::default(),
+            topic_findings: Arc::default(),
             chores: klamm_http::ChoreSlots::default(),
             cluster_name: config.http_console_name.as_str().into(),
             env: env.clone(),

@@ -5,13 +5,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use klamm_backup_api::{Catalog, CreateClosedTopic, OpenTopics, Topic};
+use klamm_backup_api::{Catalog, CreateClosedTopic, Group, OpenTopics, Topic};
 use klamm_client::{Options, TokenSource};
 use klamm_env::Env;
+use klamm_registry::Registry;
+use klamm_registry_client::RegistryClient;
 
 use super::{
-    RestoreOptions, RestoreRun, apply_options,
+    RestoreOptions, RestoreRun, TopicChoice, apply_options,
     log::{self, TargetTopic},
+    offsets::groups_of,
+    schemas::{SchemaPlan, read_registry},
     until::TimestampSearch,
 };
 use crate::{
@@ -27,15 +31,6 @@ use crate::{
 /// The maximum number of topics in one run. Marking a topic as being restored rewrites the marks of all the other topics.
 const SELECTED_TOPICS_MAX: usize = 200;
 
-/// A topic to restore.
-#[derive(Debug, Clone)]
-pub struct TopicChoice {
-    /// The topic's name in the backup.
-    pub source: String,
-    /// The name to give the topic in the cluster.
-    pub target: String,
-}
-
 /// The options of a restore of selected topics.
 #[derive(Debug, Clone)]
 pub struct TopicRestoreOptions {
@@ -43,6 +38,10 @@ pub struct TopicRestoreOptions {
     pub topics: Vec<TopicChoice>,
     /// If set, each restored partition ends before its first record with this timestamp or a later one.
     pub until_ms: Option<i64>,
+    /// Whether the records keep their schema ids without a check, and the registry stays as it is.
+    pub without_schemas: bool,
+    /// Whether the groups' offsets are left out. Only a topic that gets its own name has them restored.
+    pub without_offsets: bool,
     /// The options that are shared with the restore of a full cluster.
     pub common: RestoreOptions,
 }
@@ -61,14 +60,15 @@ pub async fn restore_topics(
     progress: &Progress,
 ) -> Result<Summary> {
     validate_selection(&topic_options.topics)?;
-    let full_manifest = choose_backup(archive, topic_options).await?;
-    let has_schemas = full_manifest.registry.is_some();
+    let mut full_manifest = choose_backup(archive, topic_options).await?;
+    let registry = match topic_options.without_schemas {
+        true => Registry::default(),
+        false => Box::pin(read_registry(archive, &full_manifest)).await?,
+    };
+    let groups = std::mem::take(&mut full_manifest.groups);
     let mut manifest = select_topics(full_manifest, &topic_options.topics);
-    // Retention depends on the age of the newest records. With `until_ms`, those are older than the backup by this amount.
-    let extra_age_ms =
-        topic_options.until_ms.map_or(0, |until_ms| manifest.created_ms.saturating_sub(until_ms).max(0));
-    let notes =
-        apply_options(&mut manifest, &topic_options.common, env.clock.wall_ms().saturating_add(extra_age_ms));
+    let backup_ms = manifest.created_ms.min(topic_options.until_ms.unwrap_or(i64::MAX));
+    let notes = apply_options(&mut manifest, &topic_options.common, backup_ms, env.clock.wall_ms());
     let cluster = ClusterClient::connect(env, options, token).await?;
     let status = cluster.retry(async || cluster.status().await).await?;
     if !status.knows_closed_topics {
@@ -78,28 +78,62 @@ pub async fn restore_topics(
         cluster.call_controller(&CreateClosedTopic { validate_only: true, ..request }, Bytes::new()).await?;
     }
     progress.note(notes);
-    if has_schemas && status.cluster_id != manifest.catalog.cluster_id {
-        progress
-            .note(["the schemas of the backup's cluster are not restored; their ids may refer to different schemas here"
-                .to_owned()]);
+    let requests = create_topic_requests(&manifest, topic_options);
+    let topics = manifest.catalog.topics.iter().zip(&requests);
+    let restored =
+        topics.flat_map(|(topic, request)| restored_groups(&groups, topic, request, topic_options, &[]));
+    let restored = BTreeSet::from_iter(restored.map(|group| group.name));
+    Box::pin(require_no_members(&cluster, &restored)).await?;
+    if let Some(until_ms) = topic_options.until_ms {
+        Box::pin(truncate_at_time(archive, &mut manifest, until_ms, progress)).await?;
     }
-    match topic_options.until_ms {
-        Some(until_ms) => Box::pin(truncate_at_time(archive, &mut manifest, until_ms, progress)).await?,
-        None if topic_options.common.no_verify => {}
-        None => Box::pin(check_parts(archive, &manifest, progress)).await?,
+    let target = RegistryClient::of_cluster(cluster.client().apart());
+    // Ids of another cluster's external registry could name schemas of this one.
+    let has_schemas = registry.revision() > 0
+        || !topic_options.without_schemas
+            && status.cluster_id != manifest.catalog.cluster_id
+            && target.api().has_subjects().await?;
+    let mut plan = SchemaPlan::default();
+    if has_schemas {
+        let source = (archive, &manifest, progress);
+        plan = Box::pin(SchemaPlan::new(source, &topic_options.topics, &registry, target.api())).await?;
+    } else if topic_options.until_ms.is_none() && !topic_options.common.no_verify {
+        Box::pin(check_parts(archive, &manifest, progress)).await?;
     }
-    let summary = manifest.summary();
+    let schemas = Box::pin(plan.apply(target.api())).await?;
+    let summary = Summary { schemas, groups: restored.len(), ..manifest.summary() };
     progress.start_phase("restoring", Some(summary.bytes));
-    Box::pin(import_topics(
-        &RestoreRun { cluster: &cluster, archive, manifest: &manifest, progress },
-        topic_options,
-    ))
-    .await?;
-    progress.note([
-        "only records and the topics' configurations are restored; committed offsets and ACLs are not"
-            .to_owned(),
-    ]);
+    let run = RestoreRun { cluster: &cluster, archive, manifest: &manifest, progress };
+    Box::pin(import_topics(&run, &groups, topic_options)).await?;
+    progress.note(["the topics' ACLs are not restored".to_owned()]);
     Ok(summary)
+}
+
+/// Returns the groups that get their offsets in a topic back. Under another name, it is not the topic that they read.
+fn restored_groups(
+    groups: &[Group],
+    topic: &Topic,
+    request: &CreateClosedTopic,
+    topic_options: &TopicRestoreOptions,
+    new_id: &[u8],
+) -> Vec<Group> {
+    match topic.name == request.topic.name && !topic_options.without_offsets {
+        true => groups_of(groups, topic, &request.ends, new_id),
+        false => Vec::new(),
+    }
+}
+
+/// A running member would take the topic up at its end, before its offsets are back.
+async fn require_no_members(cluster: &ClusterClient, names: &BTreeSet<String>) -> Result<()> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let mut groups = cluster.client().groups().await?.into_iter();
+    match groups.find(|group| names.contains(&group.id) && !["Empty", "Dead"].contains(&group.state.as_str()))
+    {
+        Some(group) => Err(Error::GroupHasMembers(group.id)),
+        None => Ok(()),
+    }
 }
 
 fn validate_selection(topics: &[TopicChoice]) -> Result<()> {
@@ -231,7 +265,11 @@ fn point_in_time_notes(manifest: &Manifest, topic: &Topic) -> Vec<String> {
     notes
 }
 
-async fn import_topics(run: &RestoreRun<'_>, topic_options: &TopicRestoreOptions) -> Result<()> {
+async fn import_topics(
+    run: &RestoreRun<'_>,
+    groups: &[Group],
+    topic_options: &TopicRestoreOptions,
+) -> Result<()> {
     let (cluster, manifest, mut created) = (run.cluster, run.manifest, BTreeMap::new());
     for request in create_topic_requests(manifest, topic_options) {
         let (closed, _) = cluster.call_controller(&request, Bytes::new()).await?;
@@ -239,6 +277,11 @@ async fn import_topics(run: &RestoreRun<'_>, topic_options: &TopicRestoreOptions
         created.insert(request.topic.id.clone(), (request, closed.id));
     }
     cluster.retry(async || cluster.refresh().await).await?;
+    for topic in &manifest.catalog.topics {
+        let (request, id) = &created[&topic.id];
+        run.import_groups(&request.restore, &restored_groups(groups, topic, request, topic_options, id))
+            .await?;
+    }
     let logs = manifest.logs.iter().map(|partition| {
         let (request, id) = &created[&partition.offsets.partition.topic_id];
         log::import_partition(

@@ -11,9 +11,9 @@ use klamm_records::{
 use crate::{Error, Result};
 
 /// A generous decompression limit, because the brokers that accepted these batches may have had a higher limit than the default.
-const DECOMPRESS_CAP: DecompressCap = DecompressCap { bytes_max: 1 << 30, ratio_max: usize::MAX };
+pub(super) const DECOMPRESS_CAP: DecompressCap = DecompressCap { bytes_max: 1 << 30, ratio_max: usize::MAX };
 
-fn damaged_batch_error(error: BatchError) -> Error {
+pub(super) fn damaged_batch_error(error: BatchError) -> Error {
     Error::Damaged(vec![format!("a record batch can't be read: {error}")])
 }
 

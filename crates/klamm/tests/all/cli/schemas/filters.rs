@@ -48,9 +48,8 @@ fn fields_mean_the_same_in_all_formats() {
         broker.run_ok(&format!("produce|{format}|--encode"), SALES);
     }
     for topic in ["plain", "avro", "protobuf", "json"] {
-        // An unknown schema, a record that fits no schema, and a tombstone have no fields.
-        let odd =
-            json!({"records": [{"value_base64": "AAAAAGMC"}, {"value_base64": "AAAAAAH/"}, {"value": null}]});
+        // Binary data, a record that fits no schema, and a tombstone have no fields.
+        let odd = json!({"records": [{"value_base64": "AX9/f39/f39/f39/f39/f39/fwI="}, {"value_base64": "AAAAAAH/"}, {"value": null}]});
         assert_eq!(
             broker.curl(&format!("http://{http}/api/v1/topics/{topic}/records"), &odd.to_string()).0,
             200
@@ -99,7 +98,7 @@ fn an_external_registry_is_used_and_its_failure_skips_nothing() {
     let records = "{\"value_base64\":\"AAAAAAEC\"}\n{\"value_base64\":\"AAAAAAEE\"}\n";
     broker.run_ok("produce|orders|--json", records);
     let refusal = broker.listed(&http, "orders/scan?", "value.n = 2");
-    assert!(refusal.starts_with("503 ") && refusal.contains("can't reach the schema registry"), "{refusal}");
+    assert!(refusal.starts_with("503 ") && refusal.contains("can't be reached"), "{refusal}");
 
     let registry = Broker::with(&["--http", &registry_http]);
     registry.run_ok("schema|register|orders-value|-|-t|avro", ORDER);
