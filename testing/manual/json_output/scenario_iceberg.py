@@ -14,7 +14,8 @@ def run(klamm: Klamm, printed: Printed) -> None:
     def row_counts() -> list[int]:
         return [table["rows"] for table in json.loads(klamm.run("iceberg", "status", "-o", "json")) if table["lag"] == 0]
 
-    klamm.run("topic", "create", TOPIC, "--partitions=1", "-c", "klamm.iceberg.mode=append", "-c", "klamm.iceberg.commit.interval.ms=100")
+    settings = ["mode=append", "commit.interval.ms=100", "retention.wait.ms=0"]
+    klamm.run("topic", "create", TOPIC, "--partitions=1", *(f"-cklamm.iceberg.{setting}" for setting in settings))
     klamm.run("produce", TOPIC, records=b"first\n")
     wait_for("the table has its first row", lambda: row_counts() == [1])
     # The export can't pass an open transaction, and DeleteRecords can.
