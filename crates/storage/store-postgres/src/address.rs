@@ -1,6 +1,6 @@
 //! Parses a PostgreSQL URL. Invariant: messages name only the hosts and the database, never the credentials before the `@`.
 
-use std::{fmt::Write as _, time::Duration};
+use std::{fmt::Write as _, path::PathBuf, time::Duration};
 
 use klamm_store::ConnectError;
 use tokio_postgres::{
@@ -22,6 +22,7 @@ pub(crate) struct Address {
     pub(crate) balances_load: bool,
     /// Whether a pooler may run one connection's transactions in different server sessions. If None, this is detected when connecting.
     pub(crate) is_pooled: Option<bool>,
+    pub(crate) password_file: Option<PathBuf>,
     /// The TLS configuration from the files as they were at the start.
     tls: rustls::ClientConfig,
     tls_options: TlsOptions,
@@ -48,8 +49,15 @@ impl Address {
         }
         let (server, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, database) = server.split_once('/').unwrap_or((server, ""));
-        let Parameters { schema, connections, is_pooled, tls: tls_options, hosts, passthrough } =
-            Parameters::parse(query).map_err(|error| refused_url_error(&error.to_string()))?;
+        let Parameters {
+            schema,
+            connections,
+            is_pooled,
+            password_file,
+            tls: tls_options,
+            hosts,
+            passthrough,
+        } = Parameters::parse(query).map_err(|error| refused_url_error(&error.to_string()))?;
         let (ssl_mode, mut tls) =
             tls_options.build().map_err(|error| refused_url_error(&error.to_string()))?;
 
@@ -69,7 +77,17 @@ impl Address {
         let balances_load = common.get_load_balance_hosts() == LoadBalanceHosts::Random;
         let display_url =
             hosts_url(&hosts) + "/" + common.get_dbname().or(common.get_user()).unwrap_or_default();
-        Ok(Self { hosts, balances_load, is_pooled, tls, tls_options, schema, connections, display_url })
+        Ok(Self {
+            hosts,
+            balances_load,
+            is_pooled,
+            password_file,
+            tls,
+            tls_options,
+            schema,
+            connections,
+            display_url,
+        })
     }
 
     /// Returns the TLS configuration for a new connection. It reads the URL's files again, because certificates are rotated.

@@ -3,15 +3,18 @@
 
 use std::{
     future::poll_fn,
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 
 use deadpool::managed::{Manager, Metrics, RecycleError, RecycleResult};
 use deadpool_postgres::ClientWrapper;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use klamm_store_remote::Failure;
+use klamm_store_remote::{Failure, read_password};
 use tokio::time::timeout;
-use tokio_postgres::{AsyncMessage, Config, error::DbError};
+use tokio_postgres::{
+    AsyncMessage,
+    error::{DbError, SqlState},
+};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::{
@@ -25,17 +28,29 @@ pub(crate) struct Connector {
     address: Address,
     /// The index of the host to try first, modulo the number of hosts.
     first: AtomicUsize,
+    was_crowded: AtomicBool,
 }
 
 impl Connector {
     pub(crate) fn new(address: Address) -> Self {
-        Self { address, first: AtomicUsize::new(0) }
+        Self { address, first: AtomicUsize::new(0), was_crowded: AtomicBool::new(false) }
+    }
+
+    /// Returns whether the server has had no connection to spare since the last call.
+    pub(crate) fn take_crowded(&self) -> bool {
+        self.was_crowded.swap(false, Ordering::Relaxed)
     }
 
     async fn connect(&self, host: usize) -> Result<Session, Failure> {
-        let config: &Config = &self.address.hosts[host];
+        let mut config = self.address.hosts[host].clone();
+        if let Some(file) = &self.address.password_file {
+            config.password(read_password(&self.address.display_url, file)?);
+        }
         let tls = MakeRustlsConnect::new(self.address.current_tls());
         let connected = Box::pin(config.connect(tls)).await;
+        if connected.as_ref().is_err_and(|error| error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS)) {
+            self.was_crowded.store(true, Ordering::Relaxed);
+        }
         let (client, mut connection) =
             connected.map_err(|error| failure(&self.address.display_url, &error))?;
         let task = tokio::spawn(async move {

@@ -18,7 +18,7 @@ const SQL_STATE_ADVICE: &[(&str, bool, &str)] = &[
     ("42", true, ""),
     ("22", true, ""),
     ("54", true, ""),
-    // Raised by Klamm's own checks, such as `REQUIRE_FSYNC_SQL`.
+    // Raised by Klamm's own checks, such as `require_syncs_sql`.
     ("P0001", true, ""),
     ("53100", false, "free space on the server's disk"),
     ("53300", false, "raise max_connections of the server, or lower connections in the URL"),

@@ -1,6 +1,8 @@
 //! The URL's query parameters: Klamm's own, libpq's, and those that hosting providers add for other drivers. Invariant: each parameter is
 //! either honored, irrelevant to this client, or refused by name. No value is printed.
 
+use std::path::PathBuf;
+
 use percent_encoding::percent_decode_str;
 
 use crate::tls::TlsOptions;
@@ -30,7 +32,7 @@ const NO_OP_ONLY_PARAMETERS: &[(&str, &[&str], &str)] = &[
     ("max_protocol_version", &["3.0", "3.2", "latest"], "use 3.0"),
     ("sslpassword", &[""], "decrypt the key with openssl pkey"),
     ("sslcrldir", &[""], "put the lists into one file, and name it as sslcrl"),
-    ("passfile", &[""], "put the password into the URL"),
+    ("passfile", &[""], "put only the password into a file, and name it as password_file"),
     ("service", &[""], "put the service's parameters into the URL"),
     ("require_auth", &[""], "use channel_binding=require, which demands SCRAM"),
 ];
@@ -55,6 +57,7 @@ pub(crate) struct Parameters {
     pub(crate) connections: usize,
     /// Whether a pooler may run one connection's transactions in different server sessions. If None, this is detected when connecting.
     pub(crate) is_pooled: Option<bool>,
+    pub(crate) password_file: Option<PathBuf>,
     pub(crate) tls: TlsOptions,
     /// The parameters `host`, `hostaddr` and `port`, still percent-encoded.
     pub(crate) hosts: Vec<String>,
@@ -101,6 +104,7 @@ impl Parameters {
                 let number = value.parse().ok().filter(|number| *number >= CONNECTIONS_MIN);
                 self.connections = number.ok_or(ParameterError::InvalidConnections)?;
             }
+            "password_file" => self.password_file = given.map(PathBuf::from),
             "pool_mode" => self.is_pooled = Some(flag("transaction", "session")?),
             "pgbouncer" => self.is_pooled = flag("true", "false")?.then_some(true).or(self.is_pooled),
             "sslmode" => self.tls.mode = given,

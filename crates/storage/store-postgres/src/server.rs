@@ -37,7 +37,13 @@ impl ServerConnections {
     pub(crate) async fn connect(&self) -> Result<Object<Connector>, Failure> {
         match with_deadline(0, self.pool.get()).await {
             Some(Ok(client)) => Ok(client),
-            Some(Err(PoolError::Backend(failure))) => Err(failure),
+            Some(Err(PoolError::Backend(failure))) => {
+                // The next attempt then finds an open connection, or room for one.
+                if self.pool.manager().take_crowded() {
+                    self.appends.shrink(self.pool.status().size);
+                }
+                Err(failure)
+            }
             Some(Err(error)) => {
                 Err(Failure { text: format!("{}: {error:?}", self.display_url), refused: false })
             }

@@ -29,16 +29,28 @@ const SESSION_SETTINGS: [&str; 6] = [
     "idle_in_transaction_session_timeout = '60s'",
 ];
 
+/// Whether the server syncs its commits. Neon runs without `fsync`, and each commit waits until its storage service has synced it.
+const SYNCS_SQL: &str = "(current_setting('fsync') = 'on' OR current_setting('synchronous_standby_names') = 'walproposer' \
+    AND coalesce(current_setting('neon.timeline_id', true), '') <> '')";
+
 /// Queries the server's version, its durability settings and the application name. `reset_val` is the value with which the session started.
 /// A pooler starts sessions without its clients' application names, and is detected by that.
-const SERVER_SETTINGS_QUERY: &str = "SELECT current_setting('server_version_num')::int / 10000, current_setting('fsync'), \
-    (SELECT reset_val FROM pg_settings WHERE name = 'synchronous_commit'), \
-    (SELECT reset_val FROM pg_settings WHERE name = 'application_name')";
+fn server_settings_query() -> String {
+    format!(
+        "SELECT current_setting('server_version_num')::int / 10000, CASE WHEN {SYNCS_SQL} THEN 'on' ELSE 'off' END, \
+         (SELECT reset_val FROM pg_settings WHERE name = 'synchronous_commit'), \
+         (SELECT reset_val FROM pg_settings WHERE name = 'application_name')"
+    )
+}
 
-/// Fails the transaction if `fsync` is off. A connection to a pooler outlives the server's restarts and failovers, so each of its
+/// Fails the transaction if the server does not sync. A connection to a pooler outlives the server's restarts and failovers, so each of its
 /// transactions repeats this check.
-const REQUIRE_FSYNC_SQL: &str = "DO $$BEGIN IF current_setting('fsync') <> 'on' THEN RAISE EXCEPTION \
-    'fsync is off, so the server may lose acknowledged records; run ALTER SYSTEM SET fsync = on and SELECT pg_reload_conf()'; END IF; END$$";
+fn require_syncs_sql() -> String {
+    format!(
+        "DO $$BEGIN IF NOT {SYNCS_SQL} THEN RAISE EXCEPTION 'fsync is off, so the server may lose acknowledged records; \
+         run ALTER SYSTEM SET fsync = on and SELECT pg_reload_conf()'; END IF; END$$"
+    )
+}
 
 /// The parameters of a statement, with their types.
 pub(crate) type Arguments<'a> = [(&'a (dyn ToSql + Sync), Type)];
@@ -60,7 +72,7 @@ impl Session {
     /// Checks the server behind a new connection, and applies the settings.
     pub(crate) async fn start(client: ClientWrapper, address: &Address) -> Result<Self, Failure> {
         let failed = |error: Error| failure(&address.display_url, &error);
-        let messages = client.simple_query(SERVER_SETTINGS_QUERY).await.map_err(failed)?;
+        let messages = client.simple_query(&server_settings_query()).await.map_err(failed)?;
         let row = messages.iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
             _ => None,
@@ -71,7 +83,7 @@ impl Session {
         }
         let is_direct = address.hosts[0].get_application_name() == Some(value(3));
         if address.is_pooled.unwrap_or(!is_direct) {
-            let settings = format!("{}; {REQUIRE_FSYNC_SQL}", settings("LOCAL", &address.schema));
+            let settings = format!("{}; {}", settings("LOCAL", &address.schema), require_syncs_sql());
             let pooled = TransactionPoolerState { settings, lock: Mutex::new(()) };
             return Ok(Self { client, pooled: Some(pooled) });
         }

@@ -4,7 +4,7 @@
 mod continuity;
 mod lines;
 
-use std::{future::Future, time::Duration};
+use std::{future::Future, path::Path, time::Duration};
 
 use klamm_env::Backoff;
 use klamm_store::{BlobError, ConnectError, DriverError, PutError};
@@ -114,6 +114,18 @@ where
     };
     let result = timeout(DEADLINE, attempts).await;
     result.unwrap_or_else(|_| Err(last_failure.unwrap_or_else(timeout_error)))
+}
+
+/// Reads the file of the URL option `password_file`. Each new connection calls this, because passwords are rotated.
+///
+/// # Errors
+/// If the file can't be read. That may pass, as it does while the file is being replaced.
+pub fn read_password(display_url: &str, file: &Path) -> Result<String, Failure> {
+    let text = std::fs::read_to_string(file).map_err(|error| Failure {
+        text: format!("{display_url}: its password_file can't be read: {error}"),
+        refused: false,
+    })?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// Returns the time that `bytes` bytes take at the slowest allowed transfer rate.

@@ -12,6 +12,9 @@ use tokio::sync::Mutex;
 
 use crate::{Failure, connect_with_retry};
 
+/// A pool that has shrunk tries to get all its connections again after this many calls.
+const CALLS_PER_REGROWTH: usize = 10_000;
+
 /// A connection to a storage server that concurrent calls share.
 #[derive(Debug, Clone)]
 pub struct SharedConnection<C> {
@@ -27,17 +30,23 @@ impl<C> SharedConnection<C> {
     }
 }
 
-/// A fixed number of shared connections, which calls use in round-robin order.
+/// A limited number of shared connections, which calls use in round-robin order.
 #[derive(Debug)]
 pub struct RoundRobinPool<C> {
     slots: Vec<Mutex<Option<SharedConnection<C>>>>,
     next: AtomicUsize,
+    /// The number of slots in use.
+    limit: AtomicUsize,
 }
 
 impl<C: Clone + Send> RoundRobinPool<C> {
     /// Creates a pool of `count` connections. Each is opened on its first use.
     pub fn new(count: usize) -> Self {
-        Self { slots: (0..count).map(|_| Mutex::default()).collect(), next: AtomicUsize::new(0) }
+        Self {
+            slots: (0..count).map(|_| Mutex::default()).collect(),
+            next: AtomicUsize::new(0),
+            limit: AtomicUsize::new(count),
+        }
     }
 
     /// Returns the next connection in round-robin order. If it is not open yet or is broken, this connects first, retrying as
@@ -50,9 +59,12 @@ impl<C: Clone + Send> RoundRobinPool<C> {
     where
         F: Future<Output = Result<C, Failure>>,
     {
-        let slot = &self.slots[self.next.fetch_add(1, Ordering::Relaxed) % self.slots.len()];
+        let turn = self.next.fetch_add(1, Ordering::Relaxed);
+        if turn.is_multiple_of(CALLS_PER_REGROWTH) {
+            self.limit.store(self.slots.len(), Ordering::Relaxed);
+        }
         connect_with_retry(timeout_error, || async {
-            let mut slot = slot.lock().await;
+            let mut slot = self.slots[turn % self.limit.load(Ordering::Relaxed)].lock().await;
             if let Some(open) = slot.as_ref().filter(|open| !open.is_broken.load(Ordering::Relaxed)) {
                 return Ok(open.clone());
             }
@@ -61,6 +73,20 @@ impl<C: Clone + Send> RoundRobinPool<C> {
                 .clone())
         })
         .await
+    }
+
+    /// Makes do with the open connections, because the server has no more. Shares them equally with `others` of the same broker.
+    pub fn shrink(&self, others: usize) {
+        let is_open = |slot: &SharedConnection<C>| !slot.is_broken.load(Ordering::Relaxed);
+        let open = self
+            .slots
+            .iter()
+            .filter(|slot| slot.try_lock().is_ok_and(|slot| slot.as_ref().is_some_and(is_open)));
+        let limit = ((open.count() + others) / 2).clamp(1, self.slots.len());
+        self.limit.store(limit, Ordering::Relaxed);
+        for mut slot in self.slots[limit..].iter().filter_map(|slot| slot.try_lock().ok()) {
+            *slot = None;
+        }
     }
 }
 

@@ -5,6 +5,7 @@ mod certificates;
 mod confirmation;
 #[path = "../../../store-remote/tests/shared/faults.rs"]
 mod faults;
+mod managed;
 #[path = "../../../store-remote/tests/shared/measure.rs"]
 mod measure;
 mod pooler;
