@@ -1,12 +1,14 @@
 //! Parses a Redis URL. Invariant: messages name only the host and the database, never the credentials before the `@`.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use klamm_store::ConnectError;
 use redis::{
-    Client, ConnectionAddr, IntoConnectionInfo as _,
+    ConnectionAddr, IntoConnectionInfo as _,
     io::tcp::{TcpSettings, socket2::TcpKeepalive},
 };
+
+use crate::master::{Master, Sentinels};
 
 const DEFAULT_KEY_PREFIX: &str = "klamm";
 /// The TCP user timeout: a connection is closed if the server's host acknowledges nothing for this long.
@@ -18,12 +20,12 @@ const TCP_KEEPALIVE: TcpKeepalive =
 
 /// The location of a Redis store and the settings for connecting to it.
 pub(crate) struct ConnectionSettings {
-    pub(crate) client: Client,
+    pub(crate) master: Master,
     pub(crate) prefix: String,
     /// Whether to accept a server that may lose acknowledged records.
     pub(crate) relaxed: bool,
-    /// The number of Redis replicas that must have a write before it is acknowledged.
-    pub(crate) replicas: u16,
+    /// The number of Redis replicas that must have a write before it is acknowledged, if the URL has one.
+    pub(crate) replicas: Option<u16>,
     /// `redis://host:port/db` without credentials, for use in messages.
     pub(crate) display_url: String,
 }
@@ -46,7 +48,8 @@ impl ConnectionSettings {
             // Part of the password would be parsed as another component of the URL.
             return Err(malformed());
         }
-        let (mut prefix, mut relaxed, mut replicas) = (DEFAULT_KEY_PREFIX.to_owned(), false, 0);
+        let (mut prefix, mut relaxed, mut replicas) = (DEFAULT_KEY_PREFIX.to_owned(), false, None);
+        let (mut password_file, mut sentinel_name, mut other_sentinels) = (None, None, Vec::new());
         for (name, value) in parsed.query_pairs() {
             match &*name {
                 "prefix" => prefix = value.into_owned(),
@@ -54,12 +57,15 @@ impl ConnectionSettings {
                     relaxed = value.parse().map_err(|_| invalid_url("relaxed must be true or false"))?
                 }
                 "replicas" => {
-                    replicas = value.parse().map_err(|_| invalid_url("replicas must be a number"))?
+                    replicas = Some(value.parse().map_err(|_| invalid_url("replicas must be a number"))?)
                 }
+                "password_file" => password_file = Some(PathBuf::from(&*value)),
+                "master" => sentinel_name = Some(value.into_owned()),
+                "sentinels" => other_sentinels.extend(value.split(',').map(str::to_owned)),
                 "protocol" => {}
                 _ => {
                     return Err(invalid_url(&format!(
-                        "there is no option {name}; there are prefix, relaxed and replicas"
+                        "there is no option {name}; there are prefix, relaxed, replicas, password_file, master and sentinels"
                     )));
                 }
             }
@@ -84,8 +90,18 @@ impl ConnectionSettings {
             reason = "ring knows no post-quantum algorithms; the other choice is a large C library"
         )]
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let client = Client::open(info.set_tcp_settings(tcp)).map_err(|_| malformed())?;
-        Ok(Self { client, prefix, relaxed, replicas, display_url })
+        let sentinel = |address: &String| {
+            let info = format!("{scheme}://{address}").into_connection_info();
+            info.map(|info| info.addr().clone())
+                .map_err(|_| invalid_url("sentinels must be a list of HOST:PORT"))
+        };
+        let others = other_sentinels.iter().map(sentinel).collect::<Result<Vec<_>, _>>()?;
+        if sentinel_name.is_none() && !others.is_empty() {
+            return Err(invalid_url("sentinels needs master, the name under which they know the server"));
+        }
+        let sentinels = sentinel_name.map(|name| Sentinels { name, others });
+        let master = Master { info: info.set_tcp_settings(tcp), password_file, sentinels };
+        Ok(Self { master, prefix, relaxed, replicas, display_url })
     }
 }
 
@@ -122,6 +138,8 @@ mod tests {
             ("redis://u:geheim@db?colour=red", "colour"),
             ("redis://u:geheim@db?relaxed=maybe", "relaxed"),
             ("redis://u:geheim@db?replicas=all", "replicas"),
+            ("redis://u:geheim@db?sentinels=b:26379", "needs master"),
+            ("redis://u:geheim@db?master=m&sentinels=b:x", "HOST:PORT"),
             ("redis://u:geheim@db?prefix={a}", "prefix"),
             ("unix:///run/redis.sock", "host"),
         ] {

@@ -12,12 +12,13 @@
 //! ```
 //! The braces are hash tags, which select the node of a Redis cluster. Each command stays within one node.
 //!
-//! Code map: `address` reads the URL; `server` manages the connections and makes the calls; `safety` has the checks that each connection
+//! Code map: `address` reads the URL; `master` finds the server that takes writes; `server` manages the connections and makes the calls; `safety` has the checks that each connection
 //! runs before its first use; `memory` handles a full server.
 
 mod address;
 mod blobs;
 mod driver;
+mod master;
 mod memory;
 mod safety;
 mod server;
@@ -31,7 +32,7 @@ use klamm_store::{Backend, Blobs, ConnectError, Driver};
 use crate::{address::ConnectionSettings, blobs::RedisBlobs, driver::RedisDriver, server::Server};
 
 /// Opens the store at a URL such as `redis://user:password@host:port/db?prefix=klamm`, or `rediss://` for TLS. With `relaxed=true`, a
-/// server that may lose acknowledged records in a crash is accepted too. With `replicas=N`, a write succeeds only when N replicas have it.
+/// server that may lose acknowledged records in a crash is accepted too. A write succeeds only when the replicas have it.
 /// The store connects when it is first used.
 pub fn open(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
     Ok(Arc::new(RedisBackend(Arc::new(Server::new(ConnectionSettings::parse(url)?)))))

@@ -13,6 +13,20 @@ pub(crate) const DURABILITY_SETTINGS: [(&str, &str); 4] = [
     ("maxmemory-policy", "noeviction"),
 ];
 
+/// A replica reports to its master each second. One that has been silent for longer than this is not waited for.
+const REPLICA_LAG_S_MAX: u32 = 2;
+
+pub(crate) fn is_replica(info: &str) -> bool {
+    !info.lines().any(|line| line == "role:master")
+}
+
+/// Returns the number of replicas that keep up, from lines such as `slave0:ip=10.0.0.5,port=6379,state=online,offset=14,lag=0`.
+pub(crate) fn live_replicas(info: &str) -> u16 {
+    let lag = |line: &str| line.split(',').find_map(|field| field.strip_prefix("lag=")?.parse::<u32>().ok());
+    let online = info.lines().filter(|line| line.starts_with("slave") && line.contains("state=online"));
+    online.filter(|line| lag(line).is_some_and(|lag| lag <= REPLICA_LAG_S_MAX)).count() as u16
+}
+
 /// Returns the reason why a server can't be used, or None. `info` is its response to INFO and CLUSTER INFO, and `config` its response to
 /// CONFIG GET, which some servers refuse.
 pub(crate) fn rejection_reason(
@@ -32,7 +46,7 @@ pub(crate) fn rejection_reason(
             "its version is {version}; Klamm needs Redis {SERVER_VERSION_MIN} or later, or Valkey"
         ));
     }
-    if info_field("role") != Some("master") {
+    if is_replica(info) {
         let master = info_field("master_host").unwrap_or("another server");
         return Some(format!(
             "it is a replica, which takes no writes of its own; name its master, {master}, in the URL"

@@ -1,15 +1,20 @@
 //! The connections to a Redis server. Invariant: a connection on which a call got no response is never reused, and each new connection
 //! first checks that the server makes acknowledged writes durable.
 
-use std::{collections::HashMap, error::Error, io, sync::Arc};
-
-use klamm_store_remote::{Failure, RoundRobinPool, SharedConnection, with_deadline};
-use redis::{
-    AsyncConnectionConfig, Client, ErrorKind, RedisError, RedisResult, ServerErrorKind,
-    aio::MultiplexedConnection, cmd,
+use std::{
+    collections::HashMap,
+    error::Error,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU16, Ordering::Relaxed},
+    },
 };
 
-use crate::{address::ConnectionSettings, safety};
+use klamm_store_remote::{Failure, RoundRobinPool, SharedConnection, read_password, with_deadline};
+use redis::{AsyncConnectionConfig, ErrorKind, RedisError, RedisResult, aio::MultiplexedConnection, cmd};
+
+use crate::{address::ConnectionSettings, master::Master, safety};
 
 /// The number of connections for appends. The server reads 16 KB from each connection per round and syncs after each round, so small
 /// appends need several connections.
@@ -21,9 +26,14 @@ const REPLICA_WAIT_MS_MAX: u32 = 1000;
 /// The connections to one server. Responses arrive in request order, so appends have dedicated connections and never wait behind large
 /// reads.
 pub(crate) struct Server {
-    client: Client,
+    master: Master,
     relaxed: bool,
-    replicas: u16,
+    /// The number of replicas to wait for, if the URL has one.
+    replicas: Option<u16>,
+    /// The number of replicas that kept up with the master at the last connection.
+    live_replicas: AtomicU16,
+    /// Whether a connection has succeeded, so that the URL is known to be right.
+    was_connected: AtomicBool,
     display_url: String,
     pub(crate) prefix: String,
     /// Present while the server is full.
@@ -49,12 +59,14 @@ pub(crate) enum TrafficKind {
 
 impl Server {
     pub(crate) fn new(address: ConnectionSettings) -> Self {
-        let ConnectionSettings { client, prefix, relaxed, replicas, display_url } = address;
+        let ConnectionSettings { master, prefix, relaxed, replicas, display_url } = address;
         let [appends, others] = [APPEND_CONNECTIONS, OTHER_CONNECTIONS].map(RoundRobinPool::new);
         Self {
-            client,
+            master,
             relaxed,
             replicas,
+            live_replicas: AtomicU16::new(0),
+            was_connected: AtomicBool::new(false),
             display_url,
             prefix,
             appends,
@@ -71,8 +83,15 @@ impl Server {
     async fn connect(&self) -> Result<MultiplexedConnection, Failure> {
         // Disable the library's timeouts, because Klamm applies its own deadlines.
         let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+        let password = self
+            .master
+            .password_file
+            .as_ref()
+            .map(|file| read_password(&self.display_url, file))
+            .transpose()?;
         let handshake = with_deadline(0, async {
-            let mut connection = self.client.get_multiplexed_async_connection_with_config(&config).await?;
+            let client = Box::pin(self.master.client(password)).await?;
+            let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
             let mut info: String = cmd("INFO").query_async(&mut connection).await?;
             // CLUSTER INFO fails if the server is not in cluster mode.
             let cluster = cmd("CLUSTER").arg("INFO").query_async::<String>(&mut connection).await;
@@ -83,12 +102,18 @@ impl Server {
                 Err(error) if error.is_io_error() => return Err(error),
                 settings => settings.ok(),
             };
-            Ok((connection, safety::rejection_reason(&info, settings.as_ref(), self.relaxed)))
+            Ok((connection, safety::rejection_reason(&info, settings.as_ref(), self.relaxed), info))
         });
         match handshake.await {
-            Some(Ok((connection, None))) => Ok(connection),
-            Some(Ok((_, Some(reason)))) => {
-                Err(Failure { text: format!("{}: {reason}", self.display_url), refused: true })
+            Some(Ok((connection, None, info))) => {
+                self.live_replicas.store(safety::live_replicas(&info), Relaxed);
+                self.was_connected.store(true, Relaxed);
+                Ok(connection)
+            }
+            Some(Ok((_, Some(reason), info))) => {
+                // A name follows a failover with some delay.
+                let is_failover = safety::is_replica(&info) && self.was_connected.load(Relaxed);
+                Err(Failure { text: format!("{}: {reason}", self.display_url), refused: !is_failover })
             }
             Some(Err(error)) => Err(self.failure(&error)),
             None => Err(self.timeout_error()),
@@ -107,24 +132,31 @@ impl Server {
         pool.next(|| self.timeout_error(), || self.connect()).await
     }
 
+    fn required_replicas(&self) -> u16 {
+        // A master that the sentinels have replaced has no replicas left, and may not know it yet.
+        let least = u16::from(self.master.sentinels.is_some());
+        self.replicas.unwrap_or(if self.relaxed { 0 } else { self.live_replicas.load(Relaxed).max(least) })
+    }
+
     /// Waits until the replicas have the writes that were made on this connection. WAIT does not cover other connections' writes.
     pub(crate) async fn wait_for_replicas(
         &self,
         connection: &mut SharedConnection<MultiplexedConnection>,
     ) -> Result<(), Failure> {
-        if self.replicas == 0 {
+        let required = self.required_replicas();
+        if required == 0 {
             return Ok(());
         }
         let mut wait = cmd("WAIT");
-        wait.arg(self.replicas).arg(REPLICA_WAIT_MS_MAX);
+        wait.arg(required).arg(REPLICA_WAIT_MS_MAX);
         let response = with_deadline(0, wait.query_async(&mut connection.connection)).await;
         let reached: u16 = self.convert_response(connection, response)?;
-        if reached >= self.replicas {
+        if reached >= required {
             return Ok(());
         }
-        // Reconnect, because the replicas may be following a new master, to which the URL's host name now resolves.
+        // Reconnect, because the replicas may be fewer, or follow a new master.
         connection.mark_broken();
-        let (url, required) = (&self.display_url, self.replicas);
+        let url = &self.display_url;
         let text = format!(
             "{url}: {reached} of {required} replicas have the write; start them, or lower replicas in the URL"
         );
@@ -143,7 +175,7 @@ impl Server {
         };
         response.map_err(|error| {
             // Reconnect if the server has become a replica, because the URL's host name may now resolve to the new master.
-            if error.is_io_error() || error.kind() == ErrorKind::Server(ServerErrorKind::ReadOnly) {
+            if error.is_io_error() || is_demoted(&error) {
                 connection.mark_broken();
             }
             if is_out_of_memory(&error) {
@@ -170,6 +202,13 @@ impl Server {
     }
 }
 
+/// Returns whether the server has become a replica. In a transaction or a WAIT, only the text has the code.
+fn is_demoted(error: &RedisError) -> bool {
+    let text = error.to_string();
+    matches!(error.code(), Some("READONLY" | "MOVED" | "UNBLOCKED"))
+        || ["ReadOnly", "Moved", "with replica instances"].iter().any(|words| text.contains(words))
+}
+
 /// Returns whether the server has reached `maxclients`. Redis reports this with the generic code `ERR`, so only the text identifies it.
 fn is_at_client_limit(error: &RedisError) -> bool {
     error.to_string().contains("max number of clients")
@@ -190,10 +229,12 @@ fn classify_error(error: &RedisError) -> (bool, &'static str) {
         (_, Some("NOPERM")) => (true, "grant the user its permissions with ACL SETUSER"),
         _ if is_out_of_memory(error) => (false, "raise maxmemory, or delete topics"),
         (_, Some("MISCONF")) => (false, "free space on the server's disk"),
-        (_, Some("MOVED" | "CROSSSLOT")) => {
-            (true, "the server is one of a cluster; name one that has all keys")
-        }
+        _ if is_demoted(error) => (false, ""),
+        (_, Some("CROSSSLOT")) => (true, "the server is one of a cluster; name one that has all keys"),
         (_, Some("ERR" | "WRONGTYPE")) => (true, ""),
+        (ErrorKind::MasterNameNotFoundBySentinel, _) => {
+            (false, "correct master in the URL, unless a failover is under way")
+        }
         (ErrorKind::InvalidClientConfig, _) => (true, "correct the URL"),
         _ if is_untrusted_certificate(error) => {
             (true, "name the server's CA file as SSL_CERT_FILE, or correct its certificate")

@@ -4,6 +4,7 @@ mod cluster;
 #[path = "../../../store-remote/tests/shared/confirmation.rs"]
 mod confirmation;
 mod durability;
+mod failover;
 #[path = "../../../store-remote/tests/shared/faults.rs"]
 mod faults;
 #[path = "../../../store-remote/tests/shared/measure.rs"]
