@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use crate::{
     failure::{Failure, is_object_missing, reclassify_conflict, reclassify_not_found, refused},
     hedge::RequestHedger,
+    paging::while_responding,
     parts::{PART_BYTES, SINGLE_PUT_BYTES_MAX, parts},
 };
 
@@ -309,8 +310,10 @@ impl Client {
                 Some(after) => self.store.list_with_offset(Some(folder), after),
             };
             let mut found = Vec::new();
-            while let Some(object) =
-                self.call_with_deadline("list", 0, objects.try_next()).await?.map_err(to_failure("list"))?
+            while let Some(object) = while_responding(self.deadline, objects.try_next())
+                .await
+                .ok_or_else(|| Failure::timed_out("list"))?
+                .map_err(to_failure("list"))?
             {
                 found.extend(select(object));
             }

@@ -29,6 +29,7 @@ use crate::{
     environment::Options,
     error::ConfigError,
     overlap::{Overlap, RequestBody},
+    paging,
     proxy::ProxyConnector,
 };
 
@@ -151,6 +152,9 @@ impl HttpService for HttpConnectionPool {
         });
         let connection = capture_connection(&mut request);
         let (head, body) = self.client.request(request).await.map_err(error)?.into_parts();
+        if head.status.is_success() {
+            paging::note_response();
+        }
         if let Some(overlap) = overlap {
             overlap.record_response(&head.headers);
         }

@@ -46,6 +46,7 @@ mod latency_estimator;
 mod library;
 mod names;
 mod overlap;
+mod paging;
 mod parts;
 mod probes;
 mod proxy;

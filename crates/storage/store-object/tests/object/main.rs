@@ -13,6 +13,7 @@ mod local;
 #[path = "../../../store-remote/tests/shared/measure.rs"]
 mod measure;
 mod mistakes;
+mod paging;
 mod processes;
 mod s3;
 mod speed;
