@@ -131,3 +131,42 @@ def test_the_last_records_are_counted_after_an_open_transaction(source, name):
     succeed(source, "topic", "copy", name, f"{name}-copy", "-o", -5)
     timer.join()
     eventually(lambda: source.values(f"{name}-copy"), numbered(20)[-5:])
+
+
+def test_a_compacted_target_keeps_the_last_record_of_each_key(source, name):
+    source.create(name, 2)
+    write(source, name, keyed("old"))
+    source.grow(name, 3)
+    write(source, name, keyed("new"))
+    source.create(f"{name}-wide", 6, cleanup_policy="compact")
+    refuse(source, "--allow overwrite", "topic", "copy", name, f"{name}-wide")
+    source.create(f"{name}-live", 3, cleanup_policy="compact")
+    refuse(source, "--allow gaps", "topic", "copy", name, f"{name}-live", "--where", "value = 'old'")
+    succeed(source, "topic", "copy", name, f"{name}-live", "--where", "key = 'none'")
+    write(source, f"{name}-live", [{"key": KEYS[0], "value": "newest", "timestamp": now_ms() + 1000}])
+    refuse(source, "--allow overwrite", "topic", "copy", name, f"{name}-live", "--keep-partitions")
+    assert (source.values(f"{name}-wide"), source.values(f"{name}-live")) == ([], [b"newest"])
+
+
+def test_an_earlier_or_withdrawn_schema_does_not_become_the_latest(start, name, tmp_path):
+    source, copied, restored = start(), start(), start()
+    good, bad, subject = line_schema(*ORDER), line_schema(*ORDER, "tax"), f"{name}-value"
+    register(copied, subject, line_schema(*ORDER, "currency"))
+    source.create(name)
+    source.produce(name, [encoder(source, name, schema)(ORDER | {"tax": 200}) for schema in [good, bad]])
+    registry(source).delete_version(subject, 2)
+    succeed(source, "topic", "copy", name, name, "--to-bootstrap", copied.address)
+    succeed(source, "backup", "create", tmp_path / "backup")
+    expected = histories(source, name, (False, True))
+    source.delete(name)
+    for cluster in [source, restored]:
+        succeed(cluster, "restore", tmp_path / "backup", "--topic", name)
+    for cluster in [source, copied, restored]:
+        assert registry(cluster).get_versions(subject) == [1]
+        eventually(lambda cluster=cluster: histories(cluster, name, (False, True)), expected)
+
+
+def test_a_search_of_text_passes_long_numbers(source, name):
+    source.create(name)
+    source.produce(name, [struct.pack(">q", now_ms()), b"text"])
+    assert klamm(source, "consume", name, "-e", "--where", "text(value) like 'text'").stdout.strip() == "text"

@@ -3,7 +3,7 @@
 use klamm_records::Record;
 
 use crate::{
-    decoded::{DecodedRecord, NotReady},
+    decoded::{DecodedRecord, NotReady, Side},
     field::Field,
     predicate::Predicate,
 };
@@ -21,6 +21,15 @@ pub(crate) enum Condition {
 }
 
 impl Condition {
+    pub(crate) fn reads_only_keys(&self) -> bool {
+        match self {
+            Self::All(operands) | Self::Any(operands) => operands.iter().all(Self::reads_only_keys),
+            Self::Not(operand) => operand.reads_only_keys(),
+            Self::Is(Field::Decoded(field), _) => field.side == Side::Key,
+            Self::Is(field, _) => *field == Field::Key,
+        }
+    }
+
     /// Evaluates the expression for the next record. It gives up if the decoder is not ready, or produces more than `decoded_bytes_max`.
     /// `decoded` then retains its progress.
     #[inline]

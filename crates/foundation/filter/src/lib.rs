@@ -125,6 +125,11 @@ impl Filter {
         self.projections.iter().any(|projection| projection.needs_text || projection.needs_fields())
     }
 
+    /// Whether the condition treats all records of a key alike.
+    pub fn reads_only_keys(&self) -> bool {
+        self.condition.reads_only_keys()
+    }
+
     /// Returns the registry context that the option `[context=NAME]` names, without its dot. It is empty for the default context.
     pub fn schema_context(&self) -> Option<&str> {
         self.options.schema_context.as_deref()

@@ -26,7 +26,17 @@ const HEADINGS: &[(&[&str], &str, &[&str])] = &[
     (
         &["produce"],
         "CSV",
-        &["separator", "no-quotes", "skip-lines", "first-row", "columns", "decimal", "dates", "all-text"],
+        &[
+            "separator",
+            "no-quotes",
+            "skip-lines",
+            "first-row",
+            "columns",
+            "decimal",
+            "dates",
+            "all-text",
+            "doubtful-rows",
+        ],
     ),
     (
         &["produce"],
@@ -64,8 +74,9 @@ const HEADINGS: &[(&[&str], &str, &[&str])] = &[
     (
         &["produce", "topic copy"],
         "Placement and checks",
-        &["by-key", "keep-partitions", "partitioner", "new-timestamps", "allow"],
+        &["keep-partitions", "partitioner", "new-timestamps", "allow"],
     ),
+    (&["topic copy"], "Placement and checks", &["by-key"]),
     (
         &["apply"],
         "Dangerous changes",

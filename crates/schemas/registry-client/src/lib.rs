@@ -29,5 +29,5 @@ pub use encoder::{EncodeError, Encoders, SchemaChoice};
 pub use error::Error;
 pub use http::{UrlError, check_url};
 pub use import::{Import, ImportProgress, ImportScope, Importer, Report};
-pub use transfer::Portable;
+pub use transfer::{Portable, subject_beside};
 pub use wire::{Definition, Reference, Registered, SubjectVersion};

@@ -21,6 +21,11 @@ pub struct Portable {
     pub imports: Vec<SubjectVersion>,
 }
 
+/// Returns the subject for a schema that old records need, and that must not become the latest version of `subject`.
+pub fn subject_beside(subject: &str, number: u32) -> String {
+    format!("{subject}~{number}")
+}
+
 fn unqualified(subject: &str) -> String {
     subject.strip_prefix(":.:").unwrap_or(&subject[context_of(subject).len()..]).to_owned()
 }
@@ -114,7 +119,29 @@ impl Api {
     }
 
     /// Registers a schema and its imports, as far as their subjects lack them. Returns the id that the schema has here.
-    pub async fn adopt(&self, subject: &str, schema: &Portable) -> Result<i32, Error> {
+    async fn adopt(&self, subject: &str, schema: &Portable) -> Result<i32, Error> {
+        Ok(self.find_or_register(subject, &self.adopt_imports(schema).await?).await?.id)
+    }
+
+    /// Gives a schema an id, without changing the version with which the subject's producers write. If the subject has others, the schema
+    /// gets a subject of its own, which ends with `number`.
+    pub async fn adopt_as_earlier(
+        &self,
+        subject: &str,
+        number: u32,
+        schema: &Portable,
+    ) -> Result<i32, Error> {
+        let definition = self.adopt_imports(schema).await?;
+        if let Some(registered) = self.registration(subject, &definition).await? {
+            return Ok(registered.id);
+        }
+        let has_versions = self.version(subject, None, false).await?.is_some();
+        let subject = if has_versions { subject_beside(subject, number) } else { subject.to_owned() };
+        Ok(self.find_or_register(&subject, &definition).await?.id)
+    }
+
+    /// Returns the schema with the references that it has here.
+    async fn adopt_imports(&self, schema: &Portable) -> Result<Definition, Error> {
         let mut numbers = Renumbering::default();
         for import in &schema.imports {
             let adopted = self
@@ -122,7 +149,7 @@ impl Api {
                 .await?;
             numbers.add(import, adopted.version);
         }
-        Ok(self.find_or_register(subject, &numbers.apply(&schema.definition)).await?.id)
+        Ok(numbers.apply(&schema.definition))
     }
 
     async fn find_or_register(&self, subject: &str, definition: &Definition) -> Result<Registered, Error> {

@@ -74,6 +74,7 @@ pub(crate) async fn check_tombstones(
     let age_ms = job.source.env().clock.wall_ms() - old.started_ms;
     if extent.offsets.iter().any(has_new)
         && source.cleanup().await?.tombstones_ms.is_some_and(|ms| age_ms > ms)
+        && source.is_compacted().await?
     {
         return Err(Refusal::Gaps { topic: job.topic.clone() }.into());
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// One key in this many may have been sent to a partition by hand.
 const KEYS_PER_STRAY: usize = 10;
-/// The most times that a topic is taken to have grown, and the fewest keys that show a second time.
+/// The most times that a topic is taken to have grown, and the fewest keys that show an earlier count.
 const GROWTHS_MAX: usize = 4;
 const GROWTH_KEYS_MIN: usize = 4;
 /// The number of keys by which an earlier count of partitions is guessed.
@@ -106,7 +106,7 @@ fn count_growths(mut misfits: Vec<(u32, i32)>, count: usize, strays: usize) -> O
             |earlier: &usize| probed().filter(|(hash, own)| remainder(*hash, *earlier) == *own).count();
         let (earlier, before) = ((1..count).max_by_key(explained)?, misfits.len());
         misfits.retain(|(hash, own)| remainder(*hash, earlier) != *own);
-        if growths > 1 && before - misfits.len() < GROWTH_KEYS_MIN {
+        if (growths > 1 || earlier > 1) && before - misfits.len() < GROWTH_KEYS_MIN {
             return None;
         } else if misfits.len() <= strays / 2 {
             return Some(growths);
@@ -215,6 +215,9 @@ mod tests {
     fn a_custom_rule_or_a_mix_is_unknown() {
         let custom = |key: &[u8]| i32::from(key[key.len() - 1] % 3);
         assert_eq!(KeyEvidence::of(&sample(&[(&custom, 0..40)]), 3), KeyEvidence::Unknown);
+        let pinned =
+            [(0, "high"), (1, "low")].map(|(partition, key)| (partition, vec![Record::default().key(key)]));
+        assert_eq!(KeyEvidence::of(&pinned.into(), 6), KeyEvidence::Unknown);
         let [java, librdkafka, _] = Partitioner::ALL.map(|rule| move |key: &[u8]| rule.partition(key, 3));
         assert_eq!(
             KeyEvidence::of(&sample(&[(&java, 0..40), (&librdkafka, 0..40)]), 3),

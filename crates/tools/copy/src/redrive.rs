@@ -147,7 +147,8 @@ impl Redrive {
             }
         }
         let guard = self.guards.get_mut(&topic).expect("its partitions were counted");
-        if !guard.choices.allowed.contains(&Risk::Overwrite)
+        if letter.key.is_some()
+            && !guard.choices.allowed.contains(&Risk::Overwrite)
             && guard.survey.cleanup().await?.tombstones_ms.is_some()
         {
             return Err(Refusal::Overwrite { topic }.into());

@@ -4,6 +4,8 @@ use klamm_schema::{SchemaId, Side};
 
 use crate::Risk;
 
+const COMPACTED: &str = "is compacted, or you lack DescribeConfigs to tell";
+
 /// The reason why records are not written.
 #[derive(Debug, Clone, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants and their fields")]
@@ -35,8 +37,16 @@ pub enum Refusal {
          copy to a new topic"
     )]
     Gaps { topic: String },
-    #[error("topic {topic} is compacted, so a repeated record would replace any newer one with its key")]
+    #[error("topic {topic} {COMPACTED}, so an older record would replace any newer one with its key")]
     Overwrite { topic: String },
+    #[error(
+        "the source has got more partitions and topic {topic} {COMPACTED}, so a key could end with its older record"
+    )]
+    Reordered { topic: String },
+    #[error(
+        "topic {topic} {COMPACTED}, so it would keep keys whose later records and tombstones the condition leaves out"
+    )]
+    Stale { topic: String },
     #[error(
         "the letters of {topic} are older than the offsets that Apache Kafka keeps, so they may have been returned before"
     )]
@@ -69,8 +79,8 @@ impl Refusal {
             Self::Expired { .. } => Decision::Allow(Risk::Expired),
             Self::Plain { .. } | Self::Framed { .. } => Decision::Allow(Risk::Plain),
             Self::Incompatible { .. } | Self::ForeignId { .. } => Decision::Allow(Risk::Foreign),
-            Self::Gaps { .. } => Decision::Allow(Risk::Gaps),
-            Self::Overwrite { .. } => Decision::Allow(Risk::Overwrite),
+            Self::Gaps { .. } | Self::Stale { .. } => Decision::Allow(Risk::Gaps),
+            Self::Overwrite { .. } | Self::Reordered { .. } => Decision::Allow(Risk::Overwrite),
             Self::UnknownPartitioner { .. } | Self::UnclearPartitioner { .. } => Decision::Partitioner,
             Self::Forgotten { .. } | Self::Restored { .. } => Decision::Again,
             Self::NoSourceSchema { .. } | Self::NoTargetRegistry => Decision::Registries,

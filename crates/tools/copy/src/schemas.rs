@@ -9,6 +9,7 @@ use klamm_schema::{FramedPayload, Schema, SchemaId, Side, frame};
 
 use crate::{
     CopyError, Guard, Refusal, Risk,
+    job::hash,
     survey::{Survey, framed},
 };
 
@@ -220,7 +221,8 @@ async fn register(
     if target.api().has_same(id, &portable).await.map_err(target_error)? == Some(true) {
         return Ok(id);
     }
-    let new_id = target.api().adopt(&found.subject, &portable).await?;
+    let number = hash(portable.definition.schema.as_bytes()) as u32;
+    let new_id = target.api().adopt_as_earlier(&found.subject, number, &portable).await?;
     // A GUID follows from the schema's content.
     let keeps_guid = matches!(id, SchemaId::Guid(_)) && target.api().schema("", id).await?.is_some();
     Ok(if keeps_guid { id } else { SchemaId::Id(new_id) })

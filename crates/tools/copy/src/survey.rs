@@ -17,8 +17,9 @@ const SAMPLED_OFFSETS: i64 = 256;
 const SAMPLED_BYTES_MAX: usize = 4 << 20;
 /// A partition or a registry that is slower does not hold the writing up.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(5);
-/// Kafka's default, which is assumed if the client may not read the topic's.
-const DEFAULT_RETENTION_MS: i64 = 7 * 86_400_000;
+/// Kafka's defaults, which are assumed if the client may not read the topic's configuration. It may then also be compacted.
+const DEFAULT_RETENTION_MS: i64 = 7 * DEFAULT_TOMBSTONES_MS;
+const DEFAULT_TOMBSTONES_MS: i64 = 86_400_000;
 
 /// Returns a record's key or value, and the header that names its schema.
 pub(crate) fn payload(record: &Record, side: Side) -> Option<(&[u8], Option<&[u8]>)> {
@@ -43,7 +44,7 @@ pub(crate) struct Cleanup {
     pub(crate) retention_ms: Option<i64>,
     /// Whether the broker replaces the timestamps.
     pub(crate) has_append_times: bool,
-    /// The time for which tombstones are kept, if the topic is compacted.
+    /// The time for which tombstones are kept, if the topic is or may be compacted.
     pub(crate) tombstones_ms: Option<i64>,
     /// How long Apache Kafka can keep an expired record, because it deletes whole segments. None for Klamm.
     pub(crate) segment_ms: Option<i64>,
@@ -107,13 +108,15 @@ impl Survey {
         };
         let value = |key: &str| configs.iter().find(|entry| entry.name == key)?.value.as_deref();
         let number = |key: &str| value(key)?.parse::<i64>().ok();
-        let policy = value("cleanup.policy").unwrap_or("delete");
+        let policy = value("cleanup.policy").unwrap_or("compact,delete");
         Ok(*self.cleanup.insert(Cleanup {
             retention_ms: number("retention.ms")
                 .or(Some(DEFAULT_RETENTION_MS))
                 .filter(|ms| policy.contains("delete") && *ms >= 0),
             has_append_times: value("message.timestamp.type") == Some("LogAppendTime"),
-            tombstones_ms: number("delete.retention.ms").filter(|_| policy.contains("compact")),
+            tombstones_ms: number("delete.retention.ms")
+                .or(Some(DEFAULT_TOMBSTONES_MS))
+                .filter(|_| policy.contains("compact")),
             segment_ms: number("segment.ms")
                 .filter(|_| !configs.iter().any(|entry| entry.name.starts_with("klamm."))),
         }))
@@ -145,6 +148,25 @@ impl Survey {
             KeyEvidence::Grown(_) if self.cleanup().await?.tombstones_ms.is_some() => KeyEvidence::Unknown,
             evidence => evidence,
         })
+    }
+
+    /// Returns whether the topic has keys, and may keep only the last record of each.
+    pub(crate) async fn is_compacted(&mut self) -> Result<bool, Error> {
+        Ok(self.cleanup().await?.tombstones_ms.is_some() && self.newest_key_ms().await.is_some())
+    }
+
+    /// Returns the newest timestamp of a record with a key.
+    pub(crate) async fn newest_key_ms(&mut self) -> Option<i64> {
+        let records = self.tail().await.records.values().flatten();
+        records.filter(|record| record.key.is_some()).map(|record| record.timestamp_ms).max()
+    }
+
+    /// Returns whether the topic has got more partitions since its first keys, which may then be in two of them.
+    pub(crate) async fn has_grown(&mut self) -> bool {
+        let (head, count) = (Box::pin(self.sample(|log| log.start)).await, self.topic.partitions.len());
+        [&head, self.tail().await]
+            .iter()
+            .any(|sample| matches!(KeyEvidence::of(&sample.records, count), KeyEvidence::Grown(_)))
     }
 
     /// Returns whether the topic's consumers expect a schema on this side.

@@ -127,6 +127,8 @@ pub(crate) struct TargetTopic {
     resets_timestamps: bool,
     /// From this timestamp on, the target deletes no record sooner than the source does.
     expected_since_ms: i64,
+    /// The newest timestamp that a compacted target had before the copy. An older record may replace a newer one.
+    newest_key_ms: Option<i64>,
     source: Survey,
     guard: Guard,
     /// None if the records keep their schema ids.
@@ -173,18 +175,15 @@ impl TargetTopic {
         if placement == Placement::Partition && partition >= guard.partitions() as i32 {
             return Err(CopyError::TooFewPartitions { topic: name.to_owned(), partition });
         }
-        if job.is_replay()
-            && !guard.choices.allowed.contains(&Risk::Overwrite)
-            && source.cleanup().await?.tombstones_ms.is_some()
-        {
-            return Err(Refusal::Overwrite { topic: name.to_owned() }.into());
-        }
+        let is_filled_by_others = is_first_run && !is_missing;
+        let newest_key_ms = Box::pin(check_compaction(job, placement, &mut source, &mut guard, name)).await?;
+        let newest_key_ms = newest_key_ms.filter(|_| is_filled_by_others);
         let mut schemas = None;
         if !(job.is_dry_run || job.is_replay() || job.leaves_schemas) {
             let copied = async {
                 let carrier = SchemaCarrier::new(&source, registry.clone(), name).await?;
                 carrier
-                    .copy_subjects(&mut source, (is_first_run && !is_missing).then_some(&mut guard))
+                    .copy_subjects(&mut source, is_filled_by_others.then_some(&mut guard))
                     .await
                     .map(|()| carrier)
             };
@@ -211,6 +210,7 @@ impl TargetTopic {
             is_placement_asked,
             resets_timestamps,
             expected_since_ms,
+            newest_key_ms,
             source,
             guard,
             schemas,
@@ -230,6 +230,10 @@ impl TargetTopic {
         partition: i32,
         now_ms: i64,
     ) -> Result<i32, CopyError> {
+        if record.key.is_some() && self.newest_key_ms.is_some_and(|newest_ms| record.timestamp_ms < newest_ms)
+        {
+            return Err(Refusal::Overwrite { topic: self.name.clone() }.into());
+        }
         if self.resets_timestamps {
             record.timestamp_ms = now_ms;
         }
@@ -277,6 +281,34 @@ impl TargetTopic {
         let chosen = chosen.ok_or_else(|| Refusal::UnclearPartitioner { topic: self.name.clone() })?;
         Ok(*self.guard.choices.partitioner.insert(chosen))
     }
+}
+
+/// Refuses a job after which a compacted target could keep the wrong record of a key. Returns that target's newest timestamp, unless the user
+/// lets older records replace newer ones.
+async fn check_compaction(
+    job: &Job,
+    placement: Placement,
+    source: &mut Survey,
+    Guard { survey: target, choices, .. }: &mut Guard,
+    name: &str,
+) -> Result<Option<i64>, CopyError> {
+    if target.cleanup().await?.tombstones_ms.is_none() || source.newest_key_ms().await.is_none() {
+        return Ok(None);
+    }
+    let (topic, is_allowed) = (name.to_owned(), |risk| choices.allowed.contains(&risk));
+    let splits_histories = job.filter.as_ref().is_some_and(|filter| !filter.reads_only_keys());
+    let refusal = if splits_histories && !job.is_replay() && !is_allowed(Risk::Gaps) {
+        Refusal::Stale { topic }
+    } else if is_allowed(Risk::Overwrite) {
+        return Ok(None);
+    } else if job.is_replay() {
+        Refusal::Overwrite { topic }
+    } else if placement == Placement::Key && source.has_grown().await {
+        Refusal::Reordered { topic }
+    } else {
+        return Ok(target.newest_key_ms().await);
+    };
+    Err(refusal.into())
 }
 
 /// Returns the timestamp from which the target deletes only records that the source is about to delete too.

@@ -97,7 +97,7 @@ fn refusals_name_the_cause_and_the_position() {
             8,
         ),
         ("text(header) = 1", "expected key or value, but found header", 6),
-        ("[fast] key = 1", "expected the option [decoded] or [context=NAME]", 2),
+        ("[fast] key = 1", "expected the option [decoded], [undecodable=skip] or [context=NAME]", 2),
         ("[context=a][context=b] key = 1", "the condition has two different schema contexts", 13),
         ("[decoded] key", "expected =, <>, <, >, IN, LIKE or IS NULL, but the condition ends", 14),
         ("key in 'a'", "expected a list in parentheses, but found 'a'", 8),

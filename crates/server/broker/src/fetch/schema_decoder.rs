@@ -285,7 +285,9 @@ impl PayloadDecoder for SchemaDecoder<'_> {
                 return Err(state.block(Obstacle::Denied));
             }
             Some(Err(SchemaLookupError::Unusable(reason)))
-                if self.filter.filter.needs_schema_of(payload) && framed.expects_schema() =>
+                if self.filter.filter.needs_schema_of(payload)
+                    && framed.expects_schema()
+                    && (payload.needs_fields || !framed.may_be_long()) =>
             {
                 return Err(state.block(Obstacle::UnknownSchema(reason)));
             }

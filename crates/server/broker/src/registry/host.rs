@@ -87,6 +87,9 @@ impl Caller {
 
 /// Returns the name of the topic whose ACLs apply to a subject. `subject` must not include its context.
 pub(crate) fn acl_topic_of_subject(subject: &str) -> &str {
+    // Copies and restores put an earlier schema beside its subject, as `SUBJECT~NUMBER`.
+    let beside = subject.rsplit_once('~').filter(|(_, number)| number.parse::<u32>().is_ok());
+    let subject = beside.map_or(subject, |(subject, _)| subject);
     let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
     topic.filter(|topic| !topic.is_empty()).unwrap_or(subject)
 }

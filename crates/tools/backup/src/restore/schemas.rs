@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, HashSet};
 use bytes::Bytes;
 use klamm_records::{BatchError, Limits, RecordIter, batches, decompress, validate};
 use klamm_registry::{Command, Format, Outcome, Registry, Version, names};
-use klamm_registry_client::{Api, Definition, Error as RegistryError, Portable, Reference, SubjectVersion};
+use klamm_registry_client::{
+    Api, Definition, Error as RegistryError, Portable, Reference, SubjectVersion, subject_beside,
+};
 use klamm_schema::{FramedPayload, Guid, SchemaId, SchemaType, Side};
 use parking_lot::Mutex;
 
@@ -146,12 +148,13 @@ impl<'a> TopicSchemas<'a> {
                 None if Side::of_subject(name).is_some() => side.subject(target),
                 None => name.to_owned(),
             };
-            // A schema of another topic comes after the topic's own versions.
-            let mut key = (name, version.number);
-            while versions.get(&key).is_some_and(|other| other.id != version.id) {
-                key.1 += 1;
-            }
-            versions.insert(key, version);
+            // A withdrawn schema, or one of another topic, must not become the latest.
+            let is_foreign =
+                Side::of_subject(subject).is_some() && names::split(subject).1 != side.subject(source);
+            let has_own = |name: &str| versions.keys().any(|(other, _)| other == name);
+            let is_beside = version.deleted || is_foreign && has_own(&name);
+            let name = if is_beside { subject_beside(&name, version.id.unsigned_abs()) } else { name };
+            versions.insert((name, version.number), version);
         }
         versions
     }
@@ -257,7 +260,11 @@ impl SchemaPlan {
             let is_restored = |latest: &SubjectVersion| {
                 versions.iter().any(|(key, one)| key.0 == subject && one.id == latest.id)
             };
+            let withdrawn =
+                api.version(&subject, Some(number), true).await?.filter(|found| found.id == version.id);
             match latest {
+                None if is_known && version.deleted => continue,
+                Some(_) if withdrawn.is_some() => continue,
                 Some(latest) if is_known && !is_earlier(&latest) => continue,
                 // An import would replace the schema with which the subject's producers write.
                 Some(latest) if !is_restored(&latest) => return Err(Error::SubjectTaken(subject)),
