@@ -170,3 +170,29 @@ def test_a_search_of_text_passes_long_numbers(source, name):
     source.create(name)
     source.produce(name, [struct.pack(">q", now_ms()), b"text"])
     assert klamm(source, "consume", name, "-e", "--where", "text(value) like 'text'").stdout.strip() == "text"
+
+
+def test_no_later_run_overwrites_what_others_have_written(source, name):
+    live = f"{name}-live"
+    source.create(name)
+    source.create(live, cleanup_policy="compact")
+    source.produce(name, [{"key": "a", "value": "first"}])
+    succeed(source, "topic", "copy", name, live)
+    source.produce(name, [{"key": "a", "value": "second"}])
+    succeed(source, "topic", "copy", name, live)
+    source.produce(name, [{"key": "a", "value": "stale"}])
+    source.produce(live, [{"key": "a", "value": "new", "timestamp": now_ms() + 1000}])
+    for _ in range(2):
+        refuse(source, "--allow overwrite", "topic", "copy", name, live)
+    refuse(source, "--allow overwrite", "produce", live, "--json", lines=klamm(source, "consume", name, "-e", "--json").stdout)
+    eventually(lambda: source.values(live), [b"first", b"second", b"new"])
+
+
+def test_a_resumed_copy_catches_up(source, name):
+    source.create(name)
+    source.produce(name, [b"x" * 1000] * 1000 + [{"value": "old", "timestamp": now_ms() - 2 * DAY_MS}])
+    source.create(f"{name}-copy", retention_ms=DAY_MS)
+    refuse(source, "--allow expired", "topic", "copy", name, f"{name}-copy")
+    source.produce(name, [b"later"])
+    succeed(source, "topic", "copy", name, f"{name}-copy", "--allow", "expired")
+    eventually(lambda: source.values(f"{name}-copy")[999:], [b"x" * 1000, b"old", b"later"])

@@ -40,8 +40,9 @@ def test_each_writer_follows_the_keys_of_the_topic(source, name, partitioner):
     source.call("POST", f"/api/v1/topics/{name}/records", {"records": keyed("by REST")})
     source.create(f"{name}-fixes")
     succeed(source, "produce", f"{name}-fixes", "-K", ":", lines=lines)
-    succeed(source, "produce", name, "--json", lines=klamm(source, "consume", f"{name}-fixes", "-e", "--json").stdout)
-    succeed(source, "topic", "copy", f"{name}-fixes", name)
+    dump = klamm(source, "consume", f"{name}-fixes", "-e", "--json").stdout
+    succeed(source, "produce", name, "--json", "--allow", "overwrite", lines=dump)
+    succeed(source, "topic", "copy", f"{name}-fixes", name, "--allow", "overwrite")
     succeed(source, "topic", "redrive", f"{name}-fixes", "--to", name, "--allow", "overwrite")
     assert {len(history) for history in histories(source, name).values()} == {6}
 

@@ -120,6 +120,11 @@ export function ProduceDialog({ topic, partitions, source, onSent, onClose }: Pr
       templateDraft(topic, side).then((template) => set((before) => (before === untouched && template ? template : before)), () => undefined);
     }
   }, []);
+  // Another key belongs in its own partition, unless the user has chosen one.
+  const changeKey = (draft: Draft): void => {
+    setKey(draft);
+    if (source && partition === String(source.record.partition)) setPartition("");
+  };
   const overrides = useOverrides();
   const addHeader = (): void => setHeaders([...headers, { id: (headers.at(-1)?.id ?? 0) + 1, name: "", value: blank("text") }]);
   const send = async (): Promise<void> => {
@@ -130,7 +135,7 @@ export function ProduceDialog({ topic, partitions, source, onSent, onClose }: Pr
   };
   return (
     <FormDialog wide title={source ? "Edit and send again" : "Produce a record"} action="Send" onSubmit={send} onClose={onClose}>
-      <Editor label="Key" rows={1} draft={key} of={{ topic, side: "key" }} onChange={setKey} />
+      <Editor label="Key" rows={1} draft={key} of={{ topic, side: "key" }} onChange={changeKey} />
       <Editor label="Value" rows={value.format === "schema" ? 12 : 8} draft={value} of={{ topic, side: "value" }} onChange={setValue} />
       <HeadersEditor headers={headers} onChange={setHeaders} />
       <div class="row fields">

@@ -32,6 +32,8 @@ pub(crate) struct Checkpoint {
     /// The numbers of partitions of the source and the anchor, for which the placement was chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) partitions: Option<(usize, usize)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) times: Option<TargetTimes>,
     /// The time at which this run has fixed its end.
     pub(crate) started_ms: i64,
     /// For each partition, the next offset and the end of this run.
@@ -46,6 +48,14 @@ pub(crate) struct Checkpoint {
     pub(crate) repeats: bool,
     /// For each partition, the dead letters that any run has returned.
     pub(crate) returned: BTreeMap<i32, OffsetSet>,
+}
+
+/// The newest timestamps in a copy's target, by which a later run tells the records of others from its own.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TargetTimes {
+    pub(crate) own_ms: Option<i64>,
+    /// It is known only for a compacted target.
+    pub(crate) others_ms: Option<i64>,
 }
 
 /// Ranges of offsets that do not touch, as a map from start to end.

@@ -6,7 +6,7 @@ use klamm_client::{Record, Topic, TopicPartition};
 
 use crate::{
     CopyError, Destination, Job, Moment, Placement, RecordRange,
-    checkpoint::Checkpoint,
+    checkpoint::{Checkpoint, TargetTimes},
     earlier::{check_tombstones, earlier_progress, topic_id, topic_ids},
     extent::{Extent, gap_warning, resume},
     reader::{ReadEvent, Reader},
@@ -54,6 +54,7 @@ pub struct Copier {
     checkpoint: Checkpoint,
     progress: Progress,
     has_created_topic: bool,
+    has_earlier_end: bool,
     warnings: Vec<String>,
     step_bytes: usize,
 }
@@ -112,6 +113,7 @@ impl Copier {
                         placement => (placement, old.partitioner),
                     }),
                     is_first_run: old.is_none(),
+                    times: old.as_ref().map_or(Some(TargetTimes::default()), |old| old.times),
                     resets_timestamps: *resets_timestamps,
                 };
                 let target = Box::new(Box::pin(TargetTopic::open(&job, survey, plan, &mut warnings)).await?);
@@ -124,12 +126,15 @@ impl Copier {
             }
         };
         let anchor = topic_id(&job.target, job.anchor());
+        let times = if let Route::Topic(target) = &route { Some(target.times) } else { None };
+        let has_earlier_end = old.as_ref().is_some_and(|old| old.offsets_left() > 0) && !job.is_replay();
         let mut checkpoint = Checkpoint {
             placement,
             partitioner,
             anchor: anchor.clone(),
             cluster: job.source.known().cluster_id.clone(),
             partitions,
+            times,
             topics: topic_ids(&job),
             selection: job.selection(),
             window,
@@ -142,8 +147,14 @@ impl Copier {
             if is_copy && !job.repeats && !job.is_replay() {
                 warnings.extend(gap_warning(&job, &checkpoint, &old));
             }
-            checkpoint =
-                Checkpoint { placement, partitioner, anchor, partitions, ..resume(&job, checkpoint, old) };
+            checkpoint = Checkpoint {
+                placement,
+                partitioner,
+                anchor,
+                partitions,
+                times,
+                ..resume(&job, checkpoint, old)
+            };
             if !checkpoint.returned.is_empty() {
                 for (of, log) in
                     job.source.log_ranges(&job.source.partitions(&job.topic, None).await?, false).await?
@@ -174,6 +185,7 @@ impl Copier {
             checkpoint,
             progress,
             has_created_topic,
+            has_earlier_end,
             warnings,
             step_bytes,
         })
@@ -187,6 +199,11 @@ impl Copier {
     /// Returns the number of partitions of the target, if the job has created it.
     pub fn created_partitions(&self) -> Option<usize> {
         self.has_created_topic.then_some(self.source.partitions.len())
+    }
+
+    /// Returns whether this run finishes an earlier one, and so leaves out the records since that began.
+    pub fn has_earlier_end(&self) -> bool {
+        self.has_earlier_end
     }
 
     /// Returns the placement of a copy's records.
@@ -306,7 +323,7 @@ impl Copier {
             Route::Topic(target) => target,
         };
         let to = target.prepare(&mut record, partition, now_ms).await?;
-        self.checkpoint.partitioner = target.partitioner();
+        (self.checkpoint.partitioner, self.checkpoint.times) = (target.partitioner(), Some(target.times));
         self.writer.send((&target.name, to), &record, from).await?;
         count(&mut self.progress, &mut self.checkpoint, &target.name);
         Ok(())

@@ -66,12 +66,19 @@ pub struct Guard {
     pub(crate) choices: Choices,
     /// The ids that [`Self::check_origin`] has passed.
     native_ids: HashSet<SchemaId>,
+    /// The newest timestamp that others have written, if the topic is compacted. The outer None means that it was not looked up.
+    pub(crate) others_ms: Option<Option<i64>>,
 }
 
 impl Guard {
     /// Creates the guard of an existing topic, whose schemas are in `registry`. It makes no request yet.
     pub fn new(client: &Client, registry: RegistryClient, topic: Topic, choices: Choices) -> Self {
-        Self { survey: Survey::new(client, registry, topic), choices, native_ids: HashSet::new() }
+        Self {
+            survey: Survey::new(client, registry, topic),
+            choices,
+            native_ids: HashSet::new(),
+            others_ms: None,
+        }
     }
 
     /// Starts from the findings of an earlier guard of the same topic.
@@ -131,6 +138,26 @@ impl Guard {
             return Ok(());
         }
         Err(Refusal::Plain { topic: self.topic(), side }.into())
+    }
+
+    /// Checks that a record from another topic does not replace a newer one. The first call must precede the first write.
+    ///
+    /// # Errors
+    /// [`CopyError::Unsafe`] if the topic is compacted, and has a newer record of any key.
+    pub async fn check_order(&mut self, record: &Record) -> Result<(), CopyError> {
+        if record.key.is_none() || self.choices.allowed.contains(&Risk::Overwrite) {
+            return Ok(());
+        }
+        let others_ms = match self.others_ms {
+            Some(known) => known,
+            None => *self.others_ms.insert(self.survey.newest_compacted_ms().await?),
+        };
+        match others_ms {
+            Some(others_ms) if record.timestamp_ms < others_ms => {
+                Err(Refusal::Overwrite { topic: self.topic() }.into())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks the schema ids of a record that was read from the topic `origin`, in this cluster or another.

@@ -66,6 +66,10 @@ impl Findings {
     }
 }
 
+fn tail_start(log: &Range<i64>) -> i64 {
+    log.start.max(log.end - SAMPLED_OFFSETS)
+}
+
 /// Records from one end of some partitions.
 #[derive(Default)]
 struct Sampled {
@@ -139,7 +143,7 @@ impl Survey {
         let tail = self.tail().await;
         let (mut evidence, has_failed) = (KeyEvidence::of(&tail.records, count), tail.has_failed);
         if tail.is_partial && (evidence == KeyEvidence::None || evidence.candidates().len() > 1) {
-            let head = self.sample(|log| log.start).await;
+            let head = self.sample(|log| log.start, Isolation::ReadUncommitted).await;
             evidence = evidence.with_older(KeyEvidence::of(&head.records, count));
         }
         Ok(match evidence {
@@ -152,18 +156,34 @@ impl Survey {
 
     /// Returns whether the topic has keys, and may keep only the last record of each.
     pub(crate) async fn is_compacted(&mut self) -> Result<bool, Error> {
-        Ok(self.cleanup().await?.tombstones_ms.is_some() && self.newest_key_ms().await.is_some())
+        Ok(self.cleanup().await?.tombstones_ms.is_some() && self.has_keys().await)
     }
 
-    /// Returns the newest timestamp of a record with a key.
-    pub(crate) async fn newest_key_ms(&mut self) -> Option<i64> {
-        let records = self.tail().await.records.values().flatten();
-        records.filter(|record| record.key.is_some()).map(|record| record.timestamp_ms).max()
+    pub(crate) async fn has_keys(&mut self) -> bool {
+        self.tail().await.records.values().flatten().any(|record| record.key.is_some())
+    }
+
+    /// Returns the newest timestamp of a committed record with a key, if the topic may keep only the last record of each.
+    pub(crate) async fn newest_compacted_ms(&mut self) -> Result<Option<i64>, Error> {
+        if self.cleanup().await?.tombstones_ms.is_none() {
+            return Ok(None);
+        }
+        let tail = Box::pin(self.sample(tail_start, Isolation::ReadCommitted)).await;
+        Ok(tail
+            .records
+            .values()
+            .flatten()
+            .filter(|record| record.key.is_some())
+            .map(|record| record.timestamp_ms)
+            .max())
     }
 
     /// Returns whether the topic has got more partitions since its first keys, which may then be in two of them.
     pub(crate) async fn has_grown(&mut self) -> bool {
-        let (head, count) = (Box::pin(self.sample(|log| log.start)).await, self.topic.partitions.len());
+        let (head, count) = (
+            Box::pin(self.sample(|log| log.start, Isolation::ReadUncommitted)).await,
+            self.topic.partitions.len(),
+        );
         [&head, self.tail().await]
             .iter()
             .any(|sample| matches!(KeyEvidence::of(&sample.records, count), KeyEvidence::Grown(_)))
@@ -224,31 +244,36 @@ impl Survey {
     async fn tail(&mut self) -> &Sampled {
         let tail = match self.tail.take() {
             Some(tail) => tail,
-            None => Box::pin(self.sample(|log| log.start.max(log.end - SAMPLED_OFFSETS))).await,
+            None => Box::pin(self.sample(tail_start, Isolation::ReadUncommitted)).await,
         };
         self.findings.has_seen_records = !tail.records.is_empty();
         self.tail.insert(tail)
     }
 
-    async fn sample(&self, start: fn(&Range<i64>) -> i64) -> Sampled {
+    async fn sample(&self, start: fn(&Range<i64>) -> i64, isolation: Isolation) -> Sampled {
         let mut sampled = Sampled::default();
-        let read = timeout(LOOKUP_TIME_MAX, Box::pin(self.read(start, &mut sampled))).await;
+        let read = timeout(LOOKUP_TIME_MAX, Box::pin(self.read(start, isolation, &mut sampled))).await;
         sampled.has_failed = !matches!(read, Ok(Ok(())));
         sampled
     }
 
-    async fn read(&self, start: fn(&Range<i64>) -> i64, sampled: &mut Sampled) -> Result<(), Error> {
+    async fn read(
+        &self,
+        start: fn(&Range<i64>) -> i64,
+        isolation: Isolation,
+        sampled: &mut Sampled,
+    ) -> Result<(), Error> {
         if !self.client.may_read(&self.topic.name).await? {
             return Ok(());
         }
         let led = self.topic.partitions.iter().zip(0..).filter(|(partition, _)| partition.leader >= 0);
         let led = Vec::from_iter(led.map(|(_, index)| TopicPartition::new(&self.topic.name, index)));
-        let mut logs = self.client.log_ranges(&led, false).await?;
+        let mut logs = self.client.log_ranges(&led, isolation == Isolation::ReadCommitted).await?;
         logs.retain(|_, log| !log.is_empty());
         sampled.is_partial = logs.values().any(|log| log.end - log.start > SAMPLED_OFFSETS);
         let chosen = logs.iter().step_by(logs.len().div_ceil(SAMPLED_PARTITIONS_MAX).max(1));
         let mut unread = BTreeMap::from_iter(chosen.map(|(of, log)| (of.clone(), start(log))));
-        let fetcher = Fetcher::new(self.client.clone(), Isolation::ReadUncommitted, unread.clone());
+        let fetcher = Fetcher::new(self.client.clone(), isolation, unread.clone());
         let mut fetcher = fetcher.at_once().in_responses_of(SAMPLED_BYTES_MAX as i32);
         fetcher.limit(SAMPLED_BYTES_MAX / SAMPLED_PARTITIONS_MAX);
         fetcher.limit_memory(SAMPLED_BYTES_MAX);

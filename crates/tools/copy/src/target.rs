@@ -5,8 +5,8 @@ use klamm_registry_client::{Error as RegistryError, RegistryClient};
 use klamm_schema::Side;
 
 use crate::{
-    CopyError, Guard, Job, Partitioner, Placement, RecordRange, Refusal, Risk, partitioner::KeyEvidence,
-    schemas::SchemaCarrier, survey::Survey,
+    CopyError, Guard, Job, Partitioner, Placement, RecordRange, Refusal, Risk, checkpoint::TargetTimes,
+    partitioner::KeyEvidence, schemas::SchemaCarrier, survey::Survey,
 };
 
 /// The keys that decide which records a topic accepts and keeps. In another cluster, their defaults may differ.
@@ -117,6 +117,8 @@ pub(crate) struct TargetPlan<'a> {
     /// The placement and the partitioner of earlier runs.
     pub(crate) earlier: (Option<Placement>, Option<Partitioner>),
     pub(crate) is_first_run: bool,
+    /// None if an earlier run has not recorded them.
+    pub(crate) times: Option<TargetTimes>,
     pub(crate) resets_timestamps: bool,
 }
 
@@ -127,8 +129,7 @@ pub(crate) struct TargetTopic {
     resets_timestamps: bool,
     /// From this timestamp on, the target deletes no record sooner than the source does.
     expected_since_ms: i64,
-    /// The newest timestamp that a compacted target had before the copy. An older record may replace a newer one.
-    newest_key_ms: Option<i64>,
+    pub(crate) times: TargetTimes,
     source: Survey,
     guard: Guard,
     /// None if the records keep their schema ids.
@@ -145,7 +146,7 @@ impl TargetTopic {
         plan: TargetPlan<'_>,
         warnings: &mut Vec<String>,
     ) -> Result<Self, CopyError> {
-        let TargetPlan { name, existing, asked, earlier, is_first_run, resets_timestamps } = plan;
+        let TargetPlan { name, existing, asked, earlier, is_first_run, times, resets_timestamps } = plan;
         let is_shared = job.target_registry.is_none() && job.is_within_cluster();
         let registry = match &job.target_registry {
             Some(registry) => registry.clone(),
@@ -176,8 +177,15 @@ impl TargetTopic {
             return Err(CopyError::TooFewPartitions { topic: name.to_owned(), partition });
         }
         let is_filled_by_others = is_first_run && !is_missing;
-        let newest_key_ms = Box::pin(check_compaction(job, placement, &mut source, &mut guard, name)).await?;
-        let newest_key_ms = newest_key_ms.filter(|_| is_filled_by_others);
+        Box::pin(check_compaction(job, placement, &mut source, &mut guard, name)).await?;
+        let times = match times {
+            Some(times) if !is_missing => {
+                Box::pin(with_new_records(times, is_first_run, &mut guard.survey)).await?
+            }
+            // The records of 0.1.4's runs count as the copy's own.
+            None => TargetTimes { own_ms: guard.survey.newest_compacted_ms().await?, others_ms: None },
+            Some(times) => times,
+        };
         let mut schemas = None;
         if !(job.is_dry_run || job.is_replay() || job.leaves_schemas) {
             let copied = async {
@@ -200,6 +208,7 @@ impl TargetTopic {
             let created = Box::pin(create(job, &source.topic, name, warnings)).await?;
             guard = Guard::new(&job.target, registry, created, guard.choices);
         }
+        guard.others_ms = Some(times.others_ms);
         let expected_since_ms =
             Box::pin(expiry_of_source(job, placement, &mut source, &mut guard.survey)).await?;
         let (name, is_placement_asked, takes_plain) =
@@ -210,7 +219,7 @@ impl TargetTopic {
             is_placement_asked,
             resets_timestamps,
             expected_since_ms,
-            newest_key_ms,
+            times,
             source,
             guard,
             schemas,
@@ -230,13 +239,11 @@ impl TargetTopic {
         partition: i32,
         now_ms: i64,
     ) -> Result<i32, CopyError> {
-        if record.key.is_some() && self.newest_key_ms.is_some_and(|newest_ms| record.timestamp_ms < newest_ms)
-        {
-            return Err(Refusal::Overwrite { topic: self.name.clone() }.into());
-        }
+        self.guard.check_order(record).await?;
         if self.resets_timestamps {
             record.timestamp_ms = now_ms;
         }
+        self.times.own_ms = self.times.own_ms.max(Some(record.timestamp_ms));
         if record.timestamp_ms < self.expected_since_ms {
             self.guard.check_age(record, now_ms).await?;
         }
@@ -283,30 +290,41 @@ impl TargetTopic {
     }
 }
 
-/// Refuses a job after which a compacted target could keep the wrong record of a key. Returns that target's newest timestamp, unless the user
-/// lets older records replace newer ones.
+/// Adds the records that others have written to a compacted target since the last run.
+async fn with_new_records(
+    times: TargetTimes,
+    is_first_run: bool,
+    target: &mut Survey,
+) -> Result<TargetTimes, CopyError> {
+    // The broker's timestamps don't tell whose a record is.
+    let is_unclear = !is_first_run && target.cleanup().await?.has_append_times;
+    let new_ms = target.newest_compacted_ms().await?.filter(|ms| Some(*ms) > times.own_ms && !is_unclear);
+    Ok(TargetTimes { others_ms: times.others_ms.max(new_ms), ..times })
+}
+
+/// Refuses a job after which a compacted target could keep the wrong record of a key.
 async fn check_compaction(
     job: &Job,
     placement: Placement,
     source: &mut Survey,
     Guard { survey: target, choices, .. }: &mut Guard,
     name: &str,
-) -> Result<Option<i64>, CopyError> {
-    if target.cleanup().await?.tombstones_ms.is_none() || source.newest_key_ms().await.is_none() {
-        return Ok(None);
+) -> Result<(), CopyError> {
+    if target.cleanup().await?.tombstones_ms.is_none() || !source.has_keys().await {
+        return Ok(());
     }
     let (topic, is_allowed) = (name.to_owned(), |risk| choices.allowed.contains(&risk));
     let splits_histories = job.filter.as_ref().is_some_and(|filter| !filter.reads_only_keys());
     let refusal = if splits_histories && !job.is_replay() && !is_allowed(Risk::Gaps) {
         Refusal::Stale { topic }
     } else if is_allowed(Risk::Overwrite) {
-        return Ok(None);
+        return Ok(());
     } else if job.is_replay() {
         Refusal::Overwrite { topic }
     } else if placement == Placement::Key && source.has_grown().await {
         Refusal::Reordered { topic }
     } else {
-        return Ok(target.newest_key_ms().await);
+        return Ok(());
     };
     Err(refusal.into())
 }

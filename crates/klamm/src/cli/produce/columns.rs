@@ -80,6 +80,12 @@ impl<'a> Columns<'a> {
             Vec::from_iter(rows.iter().map(|row| cell_at(row, index)).filter(|cell| !cell.is_empty()))
         };
         let samples: Vec<_> = (0..names.len()).map(sample).collect();
+        let is_guessed = flags.first_row.is_none() && flags.columns.is_empty();
+        if is_guessed
+            && dialect.names.iter().zip(&samples).any(|((name, _), cells)| looks_like_cells(name, cells))
+        {
+            return Err(InputProblem::DoubtfulFirstRow);
+        }
         let separator = dialect.syntax.delimiter;
         let notation = Notation {
             separator,
@@ -171,6 +177,28 @@ impl<'a> Columns<'a> {
             Record { offset: -1, timestamp_ms: now_ms, key: key.map(Into::into), value, headers: vec![] };
         Ok(format.with_headers(format.encoders.encode(record)?))
     }
+}
+
+/// Returns whether a column's name is a code or an address of the same form as its cells, such as `A-100` above `A-101`.
+fn looks_like_cells(name: &str, cells: &[&str]) -> bool {
+    let form = |text: &str| {
+        let class = |one: char| {
+            if one.is_alphabetic() {
+                'a'
+            } else if one.is_numeric() {
+                '9'
+            } else {
+                one
+            }
+        };
+        let mut form = Vec::from_iter(text.chars().map(class));
+        form.dedup();
+        form
+    };
+    let own = form(name);
+    let is_code =
+        own.contains(&'@') || own.contains(&'9') && own.contains(&'a') && !name.starts_with("column_");
+    is_code && !cells.is_empty() && cells.iter().all(|cell| form(cell) == own)
 }
 
 impl CellWriter<'_> {

@@ -248,11 +248,14 @@ impl<'a> InputFeeder<'a> {
                 ))
             }
         };
-        if self.resets_timestamps {
-            record.timestamp_ms = now_ms;
-        }
         let origin = Origin { input: self.input, line };
         let checked = async {
+            if place.offset.is_some() {
+                guard.check_order(&record).await?;
+            }
+            if self.resets_timestamps {
+                record.timestamp_ms = now_ms;
+            }
             guard.check(&record, now_ms).await?;
             if let Some(topic) = place.topic.as_ref().filter(|_| self.settings.format.encoders.is_empty()) {
                 guard.check_origin(&record, topic).await?;

@@ -25,7 +25,7 @@ pub(super) enum InputEncoding {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum FirstRow {
+pub(super) enum FirstRow {
     Header,
     Data,
 }
@@ -66,7 +66,7 @@ pub(super) struct CsvArgs {
     skip_lines: Option<usize>,
     /// CSV: whether the first row has the names of the columns [default: detected; with --columns, data]
     #[arg(long, value_enum, value_name = "ROLE")]
-    first_row: Option<FirstRow>,
+    pub(super) first_row: Option<FirstRow>,
     /// CSV: the names of the columns
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
     pub(super) columns: Vec<String>,

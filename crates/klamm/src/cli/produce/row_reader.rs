@@ -3,11 +3,16 @@
 //! Contract: each row that gives no record is an error or is counted in a warning, unless it is blank. If the dialect is ambiguous, nothing
 //! is sent, because records can't be taken back.
 
-use std::{borrow::Cow, collections::HashMap, ops::Range};
+use std::{
+    borrow::Cow,
+    collections::{HashMap, VecDeque},
+    ops::Range,
+};
 
 use klamm_client::Record;
 use klamm_text_files::{
     CsvDialect, FilePiece, Notice, SkipReason, SplitError, Splitter, TextFormat, excerpt, is_totals_row,
+    is_typed,
 };
 use serde_json::value::RawValue;
 
@@ -21,6 +26,8 @@ use crate::cli::{
     say::plural,
 };
 
+const FOOTER_ROWS_MAX: usize = 10;
+
 pub(super) struct RowReader<'a> {
     settings: &'a ReadSettings,
     name: &'a str,
@@ -32,8 +39,12 @@ pub(super) struct RowReader<'a> {
     /// The columns of a CSV file, from its first piece on.
     columns: Option<Columns<'a>>,
     skipped_rows: usize,
-    /// A row that is the sum of the others, unless another row follows.
-    totals: Option<NumberedRecord>,
+    /// A row that is the sum of the others and the notes below it, unless another row follows.
+    footer: VecDeque<NumberedRecord>,
+    /// Whether such a row has followed, so that they are data.
+    is_footer_data: bool,
+    /// Whether a row has had an empty first cell. Otherwise a last one with only numbers behind it is a sum.
+    has_unlabelled_rows: bool,
     is_at_end: bool,
     /// The reason why the input can't be read beyond the records in `splitter`.
     error: Option<SplitError>,
@@ -56,7 +67,9 @@ impl<'a> RowReader<'a> {
             unread: 0..0,
             columns: None,
             skipped_rows: 0,
-            totals: None,
+            footer: VecDeque::new(),
+            is_footer_data: false,
+            has_unlabelled_rows: false,
             is_at_end: false,
             error: None,
         }
@@ -79,6 +92,10 @@ impl<'a> RowReader<'a> {
 
     pub(super) fn next(&mut self, now_ms: i64) -> Result<Option<NumberedRecord>, InputError> {
         loop {
+            if self.is_footer_data {
+                self.is_footer_data = self.footer.len() > 1;
+                return Ok(self.footer.pop_front());
+            }
             let (Some(piece), Some(index)) = (&self.piece, self.unread.next()) else {
                 if self.read_piece()? {
                     continue;
@@ -98,9 +115,9 @@ impl<'a> RowReader<'a> {
                     self.skipped_rows += usize::from(!text.is_empty());
                     continue;
                 }
-                _ if self.totals.is_some() => {
-                    self.unread.start = index;
-                    return Ok(self.totals.take());
+                _ if self.footer.len() == FOOTER_ROWS_MAX || !self.footer.is_empty() && !is_note(&cells) => {
+                    (self.unread.start, self.is_footer_data) = (index, true);
+                    continue;
                 }
                 Ok(()) if is_checked && equals_header(&cells, dialect) => {
                     self.skip_doubtful(line, InputProblem::RepeatedHeader)?;
@@ -110,10 +127,15 @@ impl<'a> RowReader<'a> {
                 Err(SkipReason::Quote(cause)) => Err(RecordError::Quote(cause)),
                 Err(SkipReason::CellCount(found)) => Err(cell_count_error(dialect, found, text)),
             };
-            if !is_checked || !is_totals_row(&cells) {
+            let is_unlabelled = cells.len() > 1 && cells[0].is_empty();
+            let is_sum = is_unlabelled
+                && !std::mem::replace(&mut self.has_unlabelled_rows, true)
+                && index > 1
+                && cells.iter().all(|cell| cell.is_empty() || is_typed(cell));
+            if !is_checked || self.footer.is_empty() && !is_sum && !is_totals_row(&cells) {
                 return Ok(Some((line, read)));
             }
-            self.totals = Some((line, read));
+            self.footer.push_back((line, read));
         }
     }
 
@@ -170,7 +192,7 @@ impl<'a> RowReader<'a> {
                 Notice::TitleRows { count, example } => {
                     format!("skipped {}, from \"{example}\" on; --skip-lines sets their number", plural(count, "title row"))
                 }
-                Notice::NumbersAsHeader => return Err(InputProblem::NumbersInFirstRow),
+                Notice::NumbersAsHeader => return Err(InputProblem::DoubtfulFirstRow),
                 Notice::NoHeader => {
                     "the first row looks like data; --columns names the columns, or --first-row header takes its cells".to_owned()
                 }
@@ -181,7 +203,7 @@ impl<'a> RowReader<'a> {
     }
 
     fn end(&mut self) -> Result<(), InputError> {
-        if let Some((line, _)) = self.totals.take() {
+        while let Some((line, _)) = self.footer.pop_front() {
             self.skip_doubtful(line, InputProblem::Totals)?;
         }
         if self.skipped_rows > 0 {
@@ -191,6 +213,10 @@ impl<'a> RowReader<'a> {
         }
         Ok(())
     }
+}
+
+fn is_note(cells: &[Cow<'_, str>]) -> bool {
+    !cells.is_empty() && cells[1..].iter().all(|cell| cell.is_empty())
 }
 
 /// Among columns of strings, such a row may be data.

@@ -69,7 +69,7 @@ pub(super) struct InputError {
 pub(super) enum InputProblem {
     #[error("the row repeats the header, or is data; {DOUBT_REMEDY}")]
     RepeatedHeader,
-    #[error("the last row is a sum of the others, or data; {DOUBT_REMEDY}")]
+    #[error("the row is a sum of the others, or data; {DOUBT_REMEDY}")]
     Totals,
     #[error("{0}{remedy}", remedy = split_remedy(.0))]
     Split(SplitProblem),
@@ -88,9 +88,9 @@ pub(super) enum InputProblem {
     )]
     OneColumn,
     #[error(
-        "the first row has years or counts from 0, so it may be the header or data; pass --first-row header or --first-row data"
+        "the first row has years, counts from 0 or codes like the later rows, so it may be the header or data; pass --first-row header or --first-row data"
     )]
-    NumbersInFirstRow,
+    DoubtfulFirstRow,
     #[error("--columns has {given} names, and the first row has {found} cells")]
     ColumnCount { given: usize, found: usize },
     #[error("there is no column {name:?} for the key; the columns are {columns}")]

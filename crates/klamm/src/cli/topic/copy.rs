@@ -197,7 +197,21 @@ pub(super) async fn redrive(args: RedriveArgs, remote: &ConnectionArgs) -> Resul
     run(open(&job).await?, &job, "returned").await
 }
 
-async fn run(mut copier: Copier, job: &Job, verb: &str) -> Result<(), CliError> {
+/// Runs a job up to the end that its source has now.
+async fn run(copier: Copier, job: &Job, verb: &str) -> Result<(), CliError> {
+    let must_catch_up = copier.has_earlier_end() && !job.is_dry_run;
+    run_once(copier, job, verb).await?;
+    if !must_catch_up {
+        return Ok(());
+    }
+    let job = Job { repeats: false, ..job.clone() };
+    match open(&job).await? {
+        copier if copier.progress().offsets_left == 0 => Ok(()),
+        copier => run_once(copier, &job, verb).await,
+    }
+}
+
+async fn run_once(mut copier: Copier, job: &Job, verb: &str) -> Result<(), CliError> {
     let earlier = copier.progress().earlier_records;
     if earlier > 0 {
         let hint = if job.repeats { "this one resumes them" } else { "--again repeats them" };

@@ -167,9 +167,11 @@ fn doubtful_input_is_reported() {
 #[test]
 fn a_row_that_may_not_be_data_needs_a_decision() {
     let broker = Broker::start();
-    for (topic, input, rows) in
-        [("header", "a,b\nx,y\na,b\nv,w\n", 3), ("totals", "a,b\nsum,1\nx,2\nTotal,3\n\n", 3)]
-    {
+    for (topic, input, rows) in [
+        ("header", "a,b\nx,y\na,b\nv,w\n", 3),
+        ("totals", "a,b\nsum,1\nx,2\nTotal,3\n\n", 3),
+        ("sum", "a,b\nx,1\ny,2\n,3\n", 3),
+    ] {
         let (records, stderr, succeeded) = broker.load(topic, "--format|csv", input);
         assert!(!succeeded && records.is_empty() && stderr.contains("--doubtful-rows"), "{topic}: {stderr}");
         for (action, expected) in [("skip", rows - 1), ("keep", rows)] {
@@ -177,6 +179,19 @@ fn a_row_that_may_not_be_data_needs_a_decision() {
             let (records, stderr, succeeded) = broker.load(&format!("{topic}-{action}"), &flags, input);
             assert_eq!((succeeded, records.lines().count()), (true, expected), "{topic}: {stderr}");
         }
+    }
+}
+
+#[test]
+fn a_footer_or_a_first_row_like_the_others_needs_a_decision() {
+    let broker = Broker::start();
+    for (topic, input, flag) in [
+        ("footer", "a,b\nx,1\ny,2\nTotal,3\nExported today,\n", "--doubtful-rows"),
+        ("codes", "A-100,red\nA-101,blue\nA-102,red\n", "--first-row"),
+        ("addresses", "ann@example.com\nbob@example.com\n", "--first-row"),
+    ] {
+        let (records, stderr, succeeded) = broker.load(topic, "--format|csv", input);
+        assert!(!succeeded && records.is_empty() && stderr.contains(flag), "{topic}: {stderr}");
     }
 }
 
