@@ -35,7 +35,7 @@ impl PostgresBlobs {
     async fn put_once(&self, name: &str, value: &[u8]) -> Result<(), Failure> {
         let mut client = self.0.client().await?;
         let put = with_deadline(value.len() as u64, async {
-            let transaction = client.transaction().await?;
+            let transaction = client.session.transaction().await?;
             let (bytes, mut part, mut rest) = (value.len() as i64, 0_i64, value);
             // An empty value has one part, too.
             while part == 0 || !rest.is_empty() {

@@ -44,7 +44,7 @@ impl Connector {
     async fn connect(&self, host: usize) -> Result<Session, Failure> {
         let mut config = self.address.hosts[host].clone();
         if let Some(file) = &self.address.password_file {
-            config.password(read_password(&self.address.display_url, file)?);
+            config.password(read_password(&self.address.display_url, file).await?);
         }
         let tls = MakeRustlsConnect::new(self.address.current_tls());
         let connected = Box::pin(config.connect(tls)).await;

@@ -31,9 +31,9 @@ ALTER TABLE blobs ALTER value SET STORAGE EXTERNAL;
 
 /// Creates the tables unless they exist. A user without permission to create them can use tables that another user created.
 pub(crate) async fn create(server: &ServerConnections) -> Result<(), Failure> {
-    let mut client = server.connect().await?;
+    let mut client = server.lease().await?;
     let created = with_deadline(0, async {
-        let transaction = client.transaction().await?;
+        let transaction = client.session.transaction().await?;
         let exist = transaction.query_typed_one(TABLES_EXIST_SQL, &[]).await?;
         if !exist.get::<_, bool>(0) {
             transaction.batch_execute(ADVISORY_LOCK_SQL).await?;

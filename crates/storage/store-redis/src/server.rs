@@ -83,12 +83,10 @@ impl Server {
     async fn connect(&self) -> Result<MultiplexedConnection, Failure> {
         // Disable the library's timeouts, because Klamm applies its own deadlines.
         let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
-        let password = self
-            .master
-            .password_file
-            .as_ref()
-            .map(|file| read_password(&self.display_url, file))
-            .transpose()?;
+        let password = match &self.master.password_file {
+            Some(file) => Some(read_password(&self.display_url, file).await?),
+            None => None,
+        };
         let handshake = with_deadline(0, async {
             let client = Box::pin(self.master.client(password)).await?;
             let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;

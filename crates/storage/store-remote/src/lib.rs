@@ -6,12 +6,12 @@ mod lines;
 
 use std::{future::Future, path::Path, time::Duration};
 
-use klamm_env::Backoff;
+use klamm_env::{Backoff, Env};
 use klamm_store::{BlobError, ConnectError, DriverError, PutError};
 use tokio::time::{sleep, timeout};
 
 pub use continuity::NewestEntry;
-pub use lines::{RoundRobinPool, SharedConnection};
+pub use lines::{CALLS_PER_REGROWTH, RoundRobinPool, SharedConnection};
 
 /// The base deadline of a call. The transfer time for the call's bytes is added to it.
 pub const DEADLINE: Duration = Duration::from_secs(10);
@@ -120,12 +120,13 @@ where
 ///
 /// # Errors
 /// If the file can't be read. That may pass, as it does while the file is being replaced.
-pub fn read_password(display_url: &str, file: &Path) -> Result<String, Failure> {
-    let text = std::fs::read_to_string(file).map_err(|error| Failure {
+pub async fn read_password(display_url: &str, file: &Path) -> Result<String, Failure> {
+    let unreadable = |error| Failure {
         text: format!("{display_url}: its password_file can't be read: {error}"),
         refused: false,
-    })?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    };
+    let bytes = Env::os().disk.read(file).await.map_err(unreadable)?;
+    Ok(String::from_utf8_lossy(&bytes).trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// Returns the time that `bytes` bytes take at the slowest allowed transfer rate.

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use crate::{Failure, connect_with_retry};
 
 /// A pool that has shrunk tries to get all its connections again after this many calls.
-const CALLS_PER_REGROWTH: usize = 10_000;
+pub const CALLS_PER_REGROWTH: usize = 10_000;
 
 /// A connection to a storage server that concurrent calls share.
 #[derive(Debug, Clone)]

@@ -56,7 +56,7 @@ async fn a_new_connection_reads_the_password_again() {
 #[tokio::test]
 #[ignore = "needs PostgreSQL: ./test main"]
 async fn a_server_without_fsync_is_accepted_only_if_commits_wait_for_neons_storage() {
-    let Some(server) = server(&["--neon.timeline_id=1"]) else { return };
+    let Some(server) = server(&["neon.timeline_id=1"]) else { return };
     check_url(&server.url()).await.unwrap();
     for (standby, is_accepted) in [("other", false), ("walproposer", true)] {
         server.sql(&format!("ALTER SYSTEM SET synchronous_standby_names = {standby}")).unwrap();
