@@ -2,6 +2,7 @@
 //! format has its own source file with its codec, version and round-trip test.
 
 pub(crate) mod chunk;
+pub(crate) mod clean_stop;
 pub(crate) mod deleted;
 pub(crate) mod file_header;
 pub(crate) mod head;

@@ -12,7 +12,7 @@
 //! - `catalog` and `keys` are the in-memory index, which can be rebuilt.
 //! - `driver`, `segments` and `snapshots` implement the internal traits of `klamm-store`.
 //! - `merge` writes the needed batches of several segments into one, with a part for each lifetime. `reorder` uses it to sort a cold segment by partition.
-//! - `deletions` records which segments were deleted, to tell them from lost ones.
+//! - `deletions` records which segments were deleted, to tell them from lost ones. `clean_stop` tells a damaged end from a torn write.
 //! - `read` reads bytes, in the ranges that `coalesce` plans. `read_ahead` loads a partition's next batches from merged segments.
 //! - [`offline`] reads and encodes single files for repairs.
 //! - `space` monitors the disk's free space.
@@ -25,6 +25,7 @@
 
 mod ahead;
 mod catalog;
+mod clean_stop;
 mod coalesce;
 mod deletions;
 mod driver;

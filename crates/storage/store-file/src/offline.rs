@@ -24,17 +24,19 @@ pub use self::{
     encode::{encode_chunk, encode_head, encode_journal, encode_segment},
     raw_file::{RawEntry, RawFile, RecoveredIndex},
 };
-pub use crate::deletions::DELETIONS_FILE;
 use crate::{
-    OpenError,
+    OpenError, clean_stop,
     deletions::find_lost_slots,
+    format::file_header::FILE_HEADER_BYTES,
     format::{
         FormatError, chunk, head,
         name::{self, PartId},
         parts::PartTable,
         trailer::{self, TRAILER_BYTES, Trailer},
     },
+    scan::scan,
 };
+pub use crate::{clean_stop::CLEAN_STOP_FILE, deletions::DELETIONS_FILE};
 
 const PAGE_BYTES: usize = 4096;
 
@@ -160,6 +162,24 @@ pub async fn list_lost_slots(
     let present =
         files.iter().zip(starts).map(|(file, next)| file.id.first..file.sealed_end().unwrap_or(next));
     find_lost_slots(disk, folder, present.collect()).await
+}
+
+/// Describes the loss of entries that the journal had at a clean stop, if there is one.
+pub async fn find_loss_since_clean_stop(
+    disk: &dyn Disk,
+    folder: &Path,
+    files: &[ListedFile],
+) -> Result<Option<&'static str>, OpenError> {
+    let Some(mark) = clean_stop::read(disk, folder).await? else { return Ok(None) };
+    let (last, mut scanned) = (files.last(), None);
+    if let Some(last) = last.filter(|last| last.exists && last.trailer.is_none()) {
+        let file = disk.open(&last.path, OpenMode::Read).await.map_err(OpenError::io("open", &last.path))?;
+        let end = file.data_end().await.map_err(OpenError::io("find the end of", &last.path))?;
+        // A file that can't be scanned has lost entries too.
+        scanned =
+            Some(scan(&file, last.shard, FILE_HEADER_BYTES as u64..end, |_, _| {}).await.unwrap_or_default());
+    }
+    Ok(mark.find_loss(last.map(|last| (last.id.first, scanned.as_ref()))).map(|_| clean_stop::LOST_ENTRIES))
 }
 
 /// Lists the names of the snapshot chunks in a shard's directory.

@@ -21,6 +21,7 @@ use self::{
 use crate::{
     FatalHandler, FileStore, OpenError, Options,
     catalog::{Catalog, JournalFile},
+    clean_stop,
     deletions::{DELETIONS_FILE, check_segments},
     format::{
         file_header::FILE_HEADER_BYTES,
@@ -112,6 +113,14 @@ impl FileStore {
             }
             next = slots_end.unwrap_or(file.first);
         }
+        let scan = active.as_ref().map(|(_, _, scan)| scan);
+        if let Some(mark) = clean_stop::read(&*disk, folder).await?
+            && let Some(position) = mark.find_loss(files.last().map(|file| (file.first, scan)))
+        {
+            let path = journal.join(format!("{:020}.log", mark.first.0));
+            return Err(OpenError::Damaged { path, position, what: clean_stop::LOST_ENTRIES.to_owned() });
+        }
+        let gaps = scan.map_or(0, |scan| scan.gaps.len() as u64);
         if head.is_some() {
             check_segments(&*disk, folder, catalog.slot_ranges_except(None)).await?;
         }
@@ -132,7 +141,7 @@ impl FileStore {
             let (file, from, to) = (path.display(), bytes.start, bytes.end);
             tracing::warn!(shard = shard.0, %file, from, to, "a journal file has invalid bytes between its entries");
         }
-        let recovered = RecoveredState { catalog, writer, heads };
+        let recovered = RecoveredState { catalog, writer, heads, gaps };
         let files = Adapter::wrap(Self::start(disk, folder, shard, options, fatal, recovered));
         let store = ShardStore {
             journal: Arc::new(Carrier::new(Arc::clone(&files), shard)),

@@ -97,6 +97,7 @@ pub struct FileStore {
     pub(crate) lifetimes: Mutex<Arc<Lifetimes>>,
     /// The slots that this process last wrote to the record of deletions.
     pub(crate) recorded_deletions: Mutex<Option<Vec<Range<Slot>>>>,
+    pub(crate) gaps_at_open: (Slot, u64),
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -105,6 +106,8 @@ pub(crate) struct RecoveredState {
     pub(crate) catalog: Catalog,
     pub(crate) writer: Writer,
     pub(crate) heads: Heads,
+    /// The number of invalid ranges in the active file.
+    pub(crate) gaps: u64,
 }
 
 impl FileStore {
@@ -116,7 +119,8 @@ impl FileStore {
         fatal: FatalHandler,
         recovered: RecoveredState,
     ) -> Self {
-        let reader = Arc::new(ReadCaches::new(&options));
+        let (reader, gaps_at_open) =
+            (Arc::new(ReadCaches::new(&options)), (recovered.writer.first, recovered.gaps));
         let shared = Arc::new(Shared {
             disk,
             folder: folder.to_owned(),
@@ -155,6 +159,7 @@ impl FileStore {
             unused_parts: Mutex::default(),
             lifetimes: Mutex::default(),
             recorded_deletions: Mutex::default(),
+            gaps_at_open,
             tasks: Mutex::new(tasks),
         }
     }

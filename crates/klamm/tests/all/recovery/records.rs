@@ -245,3 +245,25 @@ fn a_lost_abort_marker_neither_shows_its_records_nor_blocks_readers() {
     transact(&broker.address).unwrap();
     assert_eq!(broker.run("klamm consume t -c 3 2> /dev/null"), "is-committed\nplain\nis-committed\n");
 }
+
+#[test]
+fn damage_after_a_clean_stop_is_no_torn_write() {
+    let (work_dir, last) = (WorkDir::new(), "tail-5");
+    let broker = work_dir.start();
+    broker.run("for number in $(seq 5); do echo tail-$number | klamm produce t -q; done");
+    let records = records(&broker);
+    broker.stop();
+    let cut = |file: &PathBuf, text: &str| {
+        let bytes = fs::read(file).unwrap();
+        fs::write(file, &bytes[..find(&bytes, text)]).unwrap();
+    };
+    let damages: [&dyn Fn(&PathBuf); 3] =
+        [&|file| flip_text(file, last), &|file| cut(file, last), &|file| cut(file, "tail-2")];
+    let filled = FilledDir { work_dir, records };
+    for damage in damages {
+        let damaged = filled.damaged(|_, files| damage(&files[0]));
+        damaged.check_refused();
+        assert!(damaged.salvage().contains("t-0"));
+        damaged.start().run("echo new | klamm produce t -q");
+    }
+}

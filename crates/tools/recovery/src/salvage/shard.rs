@@ -10,8 +10,8 @@ use klamm_partition::Partitions;
 use klamm_shard::{Checkpoint, chunk_position};
 use klamm_store::{EntryHash, EntryKind, Head, Key, SegmentId};
 use klamm_store_file::offline::{
-    DELETIONS_FILE, ListedFile, RawFile, chunk_path, encode_chunk, encode_head, encode_journal, journal_path,
-    list_chunks, list_files, list_lost_slots,
+    CLEAN_STOP_FILE, DELETIONS_FILE, ListedFile, RawFile, chunk_path, encode_chunk, encode_head,
+    encode_journal, find_loss_since_clean_stop, journal_path, list_chunks, list_files, list_lost_slots,
 };
 
 use super::{
@@ -68,7 +68,12 @@ impl ShardFiles {
         let mut obsolete: Vec<_> = replaced.iter().map(|file| journal_path(file.id)).collect();
         let chunks = list_chunks(disk, &path).await?;
         obsolete.extend(chunks.iter().map(|name| chunk_path(name)));
-        obsolete.extend(list(disk, &path).await?.into_iter().filter(|name| name == HEAD_MARKER_FILE));
+        obsolete.extend(
+            list(disk, &path)
+                .await?
+                .into_iter()
+                .filter(|name| name == HEAD_MARKER_FILE || name == CLEAN_STOP_FILE),
+        );
 
         let start = ReplayStart::read(disk, &path, &files).await?;
         let lost_snapshot = start.base.is_none() && (start.overlay.is_some() || !start.found.is_empty());
@@ -82,6 +87,12 @@ impl ShardFiles {
         let snapshot_end = chunks.iter().filter_map(|name| chunk_position(name)).max();
         if found.is_empty() && snapshot_end > Some(Key { epoch: state.epoch, slot: last }) {
             found.push(format!("{}: its journal ends before its last snapshot", path.display()));
+            state.mark_entries_lost();
+        }
+        if let Some(loss) =
+            find_loss_since_clean_stop(disk, &path, &files).await?.filter(|_| found.is_empty())
+        {
+            found.push(format!("{}: {loss}", path.display()));
             state.mark_entries_lost();
         }
         let (end, batches) = (last.next(), Some(Vec::new()));
