@@ -80,4 +80,4 @@ class TlsCluster:
         return int(message.offset())
 
     def controller(self) -> int:
-        return int(json.loads(self.klamm("cluster", "status", "-o", "json"))[0]["controller"])
+        return int(next(each["broker"] for each in json.loads(self.klamm("cluster", "brokers", "-o", "json")) if each["controller"]))

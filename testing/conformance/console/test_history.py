@@ -1,5 +1,6 @@
 """The history that brokers keep for the overview's charts."""
 
+import json
 import re
 
 from klamm_harness import eventually
@@ -105,7 +106,7 @@ def test_a_cluster_keeps_its_history_across_a_restart_of_the_controller(start):
 
 def test_a_controller_without_http_keeps_the_history(start):
     brokers = start.cluster(3, FAST, "http=")
-    controller = int(re.search(r'"controller": ?(\d)', brokers[1].klamm("cluster", "status", "-o", "json"))[1])
+    controller = next(each["broker"] for each in json.loads(brokers[1].klamm("cluster", "brokers", "-o", "json")) if each["controller"])
     follower = brokers[controller % 3 + 1]
     follower.kill()
     follower.configs["http"] = follower.http

@@ -34,7 +34,6 @@ LISTINGS: list[tuple[str, list[str]]] = [
     ("team list", []),
     ("quota list", []),
     ("client list", ["--topic", TOPIC]),
-    ("cluster status", []),
     ("cluster brokers", []),
     ("cluster shards", []),
     ("cluster disks", []),
@@ -125,9 +124,10 @@ def run(klamm: Klamm) -> Printed:
         running.enter_context(open_transaction(klamm.address, TRANSACTION, TOPIC))
         for command, arguments in LISTINGS:
             printed.run(klamm, command, *arguments)
+        printed.run(klamm, "cluster status", status=1)  # one broker is too few for the default of three replicas
         klamm.run("produce", "filler", "--partition=0", records=FILLER)
         (only_broker,) = json.loads(klamm.run("cluster", "brokers", "-o", "json"))
-        printed.run(klamm, "cluster may-stop", str(only_broker["broker"]))
+        printed.run(klamm, "cluster may-stop", str(only_broker["broker"]), "--allow-outage")
         apply_topic(klamm, printed)
         scenario_schemas.run(klamm, printed)
         scenario_groups.describe_consumer_and_share_groups(klamm, printed)

@@ -9,6 +9,7 @@ mod upgrade;
 
 use clap::{Args, Subcommand};
 use klamm_client::{Client, ConfigChange, ConfigOwner};
+use klamm_text_files::printable;
 use serde_json::json;
 
 use self::served::{ServedShard, served_shards};
@@ -21,8 +22,11 @@ use super::{
 /// The subcommands of `klamm cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Show the cluster's status, and whether all partitions have a leader
+    /// Show the cluster's health, and whether all partitions have a leader
     #[command(after_help = "\
+Unless the cluster is healthy, the command names each problem and the topics that take no writes, and exits with 1. The health needs
+Describe on the cluster. Without it, only partitions without a leader count.
+
 Examples:
   klamm cluster status
   klamm cluster status -o json")]
@@ -71,8 +75,8 @@ Examples:
     },
     /// Check whether a broker can stop now without an outage
     #[command(after_help = "\
-The command exits with 1 while the other brokers could not take all writes. It only warns of what no waiting avoids, such as the outage
-of partitions with one replica. It reserves nothing, so stop one broker at a time.
+The command exits with 1 if the other brokers could not take all writes. Each of their disks must complete one. --allow-outage accepts what
+no waiting avoids, such as the outage of partitions with one replica. The command reserves nothing, so stop one broker at a time.
 
 Examples:
   klamm cluster may-stop 2
@@ -160,7 +164,12 @@ async fn print_status(client: &Client, args: &OutputArgs) -> Result<(), CliError
     topics.retain(|topic| !topic.internal);
     let metadata = client.refresh(Some(&[]), false).await?;
     let partitions: Vec<_> = topics.iter().flat_map(|topic| &topic.partitions).collect();
-    let columns = ["cluster", "controller", "brokers", "topics", "partitions", "leaderless", "moving"];
+    let columns =
+        ["cluster", "controller", "brokers", "topics", "partitions", "leaderless", "moving", "health"];
+    let leaderless =
+        topics.iter().filter(|topic| topic.partitions.iter().any(|partition| partition.leader < 0));
+    let leaderless = Vec::from_iter(leaderless.map(|topic| topic.name.clone()));
+    let health = operations::health(client).await?;
     let mut listing = OutputTable::new(&columns);
     listing.push(vec![
         json!(metadata.cluster_id),
@@ -170,8 +179,20 @@ async fn print_status(client: &Client, args: &OutputArgs) -> Result<(), CliError
         json!(partitions.len()),
         json!(partitions.iter().filter(|partition| partition.leader < 0).count()),
         json!(client.reassignments().await?),
+        json!(health.as_ref().map(|health| &health.status)),
     ]);
-    listing.print(args)
+    listing.print(args)?;
+    let (problems, affected) =
+        health.map_or((Vec::new(), leaderless), |health| (health.problems, health.affected_topics));
+    problems.iter().for_each(|problem| print_stderr(printable(problem)));
+    match (&problems[..], &affected[..]) {
+        ([], []) => Ok(()),
+        (_, []) => Err(CliError::failed("the cluster is not healthy")),
+        _ => Err(CliError::failed(format!(
+            "these topics have partitions that take no writes: {}",
+            affected.join(", ")
+        ))),
+    }
 }
 
 async fn list_brokers(client: &Client, args: &OutputArgs) -> Result<(), CliError> {

@@ -7,21 +7,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-use klamm_testing::{Broker, Launched, Signal, servers::Server};
+use klamm_testing::{Broker, Launched, Signal, servers::Server, wait_until};
 use serde_json::Value;
 
 use crate::upgrading::{Site, probes::get, wait_for_text};
 
 const FILL: &str = "head -c 3000000 /dev/urandom | base64 -w 1000 | klamm produce events -q";
 
-fn start_all<const N: usize>(site: &Site, flags: &str) -> [Broker; N] {
+pub(crate) fn start_all<const N: usize>(site: &Site, flags: &str) -> [Broker; N] {
     let brokers = std::array::from_fn(|index| site.launch(index as u32 + 1, flags)).map(Launched::ready);
     wait_for_text("\"healthy\"", || get(&brokers[0].http, "/api/v1/overview"));
     brokers
 }
 
 /// Returns the number of the topic's replicas on each of four brokers.
-fn replica_counts(broker: &Broker) -> String {
+pub(crate) fn replica_counts(broker: &Broker) -> String {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let options = klamm_client::Options { bootstrap: vec![broker.address.clone()], ..Default::default() };
     let topic = runtime
@@ -95,8 +95,9 @@ fn health_and_may_stop_follow_the_replicas() {
     let overview = || get(&one.http, "/api/v1/overview");
     one.run("klamm topic create events -p 3 && klamm topic create scratch -p 3 --replicas 1");
     wait_for_text("warning: 1 partition has too few other replicas", || {
-        one.run("klamm cluster may-stop 2 --wait 30 2>&1")
+        one.run("klamm cluster may-stop 2 --wait 30 --allow-outage 2>&1")
     });
+    assert!(!one.succeeds("klamm cluster may-stop 2"));
     wait_for_text("200 ok", || get(&two.http, "/stopz"));
     assert!(get(&one.http, "/api/v1/brokers/9/may-stop").starts_with("404"));
 
@@ -116,7 +117,7 @@ fn health_and_may_stop_follow_the_replicas() {
     wait_for_text("\"healthy\"", overview);
 
     let seeds = site.flags.replace("--cluster", "--seeds");
-    one.run(&format!("klamm cluster remove 3 {seeds}"));
+    wait_until("the removal", || one.succeeds(&format!("klamm cluster remove 3 {seeds}")));
     wait_for_text("3 partitions are short of replicas", overview);
 }
 
@@ -127,7 +128,7 @@ fn a_broker_without_recent_requests_still_lists_one_that_has_just_stopped() {
     sleep(Duration::from_secs(6));
     let stopping = Instant::now();
     three.stop();
-    let status = || one.run("klamm cluster status -o json");
+    let status = || one.run("klamm cluster status -o json || true");
     wait_for_text("\"brokers\": 2", status);
     assert!(stopping.elapsed() > Duration::from_secs(4));
 }

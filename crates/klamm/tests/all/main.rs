@@ -15,6 +15,7 @@ mod group_metrics;
 mod group_rest;
 mod healing;
 mod help;
+mod incidents;
 mod limits;
 mod log;
 mod members;

@@ -35,7 +35,7 @@ impl Site {
         Self::new(&format!("--cluster {}", peers.join(",")))
     }
 
-    fn data(&self, id: u32) -> PathBuf {
+    pub(crate) fn data(&self, id: u32) -> PathBuf {
         self.folder.file(&format!("data-{id}"))
     }
 

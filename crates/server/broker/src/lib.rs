@@ -16,6 +16,7 @@ mod config;
 mod fetch;
 mod groups;
 mod handlers;
+mod health;
 pub mod history;
 pub mod iceberg;
 mod limits;

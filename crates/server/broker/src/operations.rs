@@ -1,14 +1,16 @@
-//! The private API of `klamm cluster may-stop`, `disks` and `balance`. Its bodies are a [`Request`] and a [`Response`].
+//! The private API of `klamm cluster status`, `may-stop`, `disks` and `balance`. Its bodies are a [`Request`] and a [`Response`].
 //!
 //! Contract: any broker serves it. A balance needs Alter on the cluster, and all else Describe.
 
-mod may_stop;
+mod disruption;
+mod judgement;
 
 use klamm_model::FormatLevel;
 use prost::Message;
 
-pub use self::may_stop::StopVerdict;
+pub use self::judgement::{Removal, Verdict};
 pub use crate::cluster::placement::{DiskPlan, PlacementAction, ReplicaPlacement};
+pub use crate::health::{Health, HealthSource};
 use crate::{
     Operation, Resource,
     observability::audit,
@@ -36,6 +38,9 @@ pub struct Request {
     /// The requested operation on the placement of replicas.
     #[prost(enumeration = "PlacementAction", optional, tag = "2")]
     pub placement: Option<i32>,
+    /// Whether the cluster's health is requested.
+    #[prost(bool, tag = "3")]
+    pub health: bool,
 }
 
 /// A response.
@@ -46,13 +51,16 @@ pub struct Response {
     pub error: Option<String>,
     /// The response to `may_stop`.
     #[prost(message, optional, tag = "2")]
-    pub verdict: Option<StopVerdict>,
+    pub verdict: Option<Verdict>,
     /// The response to `placement`. It is empty if the cluster has no replicas, or its level is too low.
     #[prost(message, repeated, tag = "3")]
     pub disks: Vec<DiskPlan>,
     /// The advice for a cluster whose format level allows no stored placement.
     #[prost(string, optional, tag = "4")]
     pub level_too_low: Option<String>,
+    /// The response to `health`.
+    #[prost(message, optional, tag = "5")]
+    pub health: Option<Health>,
 }
 
 fn handle(caller: Caller, request: private_api::Request) -> Option<private_api::Response> {
@@ -69,10 +77,14 @@ async fn respond(Caller { broker, principal, peer }: Caller, request: Request) -
         return failed(format!("not authorized: this needs {operation:?} on the cluster"));
     }
     if let Some(id) = request.may_stop {
-        return match broker.monitoring.may_stop(id) {
+        return match broker.monitoring.may_stop(id).await {
             None => failed(format!("the cluster has no broker {id}; `klamm cluster brokers` lists them")),
             verdict => Response { verdict, ..Response::default() },
         };
+    }
+    if request.health {
+        let Some(source) = broker.monitoring.process.health() else { return Response::default() };
+        return Response { health: source.health(&principal, peer.ip()).await, ..Response::default() };
     }
     let (Some(placement), image) =
         (broker.local_shards.replica_placement(), broker.local_shards.image.load())

@@ -5,7 +5,10 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use klamm_model::ShardId;
 use klamm_shard::Staging;
 
-use crate::{TableStore, ZoneMap, iceberg, mirror, registry::ExternalRegistry, snapshot::HostInfo};
+use crate::{
+    TableStore, ZoneMap, health::HealthSource, iceberg, mirror, registry::ExternalRegistry,
+    snapshot::HostInfo,
+};
 
 /// The process around a broker: its stores, its listeners, and the services that are clients of the broker and so start after it.
 pub trait Process: Send + Sync {
@@ -44,6 +47,9 @@ pub trait Process: Send + Sync {
 
     /// Returns the service that copies other clusters, while it runs.
     fn mirrors(&self) -> Option<Arc<dyn mirror::Service>>;
+
+    /// Returns the source of the cluster's health, once the broker has started.
+    fn health(&self) -> Option<&dyn HealthSource>;
 }
 
 /// The process has not started a part yet.
@@ -96,6 +102,10 @@ impl Process for BareProcess {
     }
 
     fn mirrors(&self) -> Option<Arc<dyn mirror::Service>> {
+        None
+    }
+
+    fn health(&self) -> Option<&dyn HealthSource> {
         None
     }
 }

@@ -18,7 +18,7 @@ mod history;
 mod iceberg;
 mod may_stop;
 mod mirrors;
-mod overview;
+pub(crate) mod overview;
 mod page;
 mod records;
 mod roles;

@@ -13,8 +13,7 @@ use axum::{
 use crate::{AppState, registry};
 
 const OK: &str = "ok\n";
-/// `/stopz` checks this many times, a second apart.
-const STOP_CHECKS_MAX: u32 = 25;
+const STOP_WAIT_MAX: Duration = Duration::from_secs(25);
 
 /// Whether the process responds, even while the broker is loading
 #[utoipa::path(get, path = "/livez", tag = "health", responses(
@@ -51,9 +50,9 @@ pub(crate) async fn ready(State(app): State<AppState>) -> Response {
     (status = 503, description = "Its stop would cause an outage; one line for each reason", body = String, content_type = "text/plain")
 ))]
 pub(crate) async fn may_stop(State(app): State<AppState>) -> Response {
-    let mut blockers = Vec::new();
-    for _ in 0..STOP_CHECKS_MAX {
-        blockers = app.broker.monitoring.may_stop(app.broker.id()).unwrap_or_default().blockers;
+    let (mut blockers, deadline) = (Vec::new(), app.env.clock.monotonic() + STOP_WAIT_MAX);
+    while app.env.clock.monotonic() < deadline {
+        blockers = app.broker.monitoring.may_stop(app.broker.id()).await.unwrap_or_default().blockers;
         if blockers.is_empty() {
             return OK.into_response();
         }

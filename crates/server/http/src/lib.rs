@@ -67,7 +67,7 @@ use tower::ServiceExt as _;
 #[cfg(feature = "sql")]
 pub use self::api::sql::Sql;
 pub use self::{
-    api::{choices::TopicFindings, topic_rates::TopicRates},
+    api::{choices::TopicFindings, overview::OverviewHealth, topic_rates::TopicRates},
     chores::ChoreSlots,
     console::{
         Console, ConsoleMode, PathPrefix,

@@ -8,7 +8,8 @@ use std::{
 };
 
 use klamm_broker::{
-    Process, Starting, TableStore, ZoneMap, iceberg, mirror, registry::ExternalRegistry, snapshot::HostInfo,
+    Process, Starting, TableStore, ZoneMap, iceberg, mirror, operations::HealthSource,
+    registry::ExternalRegistry, snapshot::HostInfo,
 };
 use klamm_model::ShardId;
 use klamm_shard::Staging;
@@ -26,6 +27,7 @@ pub(crate) struct NodeProcess {
     pub(crate) shard_dirs: OnceLock<BTreeMap<ShardId, String>>,
     pub(crate) exports: OnceLock<Weak<dyn iceberg::Service>>,
     pub(crate) mirrors: OnceLock<Weak<dyn mirror::Service>>,
+    pub(crate) health: OnceLock<Box<dyn HealthSource>>,
     pub(crate) host_info: OnceLock<Box<dyn Fn() -> HostInfo + Send + Sync>>,
     pub(crate) table_store: OnceLock<Option<Arc<dyn TableStore>>>,
 }
@@ -73,5 +75,9 @@ impl Process for NodeProcess {
 
     fn mirrors(&self) -> Option<Arc<dyn mirror::Service>> {
         self.mirrors.get()?.upgrade()
+    }
+
+    fn health(&self) -> Option<&dyn HealthSource> {
+        self.health.get().map(Box::as_ref)
     }
 }

@@ -25,6 +25,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use klamm_cluster::ShardRole;
 use klamm_env::{Backoff, Env};
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
@@ -574,6 +575,7 @@ impl Stores {
             backend.close().await;
         }
         let opened = std::mem::take(&mut *self.opened.lock().unwrap_or_else(PoisonError::into_inner));
+        join_all(opened.iter().map(|files| files.mark_clean_stop())).await;
         for files in opened {
             files.close().await;
         }

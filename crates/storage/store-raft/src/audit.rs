@@ -14,7 +14,7 @@ use crate::{
     change_requests::ChangeRequest,
     cluster::{Introduction, JoinState},
     node::Node,
-    rpc::{Introduce, Kind, Retire},
+    rpc::{Introduce, Kind, Retire, RetireAnyway},
 };
 
 /// Logs and publishes a call if it is an operator's request to change the cluster.
@@ -27,6 +27,9 @@ pub(crate) fn record_if_change_request(node: &Weak<Node>, address: &str, kind: u
         Some(Kind::Retire) => {
             let Ok((disk, is_lost)) = Retire::decode_request(input()) else { return };
             (if is_lost { "replace-disk" } else { "remove" }, broker_of_disk(node, disk))
+        }
+        Some(Kind::RetireAnyway) => {
+            ("remove", RetireAnyway::decode_request(input()).ok().and_then(|disk| broker_of_disk(node, disk)))
         }
         _ => return,
     };

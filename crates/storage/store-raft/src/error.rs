@@ -95,6 +95,8 @@ pub(crate) enum MembershipError {
          start it, so that they can be copied. To give up their records instead: klamm cluster replace-disk {0} --no-wait"
     )]
     OnlyReplica(BrokerId),
+    #[error("broker {0} stays in the cluster: {reasons}. --allow-outage removes it anyway", reasons = .1.join("; "))]
+    HarmfulRemoval(BrokerId, Vec<String>),
     /// The leader of the metadata group refused the change with this message.
     #[error("{0}")]
     Refused(String),

@@ -4,6 +4,7 @@
 //! finds, because each group's voters are recorded in its own log.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -19,6 +20,7 @@ use crate::{
     },
     discovery::{DISCOVERY_CALL_TIMEOUT, Discovered, SUPERSEDED_MESSAGE},
     error::{MembershipError, ReplicaError},
+    lost_disks,
     node::Node,
     placement::{NodeInfo, Nodes},
     router::RemoteGroup,
@@ -36,28 +38,26 @@ const REFUSAL_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 const JOIN_PROMISE_DURATION: Duration = Duration::from_secs(10);
 /// The longest time between two announcements of a member to its peers.
 const ANNOUNCE_INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// The peers' durable slots are saved to the identity file once per this many announcements.
-const ANNOUNCEMENTS_PER_IDENTITY_SAVE: u32 = 6;
+/// How long a broker listens for the calls of a cluster that misses it, before it founds one alone.
+const SOLE_FOUNDER_WAIT: Duration = Duration::from_secs(2);
+pub(crate) const MISSED_MESSAGE: &str = "other brokers call this address as a member of their cluster, so this one begins none. If it has \
+    lost its disk, start it with --seeds and run `klamm cluster replace-disk`; `klamm cluster init` begins another cluster";
 
 impl Node {
     /// Joins or founds the cluster, and from then on periodically announces this broker to its peers.
     pub(crate) async fn join(self: Arc<Self>) {
-        let (mut last_refusal, mut saved_slots, mut announcements) =
-            (String::new(), self.peer_durable_slots.lock().clone(), 0);
-        let mut majority_since = None;
+        let (mut last_refusal, mut saved_slots) = (String::new(), self.peer_durable_slots.lock().clone());
+        let (started_at, mut majority_since) = (self.env.clock.monotonic(), None);
+        let lost = lost_disks::read(&self).await;
         loop {
             let join_state = self.join_state.borrow().clone();
             let delay = match join_state {
-                JoinState::Discovering => self.try_join_or_found(&mut last_refusal).await,
-                JoinState::Rejoining(cluster) => self.rejoin(&cluster, &mut majority_since).await,
+                JoinState::Discovering => self.try_join_or_found(started_at, &mut last_refusal).await,
+                JoinState::Rejoining(cluster) => self.rejoin(&cluster, &lost, &mut majority_since).await,
                 JoinState::Member(cluster) => {
-                    announcements += 1;
                     let current_slots = self.peer_durable_slots.lock().clone();
                     // Save the peers' durable slots, so that they survive a restart of all brokers.
-                    if announcements % ANNOUNCEMENTS_PER_IDENTITY_SAVE == 0
-                        && current_slots != saved_slots
-                        && self.save_identity(Some(&cluster)).await.is_ok()
-                    {
+                    if current_slots != saved_slots && self.save_identity(Some(&cluster)).await.is_ok() {
                         saved_slots = current_slots;
                     }
                     self.announce_durable_slot(&cluster).await
@@ -124,7 +124,11 @@ impl Node {
 
     /// Makes one attempt to join or found a cluster, and returns the delay before the next. `last_refusal` prevents logging the same
     /// warning twice.
-    async fn try_join_or_found(self: &Arc<Self>, last_refusal: &mut String) -> Duration {
+    async fn try_join_or_found(
+        self: &Arc<Self>,
+        started_at: Duration,
+        last_refusal: &mut String,
+    ) -> Duration {
         let Discovered { brokers: reported, unresponsive } = match self.discover().await {
             Ok(discovered) => discovered,
             Err(ambiguous) => return report_refusal(ambiguous.to_string(), last_refusal),
@@ -143,6 +147,15 @@ impl Node {
                 // The disk may have been rolled back to a time before it first joined.
                 self.raise_election_floors(&reported).await;
                 self.become_member(cluster).await
+            }
+            JoinStep::Found(nodes) if nodes.len() > 1 || self.is_initialized.load(Ordering::Relaxed) => {
+                self.found_cluster(nodes).await
+            }
+            JoinStep::Found(_) if self.is_missed.load(Ordering::Relaxed) => {
+                report_refusal(MISSED_MESSAGE.to_owned(), last_refusal)
+            }
+            JoinStep::Found(_) if self.env.clock.monotonic() < started_at + SOLE_FOUNDER_WAIT => {
+                DISCOVERY_BACKOFF.initial()
             }
             JoinStep::Found(nodes) => self.found_cluster(nodes).await,
             JoinStep::RequestAdmission(cluster) => {
@@ -228,7 +241,12 @@ impl Node {
 
     /// Makes one attempt to rejoin the cluster after a restart. It succeeds once a majority of the brokers, counting this one, has accepted
     /// that this disk is not a stale copy, and all have reported their logs or [`REMAINING_PEERS_WAIT`] has passed.
-    async fn rejoin(&self, cluster: &Arc<Cluster>, majority_since: &mut Option<Duration>) -> Duration {
+    async fn rejoin(
+        &self,
+        cluster: &Arc<Cluster>,
+        lost: &BTreeSet<u64>,
+        majority_since: &mut Option<Duration>,
+    ) -> Duration {
         let reported = self.poll_members(cluster).await;
         let cluster = match newest_cluster(&reported).filter(|other| other.version > cluster.version) {
             Some(newer) => Arc::new(newer.clone()),
@@ -238,7 +256,14 @@ impl Node {
             self.join_state.send_replace(JoinState::Refused(reason));
             return DISCOVERY_BACKOFF.initial();
         }
-        let stays = |disk: &u64| cluster.nodes.get(disk).is_some_and(|info| !info.is_leaving);
+        // Others have the replicas of a lost disk, so it counts only if it has returned.
+        let is_gone = |disk: &u64| {
+            lost.contains(disk)
+                && *disk != self.disk
+                && reported.iter().all(|status| status.introduction.disk != *disk)
+        };
+        let stays =
+            |disk: &u64| cluster.nodes.get(disk).is_some_and(|info| !info.is_leaving) && !is_gone(disk);
         let member_count = cluster.nodes.keys().filter(|disk| stays(disk)).count();
         let confirmed = reported.iter().filter(|reported| stays(&reported.introduction.disk)).count() + 1;
         if confirmed * 2 <= member_count {

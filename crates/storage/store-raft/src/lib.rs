@@ -33,7 +33,8 @@
 //! invariants        asserts Raft's safety rules
 //! seed              a process that only exchanges the brokers' addresses
 //! placement         which disks should have a group's replicas; reconciler: the membership changes that get them there
-//! planner           surveys the disks, and stores the placement
+//! planner           surveys the disks, and stores the placement; lost_disks: the part of it that a start needs
+//! forecast          the facts by which a stop or a removal is judged
 //! single            groups with one replica, which never leave their disk
 //! node              this broker's replicas, and the state that they share
 //! operator          the client that changes a cluster from outside
@@ -64,6 +65,7 @@ mod error;
 mod failover;
 mod files;
 mod follower;
+mod forecast;
 mod founding;
 mod full_replica;
 mod gc;
@@ -75,6 +77,7 @@ mod joining;
 mod lag;
 mod leadership;
 mod log;
+mod lost_disks;
 mod machine;
 mod network;
 mod node;
@@ -149,7 +152,9 @@ use crate::{
 
 pub use change_requests::ChangeRequest;
 pub use cluster::AmbiguousCluster;
+pub use forecast::RemovalForecast;
 pub use group_log::forced::OfflineLogReader;
+pub use node::RemovalGuard;
 pub use operator::{ClusterDisk, Operator, OperatorError, ReplicaMoveProgress, VerifyError};
 pub use placement::policy::{Occasion, ShardDemand};
 pub use planner::{PlacementPlan, PlannedDisk};
@@ -381,6 +386,11 @@ impl Backend for Replicas {
                 "the cluster begins when all seeds and the brokers that they know of answer; start those at {silent}. If such a \
                  broker is gone for good, run `klamm cluster init`"
             ),
+            JoinState::Discovering
+                if expects == 1 && node.is_missed.load(std::sync::atomic::Ordering::Relaxed) =>
+            {
+                joining::MISSED_MESSAGE.to_owned()
+            }
             JoinState::Discovering if expects == 0 => format!(
                 "no cluster is found at {seeds}; begin one with `klamm cluster init`, or start its brokers. A single broker \
                  takes others in only if it began with cluster.bootstrap.expect=1"

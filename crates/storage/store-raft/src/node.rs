@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Weak, atomic::AtomicUsize},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, AtomicUsize},
+    },
     time::Duration,
 };
 
@@ -49,6 +52,13 @@ pub(crate) struct Node {
     pub(crate) join_state: watch::Sender<JoinState>,
     /// The number of brokers that a new cluster starts with.
     pub(crate) expected_brokers: AtomicUsize,
+    /// Whether a cluster has called a replica at this address while this broker had no cluster.
+    pub(crate) is_missed: AtomicBool,
+    /// Whether an operator has run `klamm cluster init`.
+    pub(crate) is_initialized: AtomicBool,
+    /// Held while the disk proves that it takes writes.
+    pub(crate) probe_lock: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) removal_guard: std::sync::OnceLock<Box<dyn RemovalGuard>>,
     /// The addresses at which there may be other brokers.
     pub(crate) known_addresses: Mutex<BTreeSet<String>>,
     /// The addresses that have not responded yet. A broker that uses a seed waits for them before it may found a cluster.
@@ -99,6 +109,10 @@ impl Node {
             join_state,
             expected_brokers: AtomicUsize::new(settings.expected_brokers),
             known_addresses: Mutex::new(settings.seeds.iter().cloned().collect()),
+            is_missed: AtomicBool::new(false),
+            is_initialized: AtomicBool::new(false),
+            probe_lock: Arc::default(),
+            removal_guard: Default::default(),
             awaited_addresses: Mutex::default(),
             election_floors: Mutex::default(),
             serving_brokers: Mutex::default(),
@@ -279,4 +293,11 @@ impl Node {
         join_all(groups.iter().map(|group| group.stop())).await;
         self.join_state.send_replace(JoinState::Refused(closed().text));
     }
+}
+
+/// Decides whether a broker may leave the cluster now. The layers above know what its topics need.
+#[async_trait::async_trait]
+pub trait RemovalGuard: Send + Sync {
+    /// Returns the reasons against the removal.
+    async fn objections(&self, broker: BrokerId) -> Vec<String>;
 }

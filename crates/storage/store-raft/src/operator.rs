@@ -9,14 +9,14 @@ use futures_util::future::join_all;
 use klamm_env::Env;
 use klamm_machine::Corrupt;
 use klamm_model::BrokerId;
-use klamm_peer::{ClusterBinding, PeerError, Peers};
+use klamm_peer::{Call, ClusterBinding, PeerError, Peers};
 
 use crate::{
     cluster::{AmbiguousCluster, Cluster, Introduction, NO_DISK, PeerStatus, newest_cluster, sole_cluster},
     placement::NodeInfo,
     rpc::{
-        Introduce, RequiredClusterVersion, Retire, SetExpectedBrokers, Settled, Verify, peer_at,
-        peer_identity,
+        Introduce, RequiredClusterVersion, Retire, RetireAnyway, SetExpectedBrokers, Settled, Verify,
+        peer_at, peer_identity,
     },
     verification_progress::Verification,
 };
@@ -273,17 +273,31 @@ impl Operator {
     /// # Errors
     /// If the cluster refuses. The message gives the reason.
     pub async fn retire(&self, disk: u64, is_lost: bool) -> Result<(), OperatorError> {
+        self.call_another(disk, Retire, &(disk, is_lost)).await
+    }
+
+    /// Like [`Self::retire`] for a disk that is not lost, but even if partitions then take no writes.
+    ///
+    /// # Errors
+    /// If the cluster refuses.
+    pub async fn retire_despite_outage(&self, disk: u64) -> Result<(), OperatorError> {
+        self.call_another(disk, RetireAnyway, &disk).await
+    }
+
+    /// Sends a change to the first broker that responds, apart from that of `disk`.
+    async fn call_another<C: Call<Response = ()> + Copy>(
+        &self,
+        disk: u64,
+        call: C,
+        request: &C::Request,
+    ) -> Result<(), OperatorError> {
         let survey = self.survey().await?;
         let mut last_error = match survey.cluster()?.nodes.iter().find(|(other, _)| **other != disk) {
             Some((_, info)) => OperatorError::BrokerUnreachable(info.address.clone()),
             None => OperatorError::LastDisk,
         };
         for (_, info) in survey.members().filter(|(other, _)| **other != disk) {
-            match self
-                .peers
-                .request(Retire, &peer_at(&info.address), &(disk, is_lost), CLUSTER_CHANGE_TIMEOUT)
-                .await
-            {
+            match self.peers.request(call, &peer_at(&info.address), request, CLUSTER_CHANGE_TIMEOUT).await {
                 Ok(()) => return Ok(()),
                 Err(error @ PeerError::Refused(_)) => return Err(error.into()),
                 Err(error) => last_error = error.into(),

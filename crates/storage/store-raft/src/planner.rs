@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// A disk that takes longer to describe itself, or to complete a write, counts as down.
-const SURVEY_TIMEOUT: Duration = Duration::from_millis(1500);
+pub(crate) const SURVEY_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The free space that is assumed for a file system that does not report it.
 const UNREPORTED_FREE_BYTES: u64 = 1 << 40;
 
@@ -110,7 +110,7 @@ impl Node {
         Ok(DiskContents { free_bytes, replicas: replicas.collect() })
     }
 
-    async fn survey(&self) -> Result<Survey, Failure> {
+    pub(crate) async fn survey(&self) -> Result<Survey, Failure> {
         let (_, nodes) = self.metadata_replica()?.applied_membership().unwrap_or_default();
         let calls = nodes.iter().map(|(disk, info)| async move {
             let contents = match *disk == self.disk {
@@ -206,7 +206,7 @@ impl Replicas {
     }
 }
 
-fn planned_disks(table: &PlacementTable, survey: &Survey) -> Vec<PlannedDisk> {
+pub(crate) fn planned_disks(table: &PlacementTable, survey: &Survey) -> Vec<PlannedDisk> {
     let mut disks = Vec::from_iter(survey.nodes.iter().map(|(id, info)| {
         let contents = survey.contents.get(id);
         let placed = table.groups.iter().filter(|(_, disks)| disks.contains(id)).map(|(group, _)| *group);

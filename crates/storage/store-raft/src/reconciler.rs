@@ -12,8 +12,9 @@ use crate::{
     cluster::{Cluster, JoinState, free_broker_id},
     error::{MembershipError, ReplicaError},
     group::Group,
+    lost_disks,
     node::Node,
-    placement::{Membership, NodeInfo, Nodes, next_membership_change, place_metadata_voters},
+    placement::{Membership, NO_BROKER_ID, NodeInfo, Nodes, next_membership_change, place_metadata_voters},
     router::RemoteGroup,
 };
 
@@ -42,6 +43,7 @@ impl Node {
                 self.stop_after_replica_failure(id, &failure.text);
             }
         }
+        let mut saved_lost_disks = lost_disks::read(&self).await;
         loop {
             let Ok(cluster) = self.cluster().await else { return };
             if let Some(error) = self.directories.failure() {
@@ -52,6 +54,7 @@ impl Node {
             let cluster = self.refresh_cluster(cluster).await;
             // A leader reads the placement again before it changes a membership.
             let _ = self.refresh_placement().await;
+            lost_disks::save(&self, &mut saved_lost_disks).await;
             self.update_own_info(&cluster).await;
             let groups = self.running_groups();
             join_all(groups.iter().map(|group| self.reconcile_group(group, &cluster))).await;
@@ -236,6 +239,12 @@ impl Group {
         let members = self.members();
         let mut others = nodes_of(&members);
         others.remove(&disk);
+        // An empty disk at a member's address replaces that member's.
+        if let Some(other) =
+            others.values().find(|other| info.broker == NO_BROKER_ID && other.address == info.address)
+        {
+            info.broker = other.broker;
+        }
         if let Some(other) = others.values().find(|other| !other.is_leaving && other.broker == info.broker) {
             let (broker, address) = (other.broker, other.address.clone());
             return Err(MembershipError::DuplicateBroker { broker, address }.into());

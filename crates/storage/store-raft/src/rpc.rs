@@ -46,6 +46,10 @@ klamm_peer::calls! {
         DescribeDisk = 9: u64 => DiskContents,
         /// Like `ReportPressure`, with the groups whose data directories have ample space. Several directories need format level 4.
         ReportPartialPressure = 10: (u64, BTreeSet<u32>, Option<SpacePressure>) => (),
+        /// Returns whether the given disk completes a write now. Releases up to 0.1.4 refuse it, and the next call.
+        ProbeDisk = 11: u64 => bool,
+        /// Like `Retire` for a disk that is not lost, but even if partitions then take no writes.
+        RetireAnyway = 12: u64 => (),
 
         /// Raft's AppendEntries. Only replicas send this call and the others with numbers below `Propose`.
         AppendEntries = 16: AppendEntriesRequest<Types> => AppendResponse,

@@ -19,9 +19,9 @@ use crate::{
     error::ReplicaError,
     node::Node,
     rpc::{
-        AppendEntries, DescribeDisk, GroupHeader, HasMember, Introduce, Kind, LogEnds, Promise, Propose,
-        ReportPartialPressure, ReportPressure, RequiredClusterVersion, Retire, SetExpectedBrokers, Settled,
-        Verify, redirect_to_any,
+        AppendEntries, DescribeDisk, GroupHeader, HasMember, Introduce, Kind, LogEnds, ProbeDisk, Promise,
+        Propose, ReportPartialPressure, ReportPressure, RequiredClusterVersion, Retire, RetireAnyway,
+        SetExpectedBrokers, Settled, Verify, redirect_to_any,
     },
 };
 
@@ -75,13 +75,24 @@ impl RpcHandler {
             Some(Kind::SetExpectedBrokers) => {
                 node.expected_brokers
                     .store(SetExpectedBrokers::decode_request(input)? as usize, Ordering::Relaxed);
+                node.is_initialized.store(true, Ordering::Relaxed);
                 Ok(SetExpectedBrokers::encode_response(&()))
             }
             Some(Kind::Retire) => {
                 let (disk, is_lost) = Retire::decode_request(input)?;
+                if !is_lost {
+                    node.check_removal(disk).await?;
+                }
                 node.retire(disk, is_lost).await?;
                 Ok(Retire::encode_response(&()))
             }
+            Some(Kind::RetireAnyway) => {
+                node.retire(RetireAnyway::decode_request(input)?, false).await?;
+                Ok(RetireAnyway::encode_response(&()))
+            }
+            Some(Kind::ProbeDisk) => Ok(ProbeDisk::encode_response(
+                &node.probe_disk(ProbeDisk::decode_request(input)?).await.is_ok(),
+            )),
             Some(Kind::LogEnds) => {
                 Ok(LogEnds::encode_response(&Repeated(node.log_ends(LogEnds::decode_request(input)?))))
             }
@@ -132,12 +143,13 @@ async fn dispatch_to_group(
     kind: u16,
     mut input: PayloadReader,
 ) -> Result<Bytes, ReplicaError> {
-    // Wait until this broker has joined, because a candidate may know of a new cluster before its voters do.
-    node.cluster().await?;
     let to = RaftFormat::get::<GroupHeader>(&mut input)?;
     if to.disk != node.disk {
+        node.is_missed.store(true, Ordering::Relaxed);
         return Err(ReplicaError::WrongDisk);
     }
+    // Wait until this broker has joined, because a candidate may know of a new cluster before its voters do.
+    node.cluster().await?;
     // A call from another replica starts the local one, even if this broker does not think that the group is placed here.
     let is_from_replica = kind < Propose::KIND;
     let replica = if is_from_replica {

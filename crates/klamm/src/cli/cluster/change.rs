@@ -74,7 +74,7 @@ Examples:
     },
     /// Decommission a broker: its data is copied to other brokers, then it stops
     #[command(after_help = "\
-Clients are not interrupted.
+Clients are not interrupted. The command is refused if the other brokers could not take all writes, or lack the space.
 
 Examples:
   klamm cluster remove 4 --seeds a:9093")]
@@ -87,6 +87,9 @@ Examples:
         /// Succeed if the cluster has no such broker
         #[arg(long)]
         if_exists: bool,
+        /// Remove it even if partitions then take no writes
+        #[arg(long)]
+        allow_outage: bool,
         #[command(flatten)]
         at: SeedArgs,
     },
@@ -139,7 +142,7 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
                 sleep(POLL_INTERVAL).await;
             }
         }
-        MembershipChange::Remove { broker, no_verify, if_exists, at } => {
+        MembershipChange::Remove { broker, no_verify, if_exists, allow_outage, at } => {
             let operator = operator(at).await?;
             let Some(leaving) = disks_of(&operator, broker).await?.into_iter().next() else {
                 return report_unknown_broker(broker, if_exists);
@@ -148,7 +151,11 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
                 verify_other_replicas(&operator, &leaving, false).await?;
             }
             let leaving = leaving.disk;
-            operator.retire(leaving, false).await.map_err(CliError::failed)?;
+            let retired = match allow_outage {
+                true => operator.retire_despite_outage(leaving).await,
+                false => operator.retire(leaving, false).await,
+            };
+            retired.map_err(CliError::failed)?;
             print_stderr(format!(
                 "copying the replicas of broker {broker} to others; this continues if the command exits"
             ));
@@ -173,11 +180,15 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
             if disks.is_empty() {
                 return report_unknown_broker(broker, if_exists);
             }
+            let addresses = Vec::from_iter(disks.iter().map(|member| member.address.clone()));
             let lost = retire_lost_disks(&operator, disks, no_verify).await?;
             print_stderr(format!(
                 "broker {broker} can rejoin with an empty data directory; its replicas will be restored"
             ));
-            let is_new = |member: &ClusterDisk| member.broker == broker && !lost.contains(&member.disk);
+            let is_new = |member: &ClusterDisk| {
+                (member.broker == broker || addresses.contains(&member.address))
+                    && !lost.contains(&member.disk)
+            };
             if no_wait {
                 return Ok(());
             }

@@ -1,9 +1,11 @@
-//! `klamm cluster may-stop` and `klamm cluster disks`, and the client of the brokers' private API for them.
+//! `klamm cluster may-stop`, `klamm cluster disks` and the health, and the client of the brokers' private API for them.
 
 use std::time::Duration;
 
 use clap::Args;
-use klamm_broker::operations::{API, CLIENT_ID, DiskPlan, PlacementAction, Request, Response, StopVerdict};
+use klamm_broker::operations::{
+    API, CLIENT_ID, DiskPlan, Health, PlacementAction, Request, Response, Verdict,
+};
 use klamm_client::Client;
 use prost::Message as _;
 use serde_json::json;
@@ -26,6 +28,9 @@ pub(crate) struct MayStopArgs {
     /// Wait up to this many seconds until the broker may stop
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait: u32,
+    /// Accept the outages and losses that no waiting avoids
+    #[arg(long)]
+    allow_outage: bool,
     #[command(flatten)]
     list: OutputArgs,
 }
@@ -56,17 +61,23 @@ pub(super) async fn placement(
     client: &Client,
     action: PlacementAction,
 ) -> Result<Option<Response>, CliError> {
-    decode(call(client, Request { placement: Some(action.into()), may_stop: None }).await?)
+    decode(call(client, Request { placement: Some(action.into()), ..Request::default() }).await?)
+}
+
+/// Returns None if the brokers don't tell this user.
+pub(super) async fn health(client: &Client) -> Result<Option<Health>, CliError> {
+    let body = call(client, Request { health: true, ..Request::default() }).await?;
+    Ok(decode(body).ok().flatten().and_then(|response| response.health))
 }
 
 pub(super) async fn may_stop(
     client: &Client,
-    MayStopArgs { broker, wait, list }: &MayStopArgs,
+    MayStopArgs { broker, wait, allow_outage, list }: &MayStopArgs,
 ) -> Result<(), CliError> {
     let clock = &client.env().clock;
     let deadline = clock.monotonic() + Duration::from_secs((*wait).into());
-    let StopVerdict { blockers, warnings } = loop {
-        let response = match call(client, Request { may_stop: Some(*broker), placement: None }).await {
+    let Verdict { blockers, outages } = loop {
+        let response = match call(client, Request { may_stop: Some(*broker), ..Request::default() }).await {
             Err(error) if error.is_retriable() && clock.monotonic() < deadline => {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
@@ -80,17 +91,22 @@ pub(super) async fn may_stop(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
+    let may_stop = blockers.is_empty() && (outages.is_empty() || *allow_outage);
     if list.output == OutputFormat::Json {
-        print_json(&json!({ "may_stop": blockers.is_empty(), "blockers": blockers, "warnings": warnings }))?;
-    } else if blockers.is_empty() {
-        warnings.iter().for_each(|warning| print_stderr(format!("warning: {warning}")));
+        print_json(&json!({ "may_stop": may_stop, "blockers": blockers, "warnings": outages }))?;
+    } else if may_stop {
+        outages.iter().for_each(|outage| print_stderr(format!("warning: {outage}")));
         print(&format!("broker {broker} may stop\n"))?;
     }
-    match blockers.is_empty() {
-        true => Ok(()),
-        false => {
+    match (may_stop, blockers.is_empty()) {
+        (true, _) => Ok(()),
+        (_, false) => {
             Err(CliError::failed(format!("broker {broker} should not stop now: {}", blockers.join("; "))))
         }
+        (_, true) => Err(CliError::failed(format!(
+            "broker {broker} can't stop without harm: {}; --allow-outage accepts that",
+            outages.join("; ")
+        ))),
     }
 }
 

@@ -54,7 +54,7 @@ fn wait_until_rebuilt(work_dir: &WorkDir, brokers: &[Broker], id: usize) {
     wait_until("the rebuild", || work_dir.log(&format!("data-{id}")).contains(REBUILT));
     wait_until("the readiness", || brokers[brokers.len() - 1].get("/readyz") == "ok\n");
     wait_until("the copies", || {
-        (1..=3).all(|other| brokers[0].succeeds(&format!("klamm cluster may-stop {other}")))
+        (1..=3).all(|other| brokers[0].succeeds(&format!("klamm cluster may-stop {other} --allow-outage")))
     });
 }
 
@@ -117,7 +117,7 @@ fn a_directory_that_all_brokers_lack_can_return() {
 fn a_cluster_is_recovered_from_all_directories_of_a_broker() {
     let work_dir = WorkDir::new();
     let (disks, brokers) = filled(&work_dir);
-    wait_until("the copies", || brokers[0].succeeds("klamm cluster may-stop 1"));
+    wait_until("the copies", || brokers[0].succeeds("klamm cluster may-stop 1 --allow-outage"));
     kill_together(brokers);
     let error = work_dir.klamm("cluster recover --data data-2 --yes").unwrap_err();
     assert!(error.contains("has 2 data directories"), "{error}");

@@ -1,9 +1,10 @@
 //! The broker's access to the placement of replicas, which the storage backend owns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 use klamm_cluster::Cluster;
+use klamm_model::BrokerId;
 use klamm_shard::DriverError;
 use prost::{Enumeration, Message};
 
@@ -46,4 +47,7 @@ pub struct DiskPlan {
 pub trait ReplicaPlacement: Send + Sync {
     /// Measures the disks, and performs the action.
     async fn plan(&self, cluster: &Cluster, action: PlacementAction) -> Result<Vec<DiskPlan>, DriverError>;
+
+    /// Returns the brokers whose disks fail to complete a write now.
+    async fn unproven_brokers(&self) -> BTreeSet<BrokerId>;
 }

@@ -1,6 +1,10 @@
 //! Describes the cluster's brokers and the state of its partitions from this broker's copy of the metadata, without contacting any peer.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use klamm_model::{BrokerId, PartitionId};
 use klamm_protocol::Uuid;
@@ -31,6 +35,10 @@ pub struct Topology {
     pub short_of_replicas: usize,
     /// The number of partitions in each shard that has a leader, and of those whose writes lack in-sync replicas.
     pub led_shards: BTreeMap<u32, (usize, usize)>,
+    /// The topics in each shard.
+    pub topics_by_shard: BTreeMap<u32, BTreeSet<Arc<str>>>,
+    /// The topics with a partition that has no leader, or whose writes lack in-sync replicas.
+    pub unwritable_topics: BTreeSet<Arc<str>>,
     /// The faults that the brokers have reported to each other.
     pub faults: Vec<ClusterFault>,
 }
@@ -67,6 +75,7 @@ impl MonitoringService {
                 continue;
             }
             topology.topics += 1;
+            let name = Arc::<str>::from(name);
             let replicas_min = self.configs.tunables().log.with(&topic.configs).replicas_min;
             topology.partitions += topic.partitions.len();
             for (index, location) in (0..).zip(&topic.partitions) {
@@ -82,17 +91,24 @@ impl MonitoringService {
                 let shard = location.shard;
                 topology.short_of_replicas +=
                     usize::from((1..shard.replicas()).contains(&image.replicas(shard).len()));
-                match leader {
+                topology.topics_by_shard.entry(shard.0).or_default().insert(Arc::clone(&name));
+                let takes_writes = match leader {
                     Some(leader) => {
                         *leaders.entry(leader).or_default() += 1;
                         let (led, unwritable) = topology.led_shards.entry(shard.0).or_default();
                         let replicas = image.replicas(shard);
                         let needed = replicas_min.max(replicas.len() / 2 + 1).min(replicas.len());
+                        let takes_writes = image.in_sync(replicas).count() >= needed;
                         *led += 1;
-                        *unwritable += usize::from(image.in_sync(replicas).count() < needed);
+                        *unwritable += usize::from(!takes_writes);
+                        takes_writes
                     }
-                    None => topology.offline += 1,
-                }
+                    None => {
+                        topology.offline += 1;
+                        false
+                    }
+                };
+                topology.unwritable_topics.extend((!takes_writes).then(|| Arc::clone(&name)));
             }
         }
         for broker in image.brokers() {

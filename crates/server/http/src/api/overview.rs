@@ -7,13 +7,24 @@ mod health;
 mod lag;
 mod types;
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::{Arc, Weak},
+};
 
+use async_trait::async_trait;
 use axum::Json;
-use klamm_broker::snapshot::{Member, Snapshot};
+use klamm_broker::{
+    Broker, Principal,
+    operations::{Health, HealthSource},
+    snapshot::{Member, Snapshot},
+};
+use serde_json::json;
 
 use self::types::{
-    BrokerMetrics, BrokerOverview, BrokerState, ClassStorage, DiskUsage, KafkaListener, Overview,
+    BrokerMetrics, BrokerOverview, BrokerState, ClassStorage, ClusterHealth, DiskUsage, KafkaListener,
+    Overview,
 };
 use super::snapshots::{self, Silence, SnapshotResult};
 use crate::{caller::Caller, problem::Problem};
@@ -21,8 +32,30 @@ use crate::{caller::Caller, problem::Problem};
 /// Show the cluster's health, its brokers and their counters, its lag and its storage
 #[utoipa::path(get, path = "/api/v1/overview", operation_id = "overview", tag = "cluster", responses((status = 200, body = Overview), Problem))]
 pub(super) async fn show(caller: Caller) -> Json<Overview> {
-    let broker = &caller.app.broker;
-    let (principal, from) = (&caller.identity.principal, caller.identity.address.ip());
+    Json(overview(&caller.app.broker, &caller.identity.principal, caller.identity.address.ip()).await)
+}
+
+/// Gives the overview's health to the clients of Kafka's listeners.
+pub struct OverviewHealth(pub Weak<Broker>);
+
+#[async_trait]
+impl HealthSource for OverviewHealth {
+    async fn health(&self, principal: &Principal, from: IpAddr) -> Option<Health> {
+        let ClusterHealth { status, reasons, affected_topics } =
+            overview(&self.0.upgrade()?, principal, from).await.health;
+        let problems = reasons.iter().map(|reason| match health::next_step(reason) {
+            Some(step) => format!("{}; {step}", reason.message),
+            None => reason.message.clone(),
+        });
+        Some(Health {
+            status: json!(status).as_str()?.to_owned(),
+            problems: problems.collect(),
+            affected_topics,
+        })
+    }
+}
+
+async fn overview(broker: &Arc<Broker>, principal: &Principal, from: IpAddr) -> Overview {
     let mut topology = broker.monitoring.topology(principal, from);
     let mut polled = snapshots::poll(broker, &topology.members, principal, from).await;
 
@@ -37,7 +70,7 @@ pub(super) async fn show(caller: Caller) -> Json<Overview> {
     let brokers: Vec<_> =
         members.into_iter().map(|member| broker_overview(polled.remove(&member.id), member)).collect();
     let is_silent = |one: &BrokerOverview| one.metrics.is_none() && one.state != BrokerState::Gone;
-    Json(Overview {
+    Overview {
         health: health::assess(&topology, &brokers, &stalled_shards, storage_faults),
         partial: topology.offline > 0 || brokers.iter().any(is_silent),
         cluster_id: topology.id,
@@ -59,7 +92,7 @@ pub(super) async fn show(caller: Caller) -> Json<Overview> {
         latency_bounds_s: klamm_env::LATENCY_BUCKET_BOUNDS_S.to_vec(),
         brokers,
         storage,
-    })
+    }
 }
 
 fn broker_overview(polled: Option<SnapshotResult>, member: Member) -> BrokerOverview {

@@ -327,7 +327,7 @@ keys! {
     peer_ssl: String, "peer.ssl" = "auto", TLS_MODES;
     /// How long a broker, a link between brokers or a disk may be silent before shards move.
     klamm_fencing_timeout_ms: u64, "klamm.fencing.timeout.ms" = "3000", Kind::Millis { min: 2000, max: 50_000 };
-    /// When a lost broker's replicas are rebuilt; 0 for never. Empty: 15 minutes, but 0 in upgraded clusters.
+    /// When a lost broker's replicas are rebuilt; 0 for never. Empty: 15 minutes.
     klamm_repair_after_ms: Option<i64>, "klamm.repair.after.ms" = "", Kind::Optional(&Kind::Millis { min: 0, max: MILLIS_MAX });
     /// Whether repairs and the automatic balancing of disks are suspended. Set it for the whole cluster.
     klamm_maintenance: bool, "klamm.maintenance" = "false", Kind::Bool;

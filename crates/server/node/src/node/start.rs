@@ -313,6 +313,7 @@ impl Klamm {
             advertised,
         );
         process.host_info.get_or_init(|| Box::new(host_info));
+        process.health.get_or_init(|| Box::new(klamm_http::OverviewHealth(Arc::downgrade(&broker))));
         let below = Arc::new(StorageMetrics {
             stores: Arc::clone(&stores),
             disk_space: Arc::clone(&disk_space),

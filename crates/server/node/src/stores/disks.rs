@@ -9,15 +9,16 @@ use std::{
 use async_trait::async_trait;
 use klamm_broker::{
     Broker, LocalShards,
-    operations::{DiskPlan, PlacementAction, ReplicaPlacement},
+    operations::{DiskPlan, PlacementAction, Removal, ReplicaPlacement, Verdict},
 };
 use klamm_cluster::{Cluster, ShardRole};
-use klamm_env::{Backoff, LogLimit};
+use klamm_env::{Backoff, Clock, LogLimit};
 use klamm_member::Disks;
 use klamm_model::{BrokerId, FormatLevel, ShardId};
 use klamm_peer::phase;
+use klamm_shard::Image;
 use klamm_store::DriverError;
-use klamm_store_raft::{Occasion, ShardDemand};
+use klamm_store_raft::{Occasion, PlannedDisk, RemovalForecast, RemovalGuard, ShardDemand};
 use tokio::{task::JoinSet, time::sleep};
 
 use super::Stores;
@@ -25,6 +26,8 @@ use super::Stores;
 /// How often the controller measures the disks, unless one joins, leaves or is lost.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
 const SURVEY_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// How long a removal waits for brokers that have just joined or returned.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(8);
 const FIRST_PLACEMENT_ATTEMPTS: u32 = 10;
 
 impl Stores {
@@ -52,7 +55,7 @@ impl Disks for Stores {
         else {
             return;
         };
-        // A new cluster whose first shards start without a table counts as upgraded, and neither balances nor repairs itself.
+        // A new cluster whose first shards start without a table counts as upgraded, and does not balance itself.
         let attempts = if cluster.shards().any(|(_, shard)| shard.owner.is_some()) {
             1
         } else {
@@ -98,15 +101,65 @@ impl ReplicaPlacement for Stores {
         let plan = replicas
             .revise_placement(&self.demand(cluster), &occasion, action != PlacementAction::Balance)
             .await?;
-        let disks = plan.disks.into_iter().map(|disk| DiskPlan {
-            broker: disk.broker,
-            rack: disk.rack,
-            bytes: disk.used_and_free_bytes.map(|(used, _)| used),
-            free_bytes: disk.used_and_free_bytes.map(|(_, free)| free),
-            planned_bytes: disk.planned_bytes,
-            incoming: disk.incoming.into_iter().map(|(shard, bytes)| (shard.0, bytes)).collect(),
-        });
-        Ok(disks.collect())
+        Ok(plan.disks.into_iter().map(disk_plan).collect())
+    }
+
+    async fn unproven_brokers(&self) -> BTreeSet<BrokerId> {
+        match &self.replicas {
+            Some(replicas) => replicas.unproven_brokers().await,
+            None => BTreeSet::new(),
+        }
+    }
+}
+
+fn disk_plan(disk: PlannedDisk) -> DiskPlan {
+    DiskPlan {
+        broker: disk.broker,
+        rack: disk.rack,
+        bytes: disk.used_and_free_bytes.map(|(used, _)| used),
+        free_bytes: disk.used_and_free_bytes.map(|(_, free)| free),
+        planned_bytes: disk.planned_bytes,
+        incoming: disk.incoming.into_iter().map(|(shard, bytes)| (shard.0, bytes)).collect(),
+    }
+}
+
+/// Has the broker judge a removal by the placement that would follow it.
+struct RemovalJudge {
+    clock: Arc<dyn Clock>,
+    stores: Weak<Stores>,
+    image: Arc<Image<Cluster>>,
+    broker: Weak<Broker>,
+}
+
+impl RemovalJudge {
+    async fn judge(&self, id: BrokerId) -> Option<Result<Verdict, DriverError>> {
+        let (stores, broker) = (self.stores.upgrade()?, self.broker.upgrade()?);
+        let shards = stores.demand(&self.image.load());
+        let RemovalForecast { replicas, disks } =
+            match stores.replicas.as_ref()?.forecast_removal(&shards, id).await {
+                Ok(forecast) => forecast,
+                Err(error) => return Some(Err(error)),
+            };
+        let removal = Removal { broker: id, replicas, disks: disks.into_iter().map(disk_plan).collect() };
+        Some(Ok(broker.monitoring.may_remove(&removal).await))
+    }
+}
+
+#[async_trait]
+impl RemovalGuard for RemovalJudge {
+    async fn objections(&self, id: BrokerId) -> Vec<String> {
+        let deadline = self.clock.monotonic() + CATCH_UP_WAIT;
+        loop {
+            return match self.judge(id).await {
+                Some(Ok(verdict)) if !verdict.blockers.is_empty() && self.clock.monotonic() < deadline => {
+                    sleep(SURVEY_INTERVAL_MIN).await;
+                    continue;
+                }
+                Some(Ok(Verdict { blockers, outages })) => [blockers, outages].concat(),
+                Some(Err(error)) => vec![error.to_string()],
+                None => vec!["the broker that was asked is stopping".to_owned()],
+            };
+        }
     }
 }
 
@@ -123,6 +176,12 @@ pub(crate) fn start_placement(
             image.load().shard(id).is_some_and(|shard| shard.role == ShardRole::Groups)
         });
         parts.set_replica_placement(Arc::downgrade(stores) as _);
+        replicas.guard_removals(Box::new(RemovalJudge {
+            clock: Arc::clone(&stores.env.clock),
+            stores: Arc::downgrade(stores),
+            broker: Arc::downgrade(broker),
+            image: parts.image.clone(),
+        }));
         tasks.spawn(maintain_placement(Arc::downgrade(stores), parts.clone(), Arc::downgrade(broker)));
     }
 }

@@ -16,7 +16,7 @@ use super::{
     table::PlacementTable,
 };
 
-/// The default of `klamm.repair.after.ms` in a cluster that has had a table from its start.
+/// The default of `klamm.repair.after.ms`.
 const REPAIR_AFTER: Duration = Duration::from_secs(15 * 60);
 /// A lost disk gets replicas again when its broker has been back for this long.
 const RETURN_AFTER: Duration = Duration::from_secs(60);
@@ -104,9 +104,7 @@ impl Occasion {
             BTreeSet::from_iter(staying().filter(|(_, info)| is_so(&info.broker)).map(|(id, _)| *id))
         };
         let is_minority = 2 * disks_that_are(false, Duration::ZERO).len() < staying().count();
-        let after = repair_after
-            .or(table.is_original.then_some(REPAIR_AFTER))
-            .filter(|time| !time.is_zero() && is_minority);
+        let after = repair_after.or(Some(REPAIR_AFTER)).filter(|time| !time.is_zero() && is_minority);
         let gone = after.map(|after| disks_that_are(false, after)).unwrap_or_default();
         [&(&lost - &disks_that_are(true, RETURN_AFTER)) | &gone, gone]
     }

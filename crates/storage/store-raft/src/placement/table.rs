@@ -19,7 +19,7 @@ pub(crate) const TABLE_BLOB_PREFIX: &str = "placement/";
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PlacementTable {
     pub(crate) version: u64,
-    /// True if the cluster has had a table from its start. Such a cluster repairs by default.
+    /// True if the cluster has had a table from its start. Such a cluster balances itself.
     pub(crate) is_original: bool,
     /// True if replicas move when the disks fill unevenly.
     pub(crate) is_self_balancing: bool,

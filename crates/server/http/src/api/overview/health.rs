@@ -8,6 +8,7 @@ use super::types::{BrokerOverview, BrokerState, ClusterHealth, HealthReason, Hea
 
 /// A disk with less than this percentage of free space is nearly full.
 const DISK_FREE_PERCENT_MIN: u128 = 5;
+const AFFECTED_TOPICS_MAX: usize = 100;
 
 /// Assesses the cluster's health. `reasons` are the results of [`storage_problems`], to which this adds the problems of brokers and partitions.
 pub(super) fn assess(
@@ -52,7 +53,32 @@ pub(super) fn assess(
     } else {
         HealthStatus::Degraded
     };
-    ClusterHealth { status, reasons }
+    let stalled = stalled_shards.iter().filter_map(|shard| topology.topics_by_shard.get(shard)).flatten();
+    let affected = BTreeSet::from_iter(stalled.chain(&topology.unwritable_topics));
+    let affected_topics = affected.into_iter().take(AFFECTED_TOPICS_MAX).map(ToString::to_string).collect();
+    ClusterHealth { status, reasons, affected_topics }
+}
+
+/// Returns what an operator should do about a problem, unless it only follows from another.
+pub(super) fn next_step(HealthReason { kind, broker, .. }: &HealthReason) -> Option<String> {
+    let id = broker.unwrap_or_default();
+    Some(match *kind {
+        "broker_gone" => format!("start it; if its disk is lost, run `klamm cluster replace-disk {id}`"),
+        "broker_unresponsive" | "link_down" => format!("check the network and the machine of broker {id}"),
+        "disk_nearly_full" | "disk_full" => {
+            "add space, or delete records; `klamm topic list` has the topics".to_owned()
+        }
+        "disk_stalled" | "directory_failed" | "reads_stalled" => {
+            format!("check the disks and stores of broker {id}")
+        }
+        "store_unavailable" | "metadata_stale" | "commits_stalled" => {
+            "run `klamm doctor` with the broker's flags".to_owned()
+        }
+        "records_lost" => "`klamm cluster check` lists them".to_owned(),
+        "shard_failed" | "broker_unready" => format!("read the log of broker {id}"),
+        "missing_replicas" => "add a broker".to_owned(),
+        _ => return None,
+    })
 }
 
 /// Returns the problems that a broker's snapshot reports: full disks, stalled shards and lost records.

@@ -57,6 +57,8 @@ pub(super) struct ClusterHealth {
     pub(super) status: HealthStatus,
     /// The current problems; empty if the cluster is healthy.
     pub(super) reasons: Vec<HealthReason>,
+    /// Up to 100 topics with a partition that takes no writes.
+    pub(super) affected_topics: Vec<String>,
 }
 
 /// `down` if no broker is ready or no partition takes writes; `degraded` if anything else is wrong.

@@ -97,7 +97,7 @@ fn the_fullest_disk_stays_within_15_percent_for_3_to_30_brokers() {
 }
 
 #[test]
-fn an_upgraded_cluster_neither_balances_nor_repairs_until_it_is_told_to() {
+fn an_upgraded_cluster_repairs_but_does_not_balance_until_it_is_told_to() {
     let mut world = World::new("aaaaaaa", [50 * GB; 7], true);
     assert!(world.fullest_to_mean() > 1.3);
     assert_eq!([world.routine(HOUR, None), world.routine(HOUR, None)], [0, 0]);
@@ -105,7 +105,7 @@ fn an_upgraded_cluster_neither_balances_nor_repairs_until_it_is_told_to() {
         world.nodes.keys().map(|id| world.contents(*id).replicas.len().saturating_sub(3)).sum();
     assert_eq!((world.revise(&Occasion::Balance), world.fullest_to_mean()), (surplus, 1.0));
     world.down.insert(1);
-    assert_eq!([world.routine(HOUR, None), world.routine(HOUR, Some(HOUR))], [0, 3]);
+    assert_eq!(world.routine(HOUR, None), 3);
 }
 
 #[test]
