@@ -2,6 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use futures_util::future::join_all;
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::Backoff;
 use klamm_model::Epoch;
@@ -20,6 +21,8 @@ const STOPPED_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a checkpoint of the metadata. It grows while changes keep coming, because each checkpoint costs about ten requests.
 const CHECKPOINT_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(500), Duration::from_secs(60));
+/// The longest time for which a stop waits for the bucket.
+const STOP_CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time without a change after which that pause is short again.
 const QUIET_TIME: Duration = Duration::from_secs(30);
 
@@ -28,6 +31,29 @@ pub(crate) async fn record_in_bucket(common: &MemberContext) {
     let (image, mut changes) = (&common.local_shards.image, common.local_shards.image.changes());
     while !image.load().has_journal_store() && changes.changed().await.is_ok() {}
     tokio::join!(mark_progress(common), checkpoint_metadata_changes(common));
+}
+
+/// Moves the entries of this broker's shards to the bucket, because the database may be gone when a stopped cluster starts again.
+pub(crate) async fn checkpoint_all(common: &MemberContext) {
+    let local = &common.local_shards;
+    if !local.image.load().has_journal_store() {
+        return;
+    }
+    let (shards, groups) = (local.shards(), local.groups());
+    let partitions = join_all(Vec::from_iter(shards.values().map(|one| one.shard.checkpoint())));
+    let groups = join_all(Vec::from_iter(groups.values().map(|one| one.shard.checkpoint())));
+    let metadata = async {
+        match local.cluster() {
+            Ok(metadata) => metadata.checkpoint().await,
+            Err(_) => true,
+        }
+    };
+    let all = timeout(STOP_CHECKPOINT_TIMEOUT, async { tokio::join!(partitions, groups, metadata) }).await;
+    if !all.is_ok_and(|(partitions, groups, metadata)| {
+        metadata && [partitions, groups].concat().iter().all(|is_done| *is_done)
+    }) {
+        tracing::info!("some of this broker's last writes are only in store.journal");
+    }
 }
 
 /// Saves each change of the metadata in the bucket, so that a salvage knows the topics of all segments there. Keepalives change nothing.

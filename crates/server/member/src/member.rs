@@ -408,6 +408,12 @@ impl Member {
         let _ = timeout(LEAVE_TIMEOUT, via_successor).await;
     }
 
+    /// With a journal store, moves the newest writes of this broker's shards to the bucket.
+    #[klamm_env::boxed]
+    pub async fn empty_journal_store(&self) {
+        crate::journal_store::checkpoint_all(&self.state.common).await;
+    }
+
     /// Stops all shards gracefully.
     #[klamm_env::boxed]
     pub async fn stop(mut self) {

@@ -240,6 +240,8 @@ impl Klamm {
     #[klamm_env::boxed]
     async fn stop_all(self) {
         let (clock, started_at) = (Arc::clone(&self.env.clock), self.env.clock.monotonic());
+        // The next owner may stop before it has loaded the shards.
+        self.member.empty_journal_store().await;
         self.hand_over().await;
         self.close(SHUTDOWN_GRACE).await;
         let took = clock.monotonic().saturating_sub(started_at);
@@ -270,6 +272,9 @@ impl Klamm {
         drop(self.grpc);
         #[cfg(feature = "sql")]
         drop(self.sql);
+        if !grace.is_zero() {
+            self.member.empty_journal_store().await;
+        }
         self.member.stop().await;
         self.stores.close().await;
         #[cfg(feature = "iceberg")]

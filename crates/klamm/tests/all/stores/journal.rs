@@ -165,6 +165,16 @@ fn an_emptied_database_is_refused_until_a_salvage() {
 
 #[test]
 #[ignore = "needs storage servers: ./test main"]
+fn a_graceful_stop_leaves_all_records_in_the_bucket() {
+    let Some(stores) = Stores::new(Server::postgres(&[])) else { return };
+    stores.fill().stop();
+    stores.database.sql("DROP SCHEMA klamm CASCADE").unwrap();
+    stores.run("storage salvage --yes -c store.replace=journal").unwrap();
+    check_all_records(&stores.start(&["--set", "store.replace=journal"]));
+}
+
+#[test]
+#[ignore = "needs storage servers: ./test main"]
 fn a_restored_database_is_refused_until_a_salvage() {
     for database in [Server::postgres(&[]), Server::redis(&[])] {
         let Some(mut stores) = Stores::new(database) else { continue };
