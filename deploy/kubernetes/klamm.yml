@@ -40,6 +40,8 @@ spec:
   serviceName: klamm-brokers
   replicas: 3
   podManagementPolicy: Parallel
+  # DNS caches keep a replaced pod's old address for up to 30 s.
+  minReadySeconds: 30
   selector: { matchLabels: { app: klamm } }
   template:
     metadata: { labels: { app: klamm } }
@@ -72,3 +74,5 @@ spec:
           livenessProbe: { httpGet: { path: /livez, port: http }, periodSeconds: 20, failureThreshold: 6 }
           resources: { requests: { cpu: 250m, memory: 256Mi }, limits: { memory: 1Gi } }
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+          volumeMounts: [{ name: tmp, mountPath: /tmp }]
+      volumes: [{ name: tmp, emptyDir: {} }]

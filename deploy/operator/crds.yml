@@ -151,8 +151,8 @@ spec:
                 maxItems: 8
                 type: array
               minReadySeconds:
-                default: 10
-                description: How long all brokers must have been ready before the next one is stopped.
+                default: 30
+                description: How long all brokers must have been ready before the next one is stopped. DNS caches keep a pod's old address for up to 30 s.
                 format: int32
                 maximum: 86400.0
                 minimum: 0.0

@@ -189,7 +189,7 @@ def test_probes_pass_where_clients_need_certificates(ns):
     config = {"listener.name.ssl.ssl.client.auth": "required", "super.users": "User:CN=klamm"}
     upgrade(ns, {"replicas": 1, "tls": {"secret": "tls", "caKey": "ca.crt"}, "config": config})
     rolled_out(ns, 1)
-    command = ["cluster", "status", "-b", ns.address("demo", 9092), "--tls-ca", "ca.crt"]
+    command = ["cluster", "brokers", "-b", ns.address("demo", 9092), "--tls-ca", "ca.crt"]
     assert ns.klamm(*command, "--tls-cert", "tls.crt", "--tls-key", "tls.key").stdout
     assert "certificate" in ns.klamm(*command, check=False).stderr.lower()
 

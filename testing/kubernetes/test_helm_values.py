@@ -305,3 +305,9 @@ def test_the_manual_has_every_value():
     manual = (ROOT / "docs/operate/helm.md").read_text()
     values = yaml.safe_load((ROOT / "deploy/helm/klamm/values.yaml").read_text())
     assert [name for name in values if f"`{name}`" not in manual and f"`{name}." not in manual] == []
+
+
+def test_pods_have_one_folder_for_temporary_files():
+    own = {"volumes": [{"name": "large", "emptyDir": {}}], "volumeMounts": [{"name": "large", "mountPath": "/tmp"}]}
+    for values, name in [({}, "klamm-tmp"), (own, "large")]:
+        assert [each["name"] for each in broker(render(values))["volumeMounts"] if each["mountPath"] == "/tmp"] == [name]

@@ -34,6 +34,9 @@ serviceAccount: { name: "", annotations: {}, automountToken: false }
 # Whether brokers must be on different nodes: required, preferred or none. On disks, choose required if there is a node for each.
 antiAffinity: preferred
 
+# How long a new pod must have been ready before an update replaces the next. DNS caches keep a pod's old address for up to 30 s.
+minReadySeconds: 30
+
 resources: { requests: { cpu: 250m, memory: 256Mi }, limits: { memory: 1Gi } }
 
 # These go to the pods as they are.

@@ -72,8 +72,8 @@ pub struct ClusterSpec {
     /// Raises the format level to this, once all brokers run the image. It can't be undone.
     #[schemars(range(min = 1, max = 32767))]
     pub format_level: Option<i32>,
-    /// How long all brokers must have been ready before the next one is stopped.
-    #[serde(default = "number::<10>")]
+    /// How long all brokers must have been ready before the next one is stopped. DNS caches keep a pod's old address for up to 30 s.
+    #[serde(default = "number::<30>")]
     #[schemars(range(min = 0, max = 86400))]
     pub min_ready_seconds: i32,
     /// Of each broker. The default requests 250m of CPU and 256Mi of memory.

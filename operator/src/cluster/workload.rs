@@ -133,6 +133,7 @@ impl StatefulSetBuilder<'_> {
             }
             None => json!({ "name": "data", "emptyDir": {} }),
         }];
+        volumes.push(json!({ "name": "tmp", "emptyDir": {} }));
         volumes
             .extend(self.secret_volumes().map(|(name, _, source)| json!({ "name": name, "secret": source })));
         let pull_secrets: Option<Vec<_>> =
@@ -177,6 +178,8 @@ impl StatefulSetBuilder<'_> {
         );
         ports.extend(spec.listeners.iter().map(|listener| json!({ "containerPort": listener.port })));
         let mut mounts = vec![json!({ "name": "data", "mountPath": VOLUME_DIRECTORY })];
+        // Iceberg's key index and SQL's spills need a folder for temporary files.
+        mounts.push(json!({ "name": "tmp", "mountPath": "/tmp" }));
         mounts.extend(
             self.secret_volumes()
                 .map(|(name, path, _)| json!({ "name": name, "mountPath": path, "readOnly": true })),

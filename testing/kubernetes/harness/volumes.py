@@ -60,10 +60,10 @@ def data(source: Object) -> dict[str, bytes]:
 
 
 class Paths:
-    """Replaces a container's mount paths with their folders, wherever they occur in a text."""
+    """Replaces a container's mount paths with their folders, wherever they occur in a text. All containers share the machine's /tmp."""
 
     def __init__(self, folders: dict[str, Path]) -> None:
-        self.folders = {path.rstrip("/"): folder for path, folder in folders.items()}
+        self.folders = {path.rstrip("/"): folder for path, folder in folders.items() if path != "/tmp"}
         longest_first = "|".join(map(re.escape, sorted(self.folders, key=len, reverse=True)))
         self._pattern = re.compile(rf"(?:(?<=file://)|(?<![\w./-]))({longest_first})(?![\w.-])")
 

@@ -19,6 +19,7 @@ tls: { secret: a string, caKey: a string }
 kerberos: { secret: a string }
 serviceAccount: { create: true or false, name: a string, annotations: a map, automountToken: true or false }
 antiAffinity: required, preferred or none
+minReadySeconds: any
 resources: any
 podLabels: a map
 podAnnotations: a map

@@ -15,6 +15,13 @@
 {{- $volumes := .Values.volumes | default list -}}
 {{- $mounts := prepend (.Values.volumeMounts | default list) (dict "name" "data" "mountPath" "/var/lib/klamm") -}}
 {{- if .Values.store }}{{ $volumes = append $volumes (dict "name" "data" "emptyDir" dict) }}{{ end -}}
+{{- /* Iceberg's key index and SQL's spills need a folder for temporary files, and the root is read-only. */ -}}
+{{- $paths := list -}}
+{{- range $mounts }}{{ $paths = append $paths (toString .mountPath | trimSuffix "/") }}{{ end -}}
+{{- if not (has "/tmp" $paths) -}}
+  {{- $volumes = append $volumes (dict "name" "klamm-tmp" "emptyDir" dict) -}}
+  {{- $mounts = append $mounts (dict "name" "klamm-tmp" "mountPath" "/tmp") -}}
+{{- end -}}
 {{- with (.Values.kerberos).secret -}}
   {{- $volumes = append $volumes (dict "name" "kerberos" "secret" (dict "secretName" .)) -}}
   {{- $mounts = append $mounts (dict "name" "kerberos" "mountPath" "/etc/klamm/kerberos" "readOnly" true) -}}
@@ -30,6 +37,7 @@ spec:
   serviceName: {{ $name }}-brokers
   replicas: {{ include "klamm.text" .Values.replicas }}
   podManagementPolicy: Parallel
+  minReadySeconds: {{ hasKey .Values "minReadySeconds" | ternary .Values.minReadySeconds 30 | int }}
   selector: { matchLabels: { app: {{ quote $name }} } }
   template:
     metadata:
