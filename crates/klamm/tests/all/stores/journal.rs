@@ -187,7 +187,8 @@ fn a_restored_database_is_refused_until_a_salvage() {
         let refusal = stores.refusal();
         assert!(refusal.contains("klamm storage salvage"), "{refusal}");
         stores.run("storage salvage --yes").unwrap();
-        check_all_records(&stores.start(&[]));
+        // The stop has moved the last record to the bucket.
+        assert!(consume_numbers_from(&stores.start(&[]), "numbers").into_iter().eq(1..=RECORDS + 1));
     }
 }
 
