@@ -152,7 +152,9 @@ spec:
                 type: array
               minReadySeconds:
                 default: 30
-                description: How long all brokers must have been ready before the next one is stopped. DNS caches keep a pod's old address for up to 30 s.
+                description: >-
+                  How long all brokers must have been ready before the next one is stopped. DNS
+                  caches keep a pod's old address for up to 30 s.
                 format: int32
                 maximum: 86400.0
                 minimum: 0.0

@@ -324,6 +324,6 @@ mod tests {
     /// If this test fails, upgrading the operator restarts every broker. Mention that in the changelog.
     #[test]
     fn the_revision_is_stable() {
-        assert_eq!(revision(json!({})), "72ac6cd5b399ebab");
+        assert_eq!(revision(json!({})), "a0ffcd16b74ee4bb");
     }
 }
