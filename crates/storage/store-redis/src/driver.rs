@@ -91,11 +91,7 @@ impl RedisDriver {
         let hash = if listing == Listing::Heads { &self.heads } else { &self.entries };
         let fields: Vec<String> = self.query(0, cmd("HKEYS").arg(hash)).await?;
         let mut names: Vec<Name> = fields.iter().filter_map(|field| name(field)).collect();
-        names.retain(|name| match (listing, name) {
-            (Listing::EntriesBelow(slot), Name::Entry(key)) => key.slot < slot,
-            (Listing::EntriesFrom(from), Name::Entry(key)) => *key >= from,
-            _ => listing == Listing::Heads,
-        });
+        names.retain(|name| listing.includes(*name));
         names.sort_unstable();
         Ok(names)
     }

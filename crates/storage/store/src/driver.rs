@@ -68,6 +68,18 @@ pub enum Listing {
     EntriesFrom(Key),
 }
 
+impl Listing {
+    /// Returns whether a name is among the selected ones.
+    pub fn includes(self, name: Name) -> bool {
+        match (self, name) {
+            (Self::Heads, Name::Head(_)) => true,
+            (Self::EntriesBelow(slot), Name::Entry(key)) => key.slot < slot,
+            (Self::EntriesFrom(from), Name::Entry(key)) => key >= from,
+            _ => false,
+        }
+    }
+}
+
 /// A notification that an entry has been written to the device but is not durable yet (Kafka's `acks=1`). A store in which the two coincide
 /// just drops it.
 #[derive(Debug)]
