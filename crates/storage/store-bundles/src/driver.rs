@@ -365,6 +365,10 @@ impl JournalAppend for BundlingDriver {
         if let (Name::Entry(key), None) = (name, link) {
             self.index.lock().unlinked.insert(key);
         }
+        if matches!(name, Name::Head(_)) && self.direct.pressure().is_some() {
+            self.shared.state.lock().want_space();
+            self.shared.wake_writer.notify_one();
+        }
         Ok(())
     }
 

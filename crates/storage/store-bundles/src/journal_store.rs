@@ -19,6 +19,8 @@ use klamm_store::{
     value_bytes,
 };
 
+use crate::recent_entries::KeptEntries;
+
 /// The first key-epoch whose entries are in the database.
 pub const FIRST_DATABASE_EPOCH: Epoch = Epoch(1_000_000);
 
@@ -56,6 +58,7 @@ impl Backend for JournalBackend {
         Adapter::wrap(RoutingDriver {
             bucket: self.bucket.driver(shard),
             database: self.database.driver(shard),
+            kept: Arc::new(KeptEntries::new(shard, Arc::clone(&self.database), self.bucket.driver(shard))),
         })
     }
 
@@ -79,6 +82,7 @@ impl Backend for JournalBackend {
 struct RoutingDriver {
     bucket: Arc<dyn Driver>,
     database: Arc<dyn Driver>,
+    kept: Arc<KeptEntries>,
 }
 
 fn is_in_database(name: Name) -> bool {
@@ -127,6 +131,16 @@ fn decode_crossing(value: Value) -> Result<Value, DriverError> {
 }
 
 impl RoutingDriver {
+    /// The database's driver refuses a put when it finds an earlier one gone.
+    async fn put_in_database(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
+        self.kept.add(&value);
+        let mut result = self.database.put(name, value.clone(), written).await;
+        if matches!(result, Err(PutError::Refused(_))) && self.kept.put_back().await.is_ok() {
+            result = self.database.put(name, value, Written::ignore()).await;
+        }
+        result.inspect(|()| self.kept.watch(name))
+    }
+
     fn store_of(&self, name: Name) -> &dyn Driver {
         if is_in_database(name) { &*self.database } else { &*self.bucket }
     }
@@ -176,11 +190,14 @@ impl JournalRead for RoutingDriver {
 
 impl JournalAppend for RoutingDriver {
     async fn put(&self, name: Name, mut value: Value, written: Written) -> Result<(), PutError> {
+        if is_in_database(name) {
+            return self.put_in_database(name, value, written).await;
+        }
         if let Some(crossing) = bare_header(&value).and_then(|header| encode_crossing(&header)) {
             record_format_level_use(FormatLevel::JOURNAL_STORE);
             value = vec![crossing];
         }
-        self.store_of(name).put(name, value, written).await
+        self.bucket.put(name, value, written).await
     }
 
     fn gate(&self) -> Option<Arc<dyn WriteGate>> {
@@ -196,7 +213,7 @@ impl JournalAppend for RoutingDriver {
     }
 
     fn pressure(&self) -> Option<SpacePressure> {
-        self.database.pressure()
+        self.database.pressure().or_else(|| self.bucket.pressure())
     }
 }
 
@@ -207,6 +224,7 @@ impl JournalTrim for RoutingDriver {
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
         let (later, earlier): (Vec<_>, Vec<_>) = names.iter().partition(|name| is_in_database(**name));
+        self.kept.forget(&later);
         for (store, names) in [(&self.database, later), (&self.bucket, earlier)] {
             if !names.is_empty() {
                 store.delete(&names).await?;

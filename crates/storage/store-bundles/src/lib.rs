@@ -22,6 +22,7 @@ mod format;
 mod gate;
 mod journal_store;
 mod reader;
+mod recent_entries;
 mod state;
 #[cfg(test)]
 mod tests;

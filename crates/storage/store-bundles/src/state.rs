@@ -62,6 +62,10 @@ pub(crate) struct OpenLog {
     pub(crate) id: LogId,
     /// The number of bundles that were put, or may have been.
     pub(crate) bundles: u32,
+    /// The size of the bundles that were stored.
+    pub(crate) bytes: usize,
+    /// True if the store is full and a shard has made a checkpoint, which frees nothing until the log is deleted.
+    pub(crate) is_space_wanted: bool,
     /// True if a shard has stopped, and its next owner may be about to seal this log.
     pub(crate) is_released: bool,
     /// The monotonic time of the first bundle.
@@ -171,6 +175,15 @@ impl State {
         let names = (0..bundles).map(|number| id.bundle_name(number)).collect();
         let closed = ClosedLog { names, last_keys, pin, may_have_seal, ..ClosedLog::default() };
         self.closed.insert(id, closed);
+        self.gates.values().for_each(|gate| gate.changed.notify_one());
+    }
+
+    /// Makes the shards free all logs soon, even those that were closed early, because the store is full.
+    pub(crate) fn want_space(&mut self) {
+        self.log.is_space_wanted = true;
+        for (shard, key) in self.closed.values().flat_map(|log| &log.last_keys) {
+            raise(&mut self.closed_keys, *shard, *key);
+        }
         self.gates.values().for_each(|gate| gate.changed.notify_one());
     }
 }

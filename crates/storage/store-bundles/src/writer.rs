@@ -32,6 +32,9 @@ const LOG_BUNDLES_MAX: u32 = 2400;
 /// A log's lifetime is its number of bundles times the put interval, or times this if the interval is shorter.
 const LIFETIME_PER_BUNDLE_MIN: Duration = Duration::from_millis(250);
 
+/// A smaller log stays open on a full store, because the checkpoints that follow a log's end are in the next log.
+const FREED_LOG_BYTES_MIN: usize = 1 << 20;
+
 pub(crate) struct BundleWriter {
     shared: Arc<Shared>,
     usage: Option<Arc<Usage>>,
@@ -88,7 +91,8 @@ impl BundleWriter {
         let requests = self.small_writes();
         let (now, mut state) = (self.shared.clock.monotonic(), self.shared.state.lock());
         let mut close_in = self.remaining_log_lifetime(&state, now);
-        let is_complete = close_in == Some(Duration::ZERO);
+        let is_complete = close_in == Some(Duration::ZERO)
+            || state.log.is_space_wanted && state.log.bytes >= FREED_LOG_BYTES_MIN;
         if is_complete || state.log.is_released {
             state.close_log(if is_complete { CloseReason::Complete } else { CloseReason::Released });
             close_in = None;
@@ -173,6 +177,7 @@ impl BundleWriter {
             }
             return;
         }
+        self.shared.state.lock().log.bytes += bytes;
         self.on_bundle_stored(now);
         self.last_yielded = is_held.then(|| (self.shared.clock.monotonic(), *self.held_clients.borrow()));
         for item in items {

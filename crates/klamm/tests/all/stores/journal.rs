@@ -203,16 +203,28 @@ fn a_full_database_is_emptied_into_the_bucket() {
 
 #[test]
 #[ignore = "needs storage servers: ./test main"]
-fn the_next_owner_notices_lost_writes() {
+fn an_owner_puts_lost_writes_back() {
     let Some(stores) = Stores::new(Server::postgres(&[])) else { return };
     let (first, second) = stores.start_two();
-    first.run("for p in 0 1 2 3; do echo lost | klamm produce both -p $p -q; done");
-    stores.database.sql("DELETE FROM klamm.journal WHERE position('lost' IN value) > 0").unwrap();
-    second.stop();
-    let is_accepted =
-        |partition| first.succeeds(&format!("echo 1 | timeout 3 klamm produce both -p {partition} -q"));
-    assert!(!(0..4).any(is_accepted), "an offset is used twice");
-    assert!(first.get("/readyz").contains("is not served"));
+    let write = |text| {
+        first.run(&format!("for p in 0 1 2 3; do echo {text} | klamm produce both -p $p -q || exit; done"))
+    };
+    for text in ["early", "lost", "lost"] {
+        write(text);
+    }
+    let lost = "FROM klamm.journal WHERE position('lost' IN value) > 0";
+    let lose = || stores.database.sql(&format!("DELETE {lost}")).unwrap();
+    lose();
+    wait_until("idle shards put them back", || {
+        stores.database.sql(&format!("SELECT count(*) {lost}")).unwrap().trim() == "8"
+    });
+    lose();
+    first.run("klamm cluster drain 2");
+    write("later");
+    drop((first, second));
+
+    let records = stores.start(&[]).run("klamm consume both -e");
+    assert_eq!(["early", "lost", "later"].map(|text| records.matches(text).count()), [4, 8, 4]);
 }
 
 #[test]
@@ -221,9 +233,12 @@ fn no_broker_may_stop_without_the_bucket() {
     let Some(mut stores) = Stores::new(Server::redis(&[])) else { return };
     let (first, second) = stores.start_two();
     stores.s3.kill();
-    eventually(|| {
-        first.succeeds("for p in 0 1 2 3; do echo 1 | timeout 2 klamm produce both -p $p -q; done");
-        let verdict = second.run("klamm cluster may-stop 2 2>&1 || true");
-        if verdict.contains("while a store is unavailable") { Ok(()) } else { Err(verdict) }
-    });
+    let verdict = second.run("! klamm cluster may-stop 2 2>&1");
+    assert!(verdict.contains("while a store is unavailable"), "{verdict}");
+    stores.s3.start_again().unwrap();
+    first.run("klamm cluster may-stop 2 --wait 60");
+    assert!(first.run("! klamm cluster remove 2 2>&1").contains("stop it first"));
+    second.stop();
+    wait_until("it is unregistered", || first.succeeds("klamm cluster remove 2"));
+    first.run("klamm cluster remove 2 --if-exists");
 }
