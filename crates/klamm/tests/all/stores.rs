@@ -7,6 +7,7 @@ mod cost;
 mod database_copies;
 mod disks;
 mod erasure;
+mod full_bucket;
 mod journal;
 mod members;
 mod misconfigured;

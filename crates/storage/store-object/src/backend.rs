@@ -134,8 +134,11 @@ impl ObjectBackend {
             }
         };
         let cloud = opened.map_err(named)?;
-        let client =
+        let mut client =
             Client::new(cloud.store).with_multipart(cloud.multipart).with_clock(Arc::new(OsClock::new()));
+        if cloud.can_fill_up {
+            client = client.with_reserve(address.prefix.clone().join("reserve"));
+        }
         Ok(Self::new(client, address, Some(usage), cloud.has_credentials))
     }
 

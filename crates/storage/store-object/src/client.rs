@@ -7,7 +7,7 @@ use std::{future::Future, ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream, stream::BoxStream};
 use klamm_env::{Backoff, Clock};
-use klamm_store::{Small, Value, value_bytes};
+use klamm_store::{Small, SpacePressure, Value, value_bytes};
 use object_store::{
     Error, GetOptions, GetRange, GetResult, ObjectMeta, ObjectStore, PutMode, PutOptions, PutPayload,
     Result as StoreResult, multipart::MultipartStore, path::Path,
@@ -15,10 +15,11 @@ use object_store::{
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    failure::{Failure, is_object_missing, reclassify_conflict, reclassify_not_found, refused},
+    failure::{Failure, is_full, is_object_missing, reclassify_conflict, reclassify_not_found, refused},
     hedge::RequestHedger,
     paging::while_responding,
     parts::{PART_BYTES, SINGLE_PUT_BYTES_MAX, parts},
+    reserve::Reserve,
 };
 
 /// The base timeout of one call to an object store. The transfer time for the call's bytes is added to it.
@@ -43,6 +44,7 @@ pub(crate) struct Client {
     multipart: Option<Arc<dyn MultipartStore>>,
     deadline: Duration,
     hedges: Option<Arc<PutAndGetHedgers>>,
+    reserve: Option<Arc<Reserve>>,
 }
 
 struct PutAndGetHedgers {
@@ -82,7 +84,7 @@ where
 impl Client {
     /// Creates a client without hedging or multipart uploads.
     pub(crate) fn new(store: Arc<dyn ObjectStore>) -> Self {
-        Self { store, multipart: None, deadline: BASE_CALL_TIMEOUT, hedges: None }
+        Self { store, multipart: None, deadline: BASE_CALL_TIMEOUT, hedges: None, reserve: None }
     }
 
     pub(crate) fn with_deadline(self, deadline: Duration) -> Self {
@@ -101,6 +103,34 @@ impl Client {
     /// Enables multipart uploads for large values.
     pub(crate) fn with_multipart(self, store: Arc<dyn MultipartStore>) -> Self {
         Self { multipart: Some(store), ..self }
+    }
+
+    /// Keeps a [`Reserve`] in `folder`.
+    pub(crate) fn with_reserve(self, folder: Path) -> Self {
+        Self { reserve: Some(Reserve::new(self.store(), folder)), ..self }
+    }
+
+    pub(crate) fn pressure(&self) -> Option<SpacePressure> {
+        self.reserve.as_ref()?.pressure()
+    }
+
+    /// Makes a put of `bytes` bytes with its deadline, and repeats it for as long as the server is full and the reserve can make room.
+    async fn put_within_reserve<T, F>(
+        &self,
+        bytes: u64,
+        put: impl Fn() -> F,
+    ) -> Result<StoreResult<T>, Failure>
+    where
+        F: Future<Output = StoreResult<T>> + Send,
+    {
+        let Some(reserve) = &self.reserve else { return self.call_with_deadline("put", bytes, put()).await };
+        loop {
+            let releases = reserve.releases();
+            let result = self.call_with_deadline("put", bytes, put()).await?;
+            if !result.as_ref().is_err_and(is_full) || !reserve.release(releases, bytes).await {
+                return Ok(result);
+            }
+        }
     }
 
     pub(crate) fn store(&self) -> Arc<dyn ObjectStore> {
@@ -147,13 +177,14 @@ impl Client {
                 .put_opts(path, payload.clone(), PutOptions::from(mode.clone()))
                 .map_err(reclassify_conflict)
         };
-        let put = async {
+        let put = || async {
             match &self.hedges {
                 Some(hedges) => hedges.puts.run(bytes, put).await,
                 None => put().await,
             }
         };
-        Ok(self.call_with_deadline("put", bytes, put).await?.map(drop))
+        let result = self.put_within_reserve(bytes, put).await?;
+        Ok(result.map(|_| self.reserve.iter().for_each(|reserve| reserve.on_put(bytes))))
     }
 
     /// Puts a value only if no object has that name, and returns whether it was created. The put is not retried: after a failure, the
@@ -198,10 +229,8 @@ impl Client {
             let id = &id;
             async move {
                 let send = async || {
-                    let put = store.put_part(path, id, number, part.clone());
-                    self.call_with_deadline("put", PART_BYTES as u64, put)
-                        .await?
-                        .map_err(to_failure("put a part"))
+                    let put = || store.put_part(path, id, number, part.clone());
+                    self.put_within_reserve(PART_BYTES as u64, put).await?.map_err(to_failure("put a part"))
                 };
                 retry(send).await
             }

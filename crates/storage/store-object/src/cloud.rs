@@ -30,12 +30,14 @@ pub(crate) struct CloudStore {
     pub(crate) multipart: Arc<dyn MultipartStore>,
     /// Whether credentials were configured explicitly. If not, they are requested from the machine's metadata service.
     pub(crate) has_credentials: bool,
+    /// Whether it is an S3 server with disks or quotas of its own, rather than a public cloud's.
+    pub(crate) can_fill_up: bool,
 }
 
 impl CloudStore {
     fn new(store: impl ObjectStore + MultipartStore, has_credentials: bool) -> Self {
         let store = Arc::new(store);
-        Self { store: Arc::clone(&store) as _, multipart: store, has_credentials }
+        Self { store: Arc::clone(&store) as _, multipart: store, has_credentials, can_fill_up: false }
     }
 }
 
@@ -83,6 +85,7 @@ pub(crate) fn open_s3(
     let path_style = address
         .boolean_parameter("path_style")?
         .unwrap_or(endpoint.is_some() || address.bucket.contains('.'));
+    let can_fill_up = endpoint.is_some();
     let regional = || format!("https://s3.{region}.{}", aws::dns_domain_of_region(region)).parse::<Url>();
     let mut endpoint = endpoint.map_or_else(regional, Ok).map_err(|_| ConfigError::InvalidRegion)?;
     if !path_style {
@@ -106,10 +109,8 @@ pub(crate) fn open_s3(
     let provider =
         ProviderFactory { options, region, http, builder: builder.clone() }.into_provider(source)?;
     let store = builder.with_credentials(provider).build();
-    Ok(CloudStore::new(
-        store.map_err(|error| ConfigError::S3Library(error_summary(&error)))?,
-        has_credentials,
-    ))
+    let store = store.map_err(|error| ConfigError::S3Library(error_summary(&error)))?;
+    Ok(CloudStore { can_fill_up, ..CloudStore::new(store, has_credentials) })
 }
 
 /// Opens `gs://bucket/prefix`.

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use klamm_env::Backoff;
 use klamm_env::Clock;
 use klamm_model::Slot;
-use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten};
+use klamm_store::{
+    Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value, Written, flatten,
+};
 use object_store::{ObjectStore, path::Path};
 use tokio::time::sleep;
 
@@ -67,15 +69,6 @@ pub(crate) async fn put_if_absent(client: &Client, path: &Path, value: Value) ->
     }
 }
 
-fn matches_listing(listing: Listing, name: Name) -> bool {
-    match (listing, name) {
-        (Listing::Heads, Name::Head(_)) => true,
-        (Listing::EntriesBelow(slot), Name::Entry(key)) => key.slot < slot,
-        (Listing::EntriesFrom(from), Name::Entry(key)) => key >= from,
-        _ => false,
-    }
-}
-
 #[async_trait]
 impl Driver for ObjectDriver {
     async fn put(&self, name: Name, value: Value, _: Written) -> Result<(), PutError> {
@@ -119,9 +112,8 @@ impl Driver for ObjectDriver {
                 (names::entries_folder(&self.prefix), Some(before))
             }
         };
-        let name = |location: &Path| {
-            names::name(&self.prefix, location).filter(|name| matches_listing(listing, *name))
-        };
+        let name =
+            |location: &Path| names::name(&self.prefix, location).filter(|name| listing.includes(*name));
         let mut found = self.client.list(&folder, after.as_ref(), |object| name(&object.location)).await?;
         found.sort_unstable();
         found.dedup();
@@ -131,6 +123,10 @@ impl Driver for ObjectDriver {
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
         let paths: Vec<_> = names.iter().map(|name| names::path(&self.prefix, *name)).collect();
         Ok(self.client.delete(&paths).await?)
+    }
+
+    fn pressure(&self) -> Option<SpacePressure> {
+        self.client.pressure()
     }
 
     fn gets_ahead(&self) -> usize {

@@ -213,6 +213,16 @@ pub(crate) fn reclassify_not_found(error: Error) -> Error {
     }
 }
 
+/// Returns whether the server's disks are full, or the bucket's quota is used up.
+pub(crate) fn is_full(error: &Error) -> bool {
+    error_response(error).is_some_and(|response| {
+        response.status == 507
+            // MinIO sends this with the status 500 when its disk fills up during a put.
+            || response.message.contains("no space left on device")
+            || matches!(response.code.as_str(), "QuotaExceeded" | "XMinioAdminBucketQuotaExceeded")
+    })
+}
+
 fn is_bucket_missing(error: &Error) -> bool {
     error_response(error)
         .is_some_and(|response| matches!(response.code.as_str(), "NoSuchBucket" | "ContainerNotFound"))

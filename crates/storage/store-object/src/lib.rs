@@ -51,6 +51,7 @@ mod parts;
 mod probes;
 mod proxy;
 mod refresh;
+mod reserve;
 mod rotation;
 mod simulated;
 mod staging;
