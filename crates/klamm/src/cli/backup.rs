@@ -46,6 +46,9 @@ It has the users' salted passwords, and is encrypted only with --encryption-key-
     Create {
         #[command(flatten)]
         archive: ArchiveArgs,
+        /// Back up only this topic, while others may be offline; can be repeated
+        #[arg(long = "topic", value_name = "NAME")]
+        topics: Vec<String>,
         /// Succeed although the backup lacks rows that only Iceberg tables still have
         #[arg(long)]
         without_iceberg: bool,
@@ -220,12 +223,12 @@ fn parse_restore_time(text: &str) -> Result<i64, InvalidValue> {
 pub(super) async fn run(command: BackupCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let (env, progress) = (Env::os(), Progress::default());
     match command {
-        BackupCommand::Create { archive: args, without_iceberg, no_verify } => {
+        BackupCommand::Create { archive: args, topics, without_iceberg, no_verify } => {
             let (options, token) = remote.tested_settings().await?;
             // The archive contains salted passwords, so only its owner may read the files.
             Umask::PRIVATE.apply();
             let archive = args.location.open_or_create(&env).await?;
-            let choices = CreateOptions { without_iceberg, no_verify };
+            let choices = CreateOptions { topics: topics.into_iter().collect(), without_iceberg, no_verify };
             let work = Box::pin(klamm_backup::create(env, options, token, &archive, choices, &progress));
             let summary = await_with_progress(work, &progress, args.quiet).await?;
             let line = format!(

@@ -12,7 +12,7 @@ mod log;
 mod registry;
 mod share_groups;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use chrono::{DateTime, Datelike as _, Timelike as _};
@@ -42,8 +42,10 @@ const CAUGHT_UP_THRESHOLD_BYTES: u64 = 64 << 20;
 const CATALOG_WITHOUT_SECURITY: ExportCatalog = ExportCatalog { with_security: false, knows_registry: true };
 
 /// The options of a backup.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct CreateOptions {
+    /// The only topics to back up, or none for the whole cluster. Other topics may then be offline.
+    pub topics: BTreeSet<String>,
     /// Whether the backup counts as whole without the rows that only Iceberg tables have.
     pub without_iceberg: bool,
     /// Whether the parts of earlier backups are shared without being read.
@@ -54,6 +56,8 @@ pub struct CreateOptions {
 struct BackupRun<'a> {
     cluster: &'a ClusterClient,
     cluster_id: String,
+    /// See [`CreateOptions::topics`].
+    chosen: &'a BTreeSet<String>,
     archive: &'a Archive,
     progress: &'a Progress,
 }
@@ -76,9 +80,15 @@ pub async fn create(
     progress.start_phase("copying", None);
     let cluster = ClusterClient::connect(env, options, token).await?;
     let (catalog, _) = cluster.call_controller(&CATALOG_WITHOUT_SECURITY, Bytes::new()).await?;
-    let run = BackupRun { cluster: &cluster, cluster_id: catalog.cluster_id, archive, progress };
+    let chosen = &create_options.topics;
+    if let Some(unknown) = chosen.iter().find(|name| catalog.topics.iter().all(|topic| topic.name != **name))
+    {
+        return Err(Error::UnknownTopic(unknown.clone()));
+    }
+    let run = BackupRun { cluster: &cluster, cluster_id: catalog.cluster_id, chosen, archive, progress };
     let (mut copies, mut cuts) = (LogCopiesByPartition::new(), 0);
     archive.check_key().await?;
+    run.check_same_choice().await?;
     let earlier = prune::known_backups(archive).await?;
     loop {
         for _ in 0..CATCH_UP_PASSES_MAX {
@@ -88,7 +98,7 @@ pub async fn create(
                 break;
             }
         }
-        let mut cut = cluster.retry(async || cut::take_consistent_cut(&cluster).await).await?;
+        let mut cut = cluster.retry(async || cut::take_consistent_cut(&cluster, chosen).await).await?;
         if cut.catalog.cluster_id != run.cluster_id {
             return Err(Error::Changed("another cluster took this one's address".to_owned()));
         }
@@ -107,7 +117,9 @@ pub async fn create(
                     archive
                         .delete(&[format!("{MANIFESTS_FOLDER}/{}/{}", run.cluster_id, manifest.id)])
                         .await?;
-                    return Err(archive.error("a prune deletes parts that this backup would share; let `klamm backup prune` finish, and run this command again"));
+                    return Err(archive.error(
+                        "a prune deletes parts that this backup would share; let `klamm backup prune` finish, and run this command again",
+                    ));
                 }
                 progress.note(notes);
                 progress.note([manifest.omitted_state_note()]);
@@ -124,10 +136,25 @@ pub async fn create(
 }
 
 impl BackupRun<'_> {
+    /// Fails if the backup would lack topics that the archive's newest one was asked for. A restore takes the newest, and a prune keeps it.
+    async fn check_same_choice(&self) -> Result<()> {
+        let mut earlier = self.archive.list_backup_ids(MANIFESTS_FOLDER).await?;
+        earlier.retain(|(_, cluster)| *cluster == self.cluster_id && !self.chosen.is_empty());
+        let Some((id, cluster)) = earlier.pop() else { return Ok(()) };
+        let chosen_before = self.archive.read_manifest(MANIFESTS_FOLDER, &cluster, &id).await?.chosen_topics;
+        if chosen_before.is_empty() || !chosen_before.iter().all(|topic| self.chosen.contains(topic)) {
+            return Err(self.archive.error(
+                "it has a backup of more topics, which this one would supersede; choose another location",
+            ));
+        }
+        Ok(())
+    }
+
     /// Copies each partition up to its current last stable offset, and the files of all SQL tables.
     async fn catch_up(&self, mut copies: LogCopiesByPartition) -> Result<LogCopiesByPartition> {
         let cluster = self.cluster;
-        let (catalog, _) = cluster.call_controller(&CATALOG_WITHOUT_SECURITY, Bytes::new()).await?;
+        let (mut catalog, _) = cluster.call_controller(&CATALOG_WITHOUT_SECURITY, Bytes::new()).await?;
+        cut::keep_chosen(&mut catalog, self.chosen);
         let (has_tables, ends) = cluster.retry(async || read_log_ends(cluster).await).await?;
         let (names, mut work) = (topic_names(&catalog), Vec::new());
         for offsets in ends.values() {
@@ -138,7 +165,7 @@ impl BackupRun<'_> {
         }
         let work = work.into_iter().map(|(copy, topic, offsets)| self.catch_up_log(copy, topic, offsets));
         copies.extend(concurrently(work).await?);
-        if has_tables {
+        if has_tables && self.chosen.is_empty() {
             match self.catch_up_tables().await {
                 // A table changed during the copy. That is harmless here, because the cut reads the tables again.
                 Ok(()) | Err(Error::Changed(_)) => {}
@@ -212,6 +239,7 @@ impl BackupRun<'_> {
             registry,
             copied_bytes: self.progress.done_bytes(),
             held_ms: cut.held_ms,
+            chosen_topics: self.chosen.iter().cloned().collect(),
         })
     }
 

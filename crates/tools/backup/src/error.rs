@@ -6,6 +6,9 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// The error of a backup or restore operation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    /// A topic that was chosen for a backup does not exist.
+    #[error("the cluster has no topic {0}")]
+    UnknownTopic(String),
     /// A broker can't be reached.
     #[error("{0}")]
     Client(Box<klamm_client::Error>),

@@ -60,6 +60,9 @@ pub(crate) struct Manifest {
     /// None if the cluster's schema registry was never used.
     #[prost(message, optional, tag = "10")]
     pub(crate) registry: Option<RegistryBackup>,
+    /// The topics that the backup was limited to. Empty for one of the whole cluster.
+    #[prost(string, repeated, tag = "11")]
+    pub(crate) chosen_topics: Vec<String>,
 }
 
 /// The backup of the schema registry.

@@ -5,7 +5,7 @@
 //! are in its groups, or none of this holds. A materialized view's table has all results that the view's state has dropped, and no
 //! uncommitted ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures_util::future::try_join;
@@ -39,19 +39,28 @@ pub(super) struct ConsistentCut {
 }
 
 /// Makes one attempt at a cut. Fails with `Error::Changed` if the cluster changed in a way that invalidates the cut.
-pub(super) async fn take_consistent_cut(cluster: &ClusterClient) -> Result<ConsistentCut> {
+pub(super) async fn take_consistent_cut(
+    cluster: &ClusterClient,
+    chosen: &BTreeSet<String>,
+) -> Result<ConsistentCut> {
     let (env, status) = (cluster.env(), cluster.status().await?);
-    let entries =
-        if status.has_table_store { tables::read_catalog_entries(cluster).await? } else { Vec::new() };
+    let entries = if status.has_table_store && chosen.is_empty() {
+        tables::read_catalog_entries(cluster).await?
+    } else {
+        Vec::new()
+    };
     let (lease, started_at) = (env.entropy.u64(), env.clock.monotonic());
-    let read = Box::pin(hold_and_read(cluster, &status, lease, tables::tables_in_catalog(&entries))).await;
+    let read =
+        Box::pin(hold_and_read(cluster, &status, lease, chosen, tables::tables_in_catalog(&entries))).await;
     let released = cluster.call_each(&status.brokers, &ReleaseCommits { lease }).await;
     let held_ms = (env.clock.monotonic() - started_at).as_millis() as u64;
     let (held, mut cut) = read?;
     if released? != held {
         return Err(Error::Changed("a coordinator moved during the cut".to_owned()));
     }
-    if !status.has_table_store {
+    if !chosen.is_empty() {
+        cut.catalog.omitted.push("SQL tables, and the topics that were not chosen".to_owned());
+    } else if !status.has_table_store {
         cut.catalog.omitted.push("SQL tables, as the cluster has no store for them".to_owned());
     } else if tables::read_catalog_entries(cluster).await? != entries {
         return Err(Error::Changed("SQL's catalog changed during the cut".to_owned()));
@@ -65,16 +74,25 @@ async fn hold_and_read(
     cluster: &ClusterClient,
     status: &Status,
     lease: u64,
+    chosen: &BTreeSet<String>,
     tables: Vec<DeltaTable>,
 ) -> Result<(Vec<Coordinators>, ConsistentCut)> {
     let held = cluster.call_each(&status.brokers, &HoldCommits { lease }).await?;
     let mut shards: Vec<u32> = held.iter().flat_map(|broker| broker.epochs.keys().copied()).collect();
     shards.sort_unstable();
-    if shards != status.group_shards {
+    let is_offline =
+        !chosen.is_empty() && shards.is_sorted_by(|a, b| a < b) && shards.len() < status.group_shards.len();
+    if shards != status.group_shards && !is_offline {
         return Err(Error::Changed("a shard of groups and transactions has no coordinator".to_owned()));
     }
     let pinning = concurrently(tables.into_iter().map(|table| pin_materialized_view(cluster, table)));
-    let (cut, tables) = try_join(read_cut(cluster, &status.brokers), pinning).await?;
+    let (mut cut, tables) = try_join(read_cut(cluster, &status.brokers, chosen), pinning).await?;
+    if is_offline {
+        // Without its coordinator, a transaction that has written only some of its markers stays so.
+        cut.catalog.omitted.push(
+            "the groups whose coordinator is offline, and the last commits of its transactions".to_owned(),
+        );
+    }
     Ok((held, ConsistentCut { tables, ..cut }))
 }
 
@@ -89,12 +107,21 @@ async fn pin_materialized_view(cluster: &ClusterClient, mut table: DeltaTable) -
 
 /// Reads the groups, then the catalog, then the log ends. This order ensures that each committed offset refers to a topic in the catalog,
 /// and does not exceed the end of its log.
-async fn read_cut(cluster: &ClusterClient, brokers: &[i32]) -> Result<ConsistentCut> {
+async fn read_cut(
+    cluster: &ClusterClient,
+    brokers: &[i32],
+    chosen: &BTreeSet<String>,
+) -> Result<ConsistentCut> {
     let created_ms = cluster.env().clock.wall_ms();
     let request = ReadGroups { knows_share_groups: true };
     let groups = cluster.call_each(brokers, &request).await?.into_iter().flat_map(|broker| broker.groups);
     let request = ExportCatalog { with_security: true, knows_registry: true };
-    let (catalog, _) = cluster.call_controller(&request, Bytes::new()).await?;
+    let (mut catalog, _) = cluster.call_controller(&request, Bytes::new()).await?;
+    keep_chosen(&mut catalog, chosen);
+    if let Some(deleted) = chosen.iter().find(|name| catalog.topics.iter().all(|topic| topic.name != **name))
+    {
+        return Err(Error::UnknownTopic(deleted.clone()));
+    }
     let logs = cluster.call_each(brokers, &ReadLogEnds {}).await?.into_iter().flat_map(|broker| broker.logs);
     let mut found: BTreeMap<PartitionKey, LogBounds> = logs.map(|log| (log.partition.clone(), log)).collect();
     let mut ends = BTreeMap::new();
@@ -102,12 +129,20 @@ async fn read_cut(cluster: &ClusterClient, brokers: &[i32]) -> Result<Consistent
         for index in 0..topic.partitions {
             let key = PartitionKey { topic_id: topic.id.clone(), index };
             let Some(log) = found.remove(&key) else {
-                return Err(Error::Changed(format!("{}[{index}] has no leader", topic.name)));
+                return Err(Error::Changed(format!(
+                    "{}[{index}] has no leader; --topic backs up other topics",
+                    topic.name
+                )));
             };
             ends.insert(key, log);
         }
     }
     Ok(ConsistentCut { created_ms, groups: groups.collect(), catalog, ends, ..ConsistentCut::default() })
+}
+
+/// Drops the topics that were not chosen, if any were.
+pub(super) fn keep_chosen(catalog: &mut Catalog, chosen: &BTreeSet<String>) {
+    catalog.topics.retain(|topic| chosen.is_empty() || chosen.contains(&topic.name));
 }
 
 /// Drops committed offsets of deleted topics, and lowers offsets that exceed the end of their log. Returns a note for each lowered offset.
