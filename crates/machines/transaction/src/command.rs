@@ -65,6 +65,12 @@ pub enum Request {
         /// The id expires only if its last change was before this wall-clock time, in milliseconds.
         unchanged_since_ms: i64,
     },
+    /// Use up the producer id, so that the next producer gets a new one. An open transaction is aborted. The reply is `Done` only once no
+    /// markers are due, so the caller repeats it.
+    Retire {
+        /// Nothing changes unless the transactional id has this producer id.
+        producer_id: ProducerId,
+    },
 }
 
 /// The transaction state machine's reply to a command.
@@ -78,7 +84,7 @@ pub enum Reply {
     NeedsProducerId,
     /// The request was rejected with this error.
     Refused(TransactionError),
-    /// The reply to `Complete`, `TimeOut` and `Expire`.
+    /// The reply to `Complete`, `TimeOut`, `Expire` and `Retire`.
     Done,
     /// The disk is full, and the command needs space.
     Full,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, DecideContext, Decision, Machine, ReplayContext, SnapshotPair, SpaceError};
-use klamm_model::{Bug, ProducerId, planted};
+use klamm_model::{Bug, ProducerEpoch, ProducerId, planted};
 
 use crate::{
     Command, Participants, Producer, Reply, Request, Stage, Transaction, TransactionError, TransactionRecord,
@@ -93,6 +93,24 @@ impl Transaction {
             previous_producer,
             marker: fenced,
         }
+    }
+
+    fn retire(&self, id: TransactionalId, producer_id: ProducerId) -> TransactionDecision {
+        let (commit, marker, reply) = match self.stage {
+            _ if producer_id != self.producer.id => return Decision::reply(Reply::Done),
+            Stage::PrepareCommit | Stage::PrepareAbort => {
+                return refuse(TransactionError::ConcurrentTransactions);
+            }
+            Stage::Ongoing => {
+                (false, self.producer.fence(), Reply::Refused(TransactionError::ConcurrentTransactions))
+            }
+            stage => (stage == Stage::CompleteCommit, self.marker, Reply::Done),
+        };
+        let producer = Producer { epoch: ProducerEpoch::MAX, ..self.producer };
+        Decision::record(
+            TransactionRecord::EndDecided { id, commit, producer, previous_producer: None, marker },
+            reply,
+        )
     }
 
     fn add_participants(
@@ -213,9 +231,10 @@ impl Machine for Transactions {
                 Request::AddParticipants { .. } | Request::Verify { .. } | Request::End { .. } => {
                     refuse(TransactionError::InvalidProducerIdMapping)
                 }
-                Request::Complete { .. } | Request::TimeOut { .. } | Request::Expire { .. } => {
-                    Decision::reply(Reply::Done)
-                }
+                Request::Complete { .. }
+                | Request::TimeOut { .. }
+                | Request::Expire { .. }
+                | Request::Retire { .. } => Decision::reply(Reply::Done),
             };
         };
         match request {
@@ -229,6 +248,7 @@ impl Machine for Transactions {
             Request::End { producer, commit, raises_epoch, new_producer_id } => {
                 transaction.end(id, producer, commit, raises_epoch, new_producer_id)
             }
+            Request::Retire { producer_id } => transaction.retire(id, producer_id),
             Request::Complete { number }
                 if transaction.number == number && transaction.stage.awaits_markers() =>
             {
@@ -266,7 +286,8 @@ impl Machine for Transactions {
             Request::End { .. }
             | Request::Complete { .. }
             | Request::TimeOut { .. }
-            | Request::Expire { .. } => None,
+            | Request::Expire { .. }
+            | Request::Retire { .. } => None,
         }
     }
 

@@ -48,7 +48,7 @@ impl Producer {
     const EPOCH_MAX: ProducerEpoch = ProducerEpoch::MAX - 1;
 
     /// Returns true if a producer may write with this epoch.
-    pub(crate) fn can_write(self) -> bool {
+    pub fn can_write(self) -> bool {
         self.epoch <= Self::EPOCH_MAX
     }
 

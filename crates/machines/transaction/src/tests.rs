@@ -335,3 +335,28 @@ fn newly_ending_names_only_the_changes() {
     }
     assert_eq!(state.newly_awaiting_markers(&Transactions::default()).count(), 2000);
 }
+
+#[test]
+fn a_retired_id_ends_its_transaction_as_decided_and_gets_a_new_producer_id() {
+    for commit in [false, true] {
+        let (mut harness, old) = (Harness::default(), producer(1000, 0));
+        harness.init_producer(None);
+        harness.apply(Request::AddParticipants { producer: old, participants: partition(0) });
+        if commit {
+            harness.apply(Request::End { producer: old, commit, raises_epoch: false, new_producer_id: None });
+        }
+        assert_eq!(
+            harness.apply(Request::Retire { producer_id: old.id }),
+            Reply::Refused(Error::ConcurrentTransactions)
+        );
+        harness.apply(Request::Complete { number: 1 });
+        assert_eq!(harness.apply(Request::Retire { producer_id: old.id }), Reply::Done);
+        assert_eq!(harness.machine.get("t").unwrap().stage == Stage::CompleteCommit, commit);
+        let join = Request::AddParticipants { producer: old, participants: partition(0) };
+        assert_eq!(harness.apply(join), Reply::Refused(Error::ProducerFenced));
+        harness.now_ms = 1;
+        assert_eq!(harness.init_producer(None), Reply::Producer(producer(1001, 0)));
+        harness.apply(Request::Retire { producer_id: old.id });
+        assert_eq!(harness.init_producer(None), Reply::Producer(producer(1001, 1)));
+    }
+}
