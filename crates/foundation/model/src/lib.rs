@@ -6,6 +6,7 @@ mod ids;
 mod name;
 mod planted;
 mod replica;
+mod rescue;
 
 pub use format_level::{FormatLevel, LevelTooLow, NEWER_RELEASE_PHRASE};
 pub use ids::{BrokerId, Epoch, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, Slot, TopicId};
@@ -17,6 +18,7 @@ pub use planted::{
 #[cfg(feature = "planted")]
 pub use planted::{enable_duplicate_calls, enable_early_segment_combining, plant};
 pub use replica::Replica;
+pub use rescue::{NewestTransaction, Reconciled, Reconciliation};
 
 /// Where a topic's records are stored, which determines the guarantee of `acks=all` (topic config `klamm.storage.class`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -119,6 +119,14 @@ pub enum Bug {
     StartLostShardEmpty,
     /// A replica whose log became shorter is still taken to have the entries that it acknowledged.
     TrustRolledBackDisk,
+    /// A stop is approved as if all other brokers worked.
+    ApproveWithoutProof,
+    /// A group changes its voters although the new ones have no working majority.
+    MoveWithoutProof,
+    /// A group without a quorum goes on from the surviving replica with the shortest log.
+    RescueShortestLog,
+    /// A group without a quorum goes on without the entries that its survivor has not applied.
+    RescueOnlyAppliedEntries,
     /// A broker uses a store without comparing the store's label with its own configuration.
     IgnoreStoreLabels,
 }
@@ -214,6 +222,14 @@ impl Bug {
     /// The bugs that appear only when a broker's disk loses its latest writes.
     pub const ROLLBACKS: [Self; 1] = [Self::TrustRolledBackDisk];
 
+    /// The bugs that appear only with an operator's commands.
+    pub const INCIDENTS: [Self; 4] = [
+        Self::ApproveWithoutProof,
+        Self::MoveWithoutProof,
+        Self::RescueShortestLog,
+        Self::RescueOnlyAppliedEntries,
+    ];
+
     /// Looks a bug up by the name of its variant.
     pub fn named(name: &str) -> Result<Self, UnknownBug> {
         let all = [
@@ -229,6 +245,7 @@ impl Bug {
             &Self::ZONES,
             &Self::ACCIDENTS,
             &Self::ROLLBACKS,
+            &Self::INCIDENTS,
         ]
         .concat();
         let found = all.iter().find(|bug| format!("{bug:?}") == name).copied();

@@ -4,6 +4,8 @@ mod balance;
 mod change;
 mod check;
 mod operations;
+mod preview;
+mod recover;
 mod served;
 mod upgrade;
 
@@ -18,6 +20,8 @@ use super::{
     listing::{OutputArgs, OutputTable, print},
     say::print_stderr,
 };
+
+const CONTROLLER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// The subcommands of `klamm cluster`.
 #[derive(Debug, Subcommand)]
@@ -89,7 +93,8 @@ are copied. The moves continue if the command exits.
 
 Examples:
   klamm cluster balance --dry-run        only show what would move
-  klamm cluster balance")]
+  klamm cluster balance
+  klamm cluster balance --cancel         stop the moves that are under way")]
     Balance(BalanceArgs),
     /// Move a broker's partitions and groups to the other brokers
     #[command(after_help = "\
@@ -129,12 +134,15 @@ pub(crate) struct BalanceArgs {
     /// Do not wait for the moves
     #[arg(long)]
     no_wait: bool,
+    /// Stop all moves of partitions, and those of replicas that no removal or repair needs
+    #[arg(long, conflicts_with_all = ["dry_run", "no_wait"])]
+    cancel: bool,
 }
 
 /// Runs `klamm cluster`.
 pub(super) async fn run(command: ClusterCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let command = match command {
-        ClusterCommand::Change(change) => return change::run(change).await,
+        ClusterCommand::Change(change) => return change::run(change, remote).await,
         command => command,
     };
     let client = remote.client().await?;
@@ -170,6 +178,13 @@ async fn print_status(client: &Client, args: &OutputArgs) -> Result<(), CliError
         topics.iter().filter(|topic| topic.partitions.iter().any(|partition| partition.leader < 0));
     let leaderless = Vec::from_iter(leaderless.map(|topic| topic.name.clone()));
     let health = operations::health(client).await?;
+    // Only the controller knows that, and an unhealthy cluster may have none.
+    let moving = match health.as_ref().is_some_and(|health| !health.problems.is_empty()) {
+        true => {
+            tokio::time::timeout(CONTROLLER_TIMEOUT, client.reassignments()).await.ok().and_then(Result::ok)
+        }
+        false => Some(client.reassignments().await?),
+    };
     let mut listing = OutputTable::new(&columns);
     listing.push(vec![
         json!(metadata.cluster_id),
@@ -178,7 +193,7 @@ async fn print_status(client: &Client, args: &OutputArgs) -> Result<(), CliError
         json!(topics.len()),
         json!(partitions.len()),
         json!(partitions.iter().filter(|partition| partition.leader < 0).count()),
-        json!(client.reassignments().await?),
+        json!(moving),
         json!(health.as_ref().map(|health| &health.status)),
     ]);
     listing.print(args)?;

@@ -58,7 +58,7 @@ async fn confirm_and_apply(repair: Repair, args: &RepairArgs, past_tense: &str) 
     print(&format!("{past_tense}; the broker can start. This report is in {}\n", report_path.display()))
 }
 
-fn confirm() -> Result<(), CliError> {
+pub(super) fn confirm() -> Result<(), CliError> {
     let input = std::io::stdin();
     if !input.is_terminal() {
         return Err(CliError::failed("nothing was changed; add --yes to accept these losses"));

@@ -135,7 +135,7 @@ fn assert_same(source: &Broker, target: &Broker, topic: &str, count: usize) {
     assert_eq!(expected.iter().zip(&actual).find(|(one, other)| one != other), None, "{topic}");
 }
 
-fn client(broker: &Broker) -> Client {
+pub(crate) fn client(broker: &Broker) -> Client {
     Client::new(Env::os(), Options { bootstrap: vec![broker.address.clone()], ..Options::default() })
 }
 

@@ -117,6 +117,8 @@ enum Servers {
     LostDisk,
     /// The only remaining disk of a cluster of three, in `data`. No broker runs.
     LostMajority,
+    /// A cluster of three, of which only broker 1 runs.
+    LostQuorum,
 }
 
 /// A command, a text that its example must contain, the servers to start, and a script that runs before the first example.
@@ -179,6 +181,7 @@ const FIXTURES: &[Fixture] = &[
     ("cluster join", "", Servers::UnjoinedBroker, ""),
     ("cluster remove", "", Servers::Cluster(4), ""),
     ("cluster replace-disk", "", Servers::LostDisk, ""),
+    ("cluster recover-shards", "", Servers::LostQuorum, ""),
     ("cluster recover", "", Servers::LostMajority, ""),
     ("cluster", "", Servers::Cluster(3), "klamm topic create orders -p 6"),
     ("config", "", EMPTY, ""),
@@ -519,6 +522,11 @@ impl Sandbox {
                 drop(self.brokers.remove(1));
                 fs::remove_dir_all(self.home.file("data-2")).unwrap();
                 self.launch_peer(2, "--seeds $PEER_1")?;
+            }
+            Servers::LostQuorum => {
+                self.start(Servers::Cluster(3))?;
+                self.run("klamm cluster may-stop 2 --wait 60")?;
+                self.brokers.truncate(1);
             }
             Servers::LostMajority => {
                 self.start(Servers::Cluster(3))?;

@@ -124,6 +124,8 @@ pub struct ProducerSummary {
     pub coordinator_epoch: i32,
     /// The first offset of the producer's open transaction, or -1.
     pub transaction_start: Offset,
+    /// The number that its coordinator gave that transaction.
+    pub transaction_number: Option<u64>,
 }
 
 /// The result of a successful append. For a duplicate batch, it describes the original append.

@@ -91,6 +91,7 @@ impl Partition {
             last_time_ms: producer.last_time_ms,
             coordinator_epoch: producer.coordinator_epoch,
             transaction_start: self.transactions.open(producer.id).map_or(-1, |open| open.first_offset),
+            transaction_number: self.transactions.open(producer.id).map(|open| open.number),
         };
         self.producers.values().map(summary).collect()
     }

@@ -20,5 +20,6 @@ pub(crate) mod outbox;
 pub(crate) mod peer_rpc;
 pub(crate) mod placement;
 pub(crate) mod read_barrier;
+mod rescue;
 mod store_waits;
 pub(crate) mod topics;

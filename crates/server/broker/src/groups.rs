@@ -10,15 +10,17 @@ pub(crate) mod service;
 pub(crate) mod streams;
 mod task;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use klamm_env::{Env, StateKind, StateLease};
 use klamm_group::{
     ClassicGroupDescription, ConsumerConfig, Event, GroupConfig, GroupListing, GroupResponse, GroupState,
     GroupType, RequestToken,
 };
+use klamm_model::ProducerId;
 use klamm_protocol::ErrorCode;
 use klamm_shard::{Image, Shard};
+use klamm_transaction::TransactionalId;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::{
@@ -57,6 +59,8 @@ pub struct GroupShard {
     requests: mpsc::Sender<CoordinatorRequest>,
     /// The memory of the shard's groups and transactional ids.
     memory: Arc<StateLease>,
+    /// The transactional ids from before a rescue that are not retired yet, with their producer ids.
+    pub(crate) outdated_ids: Arc<parking_lot::Mutex<BTreeMap<TransactionalId, ProducerId>>>,
 }
 
 impl GroupShard {
@@ -88,7 +92,15 @@ impl GroupShard {
             notifier,
         ));
         tokio::spawn(task::run(env, shard.clone(), Arc::clone(&image), cluster, config, admission, receiver));
-        Self { shard, image, transaction_completed, consumer_config, requests, memory }
+        Self {
+            shard,
+            image,
+            transaction_completed,
+            consumer_config,
+            requests,
+            memory,
+            outdated_ids: Arc::default(),
+        }
     }
 
     /// Admits a transactional id, unless the shard has it.

@@ -1,6 +1,6 @@
 //! The private API of `klamm cluster status`, `may-stop`, `disks` and `balance`. Its bodies are a [`Request`] and a [`Response`].
 //!
-//! Contract: any broker serves it. A balance needs Alter on the cluster, and all else Describe.
+//! Contract: any broker serves it. A change of the placement and the peer addresses need Alter on the cluster, and all else Describe.
 
 mod disruption;
 mod judgement;
@@ -9,7 +9,7 @@ use klamm_model::FormatLevel;
 use prost::Message;
 
 pub use self::judgement::{Removal, Verdict};
-pub use crate::cluster::placement::{DiskPlan, PlacementAction, ReplicaPlacement};
+pub use crate::cluster::placement::{DiskPlan, PlacementAction, ReplicaPlacement, WriteProof};
 pub use crate::health::{Health, HealthSource};
 use crate::{
     Operation, Resource,
@@ -41,6 +41,9 @@ pub struct Request {
     /// Whether the cluster's health is requested.
     #[prost(bool, tag = "3")]
     pub health: bool,
+    /// Whether the addresses for changes of the membership are requested.
+    #[prost(bool, tag = "4")]
+    pub seeds: bool,
 }
 
 /// A response.
@@ -61,6 +64,17 @@ pub struct Response {
     /// The response to `health`.
     #[prost(message, optional, tag = "5")]
     pub health: Option<Health>,
+    /// The response to `seeds`.
+    #[prost(message, optional, tag = "6")]
+    pub seeds: Option<Seeds>,
+}
+
+/// The peer addresses of the brokers.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Seeds {
+    /// There are none unless the brokers replicate to their own disks.
+    #[prost(string, repeated, tag = "1")]
+    pub addresses: Vec<String>,
 }
 
 fn handle(caller: Caller, request: private_api::Request) -> Option<private_api::Response> {
@@ -71,8 +85,8 @@ fn handle(caller: Caller, request: private_api::Request) -> Option<private_api::
 
 async fn respond(Caller { broker, principal, peer }: Caller, request: Request) -> Response {
     let failed = |error| Response { error: Some(error), ..Response::default() };
-    let is_balance = request.placement() == PlacementAction::Balance;
-    let operation = if is_balance { Operation::Alter } else { Operation::Describe };
+    let is_balance = request.placement().is_change();
+    let operation = if is_balance || request.seeds { Operation::Alter } else { Operation::Describe };
     if !broker.access.authorize(&principal, peer, operation, Resource::Cluster) {
         return failed(format!("not authorized: this needs {operation:?} on the cluster"));
     }
@@ -81,6 +95,13 @@ async fn respond(Caller { broker, principal, peer }: Caller, request: Request) -
             None => failed(format!("the cluster has no broker {id}; `klamm cluster brokers` lists them")),
             verdict => Response { verdict, ..Response::default() },
         };
+    }
+    if request.seeds {
+        let (image, has_replicas) =
+            (broker.local_shards.image.load(), broker.local_shards.replica_placement().is_some());
+        let addresses =
+            image.brokers().filter(|_| has_replicas).map(|known| known.registration.peer.clone()).collect();
+        return Response { seeds: Some(Seeds { addresses }), ..Response::default() };
     }
     if request.health {
         let Some(source) = broker.monitoring.process.health() else { return Response::default() };

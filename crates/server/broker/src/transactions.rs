@@ -8,6 +8,7 @@ mod endings;
 mod marker_sender;
 mod producing;
 mod refusal_log;
+mod retiring;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -98,6 +99,9 @@ impl CoordinatorService {
         let (started, _held) = (self.env.clock.monotonic(), self.local_shards.held_clients().hold(id));
         loop {
             let shard = self.coordinator_shard(id)?;
+            if !shard.retire_if_outdated(id).await.map_err(|_| ErrorCode::NOT_COORDINATOR)? {
+                return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
+            }
             let completed = shard.transaction_completed.notified();
             tokio::pin!(completed);
             completed.as_mut().enable();

@@ -67,6 +67,8 @@ pub(crate) struct MemberContext {
     pub(crate) heartbeats: Mutex<HeartbeatState>,
     /// True while the bucket behind a journal store does not take this broker's marks. No commit waits for it, so nothing else shows that.
     pub(crate) is_bucket_suspect: AtomicBool,
+    /// The incarnations of the brokers that this one, as the controller, has drained because their disks were leaving.
+    pub(crate) drained_for_removal: Mutex<std::collections::BTreeMap<BrokerId, [u8; 16]>>,
 }
 
 impl MemberContext {

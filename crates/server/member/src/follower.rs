@@ -16,7 +16,7 @@ use crate::{
     error::FatalError,
     fenced::ABSENT_AFTER,
     heartbeats::{self, HEARTBEAT_TIMEOUT},
-    joining::{next_election_time, set_controller_command},
+    joining::{next_election_time, set_controller_commands},
     timing::{KEEPALIVE_INTERVAL, PERIOD},
 };
 
@@ -333,8 +333,11 @@ async fn take_over_metadata_shard(
         status: BrokerStatus::Fenced,
     });
     let register = Command::Register(common.registration.clone());
-    let commands =
-        fence.into_iter().chain([register, set_controller_command(&common.env, common.id)]).collect();
+    let commands = fence
+        .into_iter()
+        .chain([register])
+        .chain(set_controller_commands(&common.env, &*common.stores, common.id))
+        .collect();
     match cluster.submit(commands, Ack::Durable).await {
         Ok(_) => tracing::info!("this broker is the controller now"),
         Err(error) => tracing::info!(%error, "another broker took the metadata over at the same time"),

@@ -8,7 +8,8 @@ use klamm_cluster::{Cluster, JournalEnd, ShardRole};
 use klamm_env::{Backoff, Env};
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, StorageClass, planted};
 use klamm_shard::{
-    Evidence, Halt, Image, Partitions, RecentWrites, Shard, ShardConfig, ShardState, TakeoverPermit,
+    Evidence, Halt, Image, Partitions, RecentWrites, Shard, ShardConfig, ShardError, ShardState,
+    TakeoverPermit,
 };
 use klamm_store::ShardStore;
 use tokio::{sync::Mutex, time::timeout};
@@ -27,6 +28,12 @@ const HALT_BACKOFF: Backoff = Backoff::linear(Duration::from_secs(5), Duration::
 
 /// How long a handover waits to write or read the end marks, and how long a takeover then waits before the next attempt.
 const MARKS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a handover waits for a last write to the journal store.
+const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long one attempt to retire the producers of a rescued coordinator may hold up the other shards.
+const RETIREMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A prepared store is dropped if its shard is not assigned to this broker within this time.
 const PREPARED_STORE_TTL: Duration = Duration::from_secs(10);
@@ -135,6 +142,27 @@ impl RunningShard {
         match &self.handle {
             ShardHandle::Partitions(shard) => shard.shard.waits_since(),
             ShardHandle::Groups(groups) => groups.shard.waits_since(),
+        }
+    }
+
+    /// Returns false until a rescued coordinator has retired its producers. The metadata gets its new epoch only afterwards, so the next
+    /// owner repeats an attempt that failed.
+    async fn may_serve(&self, id: ShardId, epoch: Epoch, image: &Cluster) -> bool {
+        let is_new = self.served_in != Some(epoch) && !self.is_marked;
+        match &self.handle {
+            ShardHandle::Groups(groups)
+                if is_new && image.shard(id).is_some_and(|last| epoch.follows_rescue(last.epoch)) =>
+            {
+                matches!(timeout(RETIREMENT_TIMEOUT, groups.retire_producers()).await, Ok(Ok(())))
+            }
+            _ => true,
+        }
+    }
+
+    async fn prove_ownership(&self) -> Result<(), ShardError> {
+        match &self.handle {
+            ShardHandle::Partitions(shard) => shard.shard.prove_ownership().await,
+            ShardHandle::Groups(groups) => groups.shard.prove_ownership().await,
         }
     }
 
@@ -282,6 +310,9 @@ impl ShardHost {
         let mut halted = Vec::new();
         for (id, running) in &mut state.running {
             match running.state() {
+                ShardState::Serving(epoch) if !running.may_serve(*id, epoch, image).await => {
+                    status.loading += 1
+                }
                 ShardState::Serving(epoch) => {
                     state.halts.remove(id);
                     if running.served_in.replace(epoch).is_none() {
@@ -325,6 +356,10 @@ impl ShardHost {
         state.backoff_until.extend(shards.iter().map(|id| (*id, until)));
         let in_journal_store = |id: &&ShardId| state.running.get(id).is_some_and(|shard| shard.has_policy);
         let to_mark: Vec<_> = shards.iter().filter(in_journal_store).copied().collect();
+        // A write makes the owner put back what the journal store has lost, which the next owner could not do.
+        let last_writes =
+            join_all(Vec::from_iter(to_mark.iter().map(|id| state.running[id].prove_ownership())));
+        let _ = timeout(LAST_WRITE_TIMEOUT, last_writes).await;
         self.stop(&mut state, shards.iter().copied()).await;
         drop(state);
         // The next owner reads these marks, and so notices if the journal store has lost this owner's last entries.

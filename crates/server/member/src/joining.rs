@@ -21,6 +21,8 @@ use crate::{
     storage::{bind_stores, check_metadata_end},
 };
 
+/// A hundred thousand blocks of ids.
+const PRODUCER_IDS_TO_SKIP: i64 = 100_000_000;
 /// The timeout of a registration call to the controller.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// An unresponsive controller is considered alive if shard 0 advances within this time.
@@ -628,7 +630,8 @@ async fn become_controller(
     };
     // Add the shards before the first topic is created, which would otherwise stay in one shard.
     let mut commands = settings.missing_shards(&image.load(), stores);
-    commands.extend([Command::RecordJournalEnds(marks), set_controller_command(env, registration.id)]);
+    commands.push(Command::RecordJournalEnds(marks));
+    commands.extend(set_controller_commands(env, stores, registration.id));
     cluster.submit(commands, Ack::Durable).await?;
     let image = image.load();
     if let Some(disks) = stores.disks() {
@@ -658,9 +661,13 @@ async fn start_metadata_shard(
     Ok(cluster)
 }
 
-/// Returns the command that records `controller` as the controller, with a new random secret.
-pub(crate) fn set_controller_command(env: &Env, controller: BrokerId) -> Command {
+/// Returns the commands that record `controller` as the controller, with a new random secret.
+pub(crate) fn set_controller_commands(env: &Env, stores: &dyn Stores, controller: BrokerId) -> Vec<Command> {
+    // Lost entries may have given out producer ids, and two producers with one id lose batches as duplicates. No record says whether an
+    // earlier controller has skipped them.
+    let skip = Command::ReserveProducerIds { count: PRODUCER_IDS_TO_SKIP };
+    let was_rescued = stores.disks().is_some_and(|disks| disks.was_metadata_rescued());
     let mut secret = [0; 32];
     env.entropy.fill(&mut secret);
-    Command::SetController { controller, secret }
+    was_rescued.then_some(skip).into_iter().chain([Command::SetController { controller, secret }]).collect()
 }

@@ -255,6 +255,7 @@ impl Member {
             idle_heartbeat: Notify::new(),
             has_left: AtomicBool::new(false),
             is_bucket_suspect: AtomicBool::new(false),
+            drained_for_removal: Default::default(),
             confirmed_at: Mutex::new(env.clock.monotonic()),
             crashes: klamm_env::watch::Sender::new(Crashes::default()),
         };

@@ -30,6 +30,7 @@ pub(crate) async fn advance_shard_removals(
             // Mark the broker as leaving, so that it gets no new partitions and no new shard.
             if let Some(broker) = image.broker(holder).filter(|broker| broker.status == BrokerStatus::Live) {
                 let incarnation = broker.registration.incarnation;
+                common.drained_for_removal.lock().insert(holder, incarnation);
                 cluster
                     .submit_one(Command::SetBrokerStatus {
                         id: holder,
@@ -51,6 +52,18 @@ pub(crate) async fn advance_shard_removals(
                 }
             }
         }
+    }
+    let drained = common.drained_for_removal.lock().clone();
+    for (id, incarnation) in drained.into_iter().filter(|(id, _)| !common.stores.is_leaving(*id)) {
+        // Its removal has ended, or was cancelled.
+        if !common.stores.was_removed(id)
+            && image.broker(id).is_some_and(|broker| broker.status == BrokerStatus::Leaving)
+        {
+            cluster
+                .submit_one(Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Live })
+                .await?;
+        }
+        common.drained_for_removal.lock().remove(&id);
     }
     let removed: Vec<ShardId> = image.removed_shards().filter(|id| !common.stores.is_given_up(*id)).collect();
     for id in removed {

@@ -130,6 +130,8 @@ pub trait Disks: Send + Sync {
     fn is_full(&self) -> bool;
     /// Returns whether this broker has started without one of its data directories.
     fn has_failed_directory(&self) -> bool;
+    /// Returns whether the metadata has ever gone on from a minority of its replicas.
+    fn was_metadata_rescued(&self) -> bool;
 }
 
 /// Opens the stores of shards, and reports on their state.

@@ -1,4 +1,4 @@
-//! Audit log lines for `klamm cluster init`, `join`, `remove` and `replace-disk`.
+//! Audit log lines for `klamm cluster init`, `join`, `remove`, `replace-disk` and `recover-shards`.
 //!
 //! These commands authenticate with the cluster's secret and have no principal, so a line names the caller's address. It is written when
 //! the call arrives, because a change can take effect after its caller has disconnected.
@@ -14,7 +14,7 @@ use crate::{
     change_requests::ChangeRequest,
     cluster::{Introduction, JoinState},
     node::Node,
-    rpc::{Introduce, Kind, Retire, RetireAnyway},
+    rpc::{Introduce, Kind, Reinstate, Rescue, Retire, RetireAnyway},
 };
 
 /// Logs and publishes a call if it is an operator's request to change the cluster.
@@ -30,6 +30,14 @@ pub(crate) fn record_if_change_request(node: &Weak<Node>, address: &str, kind: u
         }
         Some(Kind::RetireAnyway) => {
             ("remove", RetireAnyway::decode_request(input()).ok().and_then(|disk| broker_of_disk(node, disk)))
+        }
+        Some(Kind::Reinstate) => (
+            "cancel-remove",
+            Reinstate::decode_request(input()).ok().and_then(|disk| broker_of_disk(node, disk)),
+        ),
+        Some(Kind::GiveUpDisks) => ("recover-shards", None),
+        Some(Kind::Rescue) if Rescue::decode_request(input()).is_ok_and(|request| !request.is_preview) => {
+            ("recover-shards", None)
         }
         _ => return,
     };

@@ -11,7 +11,7 @@ const BACKLOG_MAX: usize = 64;
 /// An operator's request to change the cluster.
 #[derive(Debug)]
 pub struct ChangeRequest {
-    /// `init`, `join`, `remove` or `replace-disk`.
+    /// `init`, `join`, `remove`, `cancel-remove`, `replace-disk` or `recover-shards`.
     pub change: &'static str,
     /// The broker that is to be removed or replaced.
     pub broker: Option<BrokerId>,

@@ -35,6 +35,8 @@ pub(crate) enum Command {
     Compose { name: ValueName, parts: Vec<Part> },
     /// Removes values.
     Delete { names: Vec<ValueName> },
+    /// A put that was read back without its value, which only replication needs. It is never logged or sent.
+    Logged { name: ValueName, bytes: usize },
 }
 
 /// The result of applying a command.
@@ -50,7 +52,9 @@ pub(crate) enum Outcome {
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Put { name, value } => write!(f, "put {name:?}, {} bytes", value_bytes(value)),
+            Self::Put { name, .. } | Self::Logged { name, .. } => {
+                write!(f, "put {name:?}, {} bytes", self.value_bytes())
+            }
             Self::Compose { name, parts } => write!(f, "compose {name:?} of {} parts", parts.len()),
             Self::Delete { names } => write!(f, "delete {} values", names.len()),
         }
@@ -96,6 +100,7 @@ impl Command {
                 out.u8(2);
                 RaftFormat::put(&mut out, names);
             }
+            Self::Logged { .. } => unreachable!("replication reads entries with their values"),
         }
         out.finish().concat().into()
     }
@@ -104,7 +109,23 @@ impl Command {
     pub(crate) fn value(&self) -> &[Bytes] {
         match self {
             Self::Put { value, .. } => value,
-            Self::Compose { .. } | Self::Delete { .. } => &[],
+            Self::Compose { .. } | Self::Delete { .. } | Self::Logged { .. } => &[],
+        }
+    }
+
+    /// Returns the size of a put's value, or 0 for other commands.
+    pub(crate) fn value_bytes(&self) -> usize {
+        match self {
+            Self::Put { value, .. } => value_bytes(value),
+            Self::Logged { bytes, .. } => *bytes,
+            Self::Compose { .. } | Self::Delete { .. } => 0,
+        }
+    }
+
+    /// Turns a put into [`Self::Logged`].
+    pub(crate) fn drop_value(&mut self) {
+        if let Self::Put { name, value } = self {
+            *self = Self::Logged { name: name.clone(), bytes: value_bytes(value) };
         }
     }
 

@@ -140,6 +140,10 @@ impl Connections {
         known.map(|info| info.address.clone()).ok_or(PeerError::NotSent(Unreachable::UnknownDisk(disk)))
     }
 
+    pub(crate) fn is_in_cluster(&self, disk: u64) -> bool {
+        self.join_state.borrow().cluster().is_some_and(|cluster| cluster.nodes.contains_key(&disk))
+    }
+
     /// Drops a reported address at which a disk was unreachable, so that the next call uses the address in the cluster's membership.
     pub(crate) fn forget_unreachable_address(&self, disk: u64, address: &str, error: &PeerError) {
         let mut reported = self.reported_addresses.lock();

@@ -28,6 +28,8 @@ pub(crate) enum ReplicaError {
     CandidateBehind,
     #[error("the caller's broker does not serve, so another one should lead")]
     Barred,
+    #[error("the caller's disk was given up as lost")]
+    GivenUp,
     #[error(
         "its leader lacks committed entries, so other disks have lost writes that were durable. Copy this data folder first, because \
          it may have records that the cluster lost"
@@ -97,6 +99,12 @@ pub(crate) enum MembershipError {
     OnlyReplica(BrokerId),
     #[error("broker {0} stays in the cluster: {reasons}. --allow-outage removes it anyway", reasons = .1.join("; "))]
     HarmfulRemoval(BrokerId, Vec<String>),
+    #[error("shard {0} has a quorum")]
+    HasQuorum(u32),
+    #[error("broker {0} does not respond, so its removal goes on; start it first")]
+    StaysOnlyIfRunning(BrokerId),
+    #[error("it has left the cluster; start it with an empty data directory to add it again")]
+    HasLeft,
     /// The leader of the metadata group refused the change with this message.
     #[error("{0}")]
     Refused(String),

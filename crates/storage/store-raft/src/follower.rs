@@ -50,6 +50,7 @@ impl Group {
         if !are_consecutive(request.prev_log_id, ids()) {
             return Err(Corrupt::Malformed("entries that are not consecutive").into());
         }
+        self.check_not_given_up(request.vote)?;
         // A leader of an earlier term is let through, so that it learns of its replacement.
         if self.is_barred(request.vote.leader_id.voted_for)
             && request.vote.leader_id.term >= self.raft.metrics().borrow_watched().current_term

@@ -13,8 +13,9 @@ use tokio::time::timeout;
 
 use crate::{
     Replicas,
+    advisor::Advisor,
     error::{MembershipError, ReplicaError},
-    node::{Node, RemovalGuard},
+    node::Node,
     placement::{
         NodeInfo, place_metadata_voters,
         policy::{Occasion, ShardDemand, revise},
@@ -35,7 +36,7 @@ pub struct RemovalForecast {
 }
 
 impl Node {
-    /// Handles [`ProbeDisk`]: writes and syncs a file in each directory.
+    /// Handles [`ProbeDisk`]: completes a pending write of each directory's log, and then writes and syncs a file there.
     pub(crate) async fn probe_disk(self: &Arc<Self>, disk: u64) -> Result<(), ReplicaError> {
         if disk != self.disk {
             return Err(ReplicaError::WrongDisk);
@@ -44,6 +45,9 @@ impl Node {
         let (node, turn) = (Arc::clone(self), Arc::clone(&self.probe_lock).lock_owned().await);
         let probe = tokio::spawn(async move {
             let _turn = turn;
+            for directory in &node.directories.all {
+                directory.storage.log.wait_for_pending_write().await?;
+            }
             for path in node.directories.all.iter().map(|directory| directory.folder.join(PROBE_FILE)) {
                 node.env.disk.replace(&path, PROBE_FILE.as_bytes()).await?;
                 node.env.disk.remove(&path).await?;
@@ -53,7 +57,7 @@ impl Node {
         probe.await?
     }
 
-    async fn takes_writes(self: &Arc<Self>, disk: u64, info: &NodeInfo) -> bool {
+    pub(crate) async fn takes_writes(self: &Arc<Self>, disk: u64, info: &NodeInfo) -> bool {
         if disk == self.disk {
             return matches!(timeout(SURVEY_TIMEOUT, self.probe_disk(disk)).await, Ok(Ok(())));
         }
@@ -64,16 +68,16 @@ impl Node {
         }
     }
 
-    /// Fails if the guard objects to the removal of a disk that has not begun to leave.
+    /// Fails if the advisor objects to the removal of a disk that has not begun to leave.
     pub(crate) async fn check_removal(&self, disk: u64) -> Result<(), ReplicaError> {
         let cluster = self.cluster().await?;
         let mut staying = cluster.nodes.iter().filter(|(_, info)| !info.is_leaving);
-        let (Some((_, info)), Some(guard)) =
-            (staying.find(|(other, _)| **other == disk), self.removal_guard.get())
+        let (Some((_, info)), Some(advisor)) =
+            (staying.find(|(other, _)| **other == disk), self.advisor.get())
         else {
             return Ok(());
         };
-        let objections = guard.objections(info.broker).await;
+        let objections = advisor.objections(info.broker).await;
         if objections.is_empty() {
             Ok(())
         } else {
@@ -83,9 +87,9 @@ impl Node {
 }
 
 impl Replicas {
-    /// Lets `guard` refuse removals. Only the first call has an effect.
-    pub fn guard_removals(&self, guard: Box<dyn RemovalGuard>) {
-        self.node.removal_guard.get_or_init(|| guard);
+    /// Lets `advisor` refuse removals, and describe the shards. Only the first call has an effect.
+    pub fn set_advisor(&self, advisor: Box<dyn Advisor>) {
+        self.node.advisor.get_or_init(|| advisor);
     }
 
     /// Returns the brokers whose disks fail to complete a write now.

@@ -37,7 +37,7 @@ use crate::{
     pieces::Location,
     runtime::Runtime,
     state::State,
-    types::{Entry, LogId, SnapshotMeta, Types, Vote},
+    types::{Entry, LogId, SnapshotMeta, Types, Vote, value_bytes_of},
     wire,
 };
 
@@ -64,6 +64,9 @@ pub(crate) const REPLICATION_MESSAGE_BYTES: usize = 4 << 20;
 /// The approximate size limit of a record with several entries, or with part of a snapshot.
 const RECORD_BYTES_MAX: usize = 8 << 20;
 
+/// Smaller entries get no outline, so that the outlines take less than 1 % of the log's size.
+const OUTLINED_ENTRY_BYTES_MIN: usize = 32 << 10;
+
 /// A Raft entry's id and its position in the shared log.
 #[derive(Debug, Clone)]
 struct IndexedEntry {
@@ -74,6 +77,8 @@ struct IndexedEntry {
     end: usize,
     /// The entry itself, while it is cached.
     entry: Option<Entry>,
+    /// A large entry without its value, if this process found it at its start. Starting Raft and applying it then need no second read.
+    outline: Option<Box<Entry>>,
 }
 
 /// A snapshot that is stored in the shared log: the group's state after a given entry.
@@ -180,10 +185,14 @@ impl GroupIndex {
             ENTRIES_RECORD_TAG => {
                 for _ in 0..input.u32()? {
                     let start = record_bytes - input.remaining();
-                    let log_id = RaftFormat::get::<Entry>(input)?.log_id;
-                    let end = record_bytes - input.remaining();
-                    self.entries
-                        .insert(log_id.index(), IndexedEntry { log_id, slot, start, end, entry: None });
+                    let entry = RaftFormat::get::<Entry>(input)?;
+                    let (log_id, end) = (entry.log_id, record_bytes - input.remaining());
+                    let outline = (value_bytes_of(&entry) >= OUTLINED_ENTRY_BYTES_MIN)
+                        .then(|| Box::new(without_value(entry)));
+                    self.entries.insert(
+                        log_id.index(),
+                        IndexedEntry { log_id, slot, start, end, entry: None, outline },
+                    );
                     self.is_blank = false;
                 }
             }
@@ -223,6 +232,11 @@ impl GroupIndex {
         Ok(())
     }
 
+    /// Returns the term of the replica's vote.
+    pub(crate) fn term(&self) -> u64 {
+        self.vote.map_or(0, |vote| vote.leader_id.term)
+    }
+
     /// Returns whether the replica has never had an entry or a snapshot. It may have voted.
     pub(crate) fn is_uninitialized(&self) -> bool {
         self.entries.is_empty() && self.purged.is_none() && self.saved_snapshot.is_none() && !self.is_blank
@@ -259,7 +273,7 @@ impl GroupIndex {
     /// neither votes there again, nor follows an earlier leader.
     pub(crate) fn set_election_floor(&mut self, floor: ElectionFloor) {
         self.election_floor = floor;
-        if self.vote.map_or(0, |vote| vote.leader_id.term) < floor.term() {
+        if self.term() < floor.term() {
             self.vote = Some(Vote::new(floor.term(), NO_DISK));
         }
     }
@@ -489,7 +503,12 @@ impl GroupLog {
         Ok(())
     }
 
-    async fn read_entries(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    async fn read_entries(
+        &self,
+        range: impl RangeBounds<u64>,
+        bytes_max: usize,
+        values: Values,
+    ) -> io::Result<Vec<Entry>> {
         let found: Vec<IndexedEntry> = {
             let (index, mut bytes) = (self.index.lock(), 0);
             let fits = |indexed: &&IndexedEntry| {
@@ -507,7 +526,8 @@ impl GroupLog {
         let mut entries = Vec::with_capacity(found.len());
         let mut last: Option<(Slot, Bytes)> = None;
         for indexed in found {
-            if let Some(entry) = indexed.entry {
+            let outline = indexed.outline.filter(|_| values == Values::Dropped);
+            if let Some(entry) = indexed.entry.or(outline.map(|outline| *outline)) {
                 entries.push(entry);
                 continue;
             }
@@ -526,8 +546,22 @@ impl GroupLog {
             entries.push(entry.map_err(io::Error::other)?);
             last = Some((indexed.slot, payload));
         }
-        Ok(entries)
+        Ok(if values == Values::Dropped { entries.into_iter().map(without_value).collect() } else { entries })
     }
+}
+
+/// Whether the reader of entries needs the values that they put.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Values {
+    Kept,
+    Dropped,
+}
+
+fn without_value(mut entry: Entry) -> Entry {
+    if let EntryPayload::Normal(command) = &mut entry.payload {
+        command.drop_value();
+    }
+    entry
 }
 
 /// Returns whether a range is empty. `BTreeMap::range` panics if a range ends before it starts.
@@ -541,21 +575,23 @@ fn is_empty(range: (Bound<u64>, Bound<u64>)) -> bool {
 }
 
 impl RaftLogReader<Types> for GroupLog {
+    /// `openraft` looks only for ids and memberships here, in 64 entries at a time. Replication uses [`Self::limited_get_log_entries`].
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
     ) -> io::Result<Vec<Entry>> {
-        self.read_entries(range, usize::MAX).await
+        self.read_entries(range, usize::MAX, Values::Dropped).await
     }
 
-    /// Reads a few entries at a time. After a restart, hundreds of megabytes may be waiting to be applied.
+    /// Reads the entries to apply, a few at a time and without their values. After a restart, hundreds of megabytes may be waiting, and
+    /// `openraft` collects the whole stream.
     async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (log, end) = (&*self, range.end_bound().cloned());
         let chunks = stream::try_unfold(range.start_bound().cloned(), move |start| async move {
-            let entries = log.read_entries((start, end), REPLICATION_MESSAGE_BYTES).await?;
+            let entries = log.read_entries((start, end), REPLICATION_MESSAGE_BYTES, Values::Dropped).await?;
             let next = entries.last().map(|last| Bound::Excluded(last.log_id.index()));
             io::Result::Ok(next.map(|next| (stream::iter(entries.into_iter().map(Ok)), next)))
         });
@@ -564,7 +600,7 @@ impl RaftLogReader<Types> for GroupLog {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let bytes_max = self.index.lock().message_bytes_max.unwrap_or(REPLICATION_MESSAGE_BYTES);
-        self.read_entries(start..end, bytes_max).await
+        self.read_entries(start..end, bytes_max, Values::Kept).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -648,6 +684,7 @@ fn bytes_after_measures_lag_unless_entries_are_purged() {
             start: 10,
             end: 110,
             entry: None,
+            outline: None,
         });
     }
     index.purge(Some(LogId::new_term_index(1, 2)));

@@ -4,7 +4,6 @@
 //! finds, because each group's voters are recorded in its own log.
 
 use std::{
-    collections::BTreeSet,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -19,12 +18,12 @@ use crate::{
         Cluster, DiskIdentity, Introduction, JoinState, JoinStep, PeerStatus, newest_cluster, next_join_step,
     },
     discovery::{DISCOVERY_CALL_TIMEOUT, Discovered, SUPERSEDED_MESSAGE},
-    error::{MembershipError, ReplicaError},
+    error::MembershipError,
     lost_disks,
     node::Node,
-    placement::{NodeInfo, Nodes},
+    placement::Nodes,
     router::RemoteGroup,
-    rpc::{HasMember, Promise},
+    rpc::Promise,
 };
 
 /// How long a restarted broker that has heard from a majority waits for the remaining brokers. One of them may have the only other copy of
@@ -49,11 +48,12 @@ impl Node {
         let (mut last_refusal, mut saved_slots) = (String::new(), self.peer_durable_slots.lock().clone());
         let (started_at, mut majority_since) = (self.env.clock.monotonic(), None);
         let lost = lost_disks::read(&self).await;
+        self.lost_disks.lock().extend(lost);
         loop {
             let join_state = self.join_state.borrow().clone();
             let delay = match join_state {
                 JoinState::Discovering => self.try_join_or_found(started_at, &mut last_refusal).await,
-                JoinState::Rejoining(cluster) => self.rejoin(&cluster, &lost, &mut majority_since).await,
+                JoinState::Rejoining(cluster) => self.rejoin(&cluster, &mut majority_since).await,
                 JoinState::Member(cluster) => {
                     let current_slots = self.peer_durable_slots.lock().clone();
                     // Save the peers' durable slots, so that they survive a restart of all brokers.
@@ -241,12 +241,7 @@ impl Node {
 
     /// Makes one attempt to rejoin the cluster after a restart. It succeeds once a majority of the brokers, counting this one, has accepted
     /// that this disk is not a stale copy, and all have reported their logs or [`REMAINING_PEERS_WAIT`] has passed.
-    async fn rejoin(
-        &self,
-        cluster: &Arc<Cluster>,
-        lost: &BTreeSet<u64>,
-        majority_since: &mut Option<Duration>,
-    ) -> Duration {
+    async fn rejoin(&self, cluster: &Arc<Cluster>, majority_since: &mut Option<Duration>) -> Duration {
         let reported = self.poll_members(cluster).await;
         let cluster = match newest_cluster(&reported).filter(|other| other.version > cluster.version) {
             Some(newer) => Arc::new(newer.clone()),
@@ -257,6 +252,7 @@ impl Node {
             return DISCOVERY_BACKOFF.initial();
         }
         // Others have the replicas of a lost disk, so it counts only if it has returned.
+        let lost = self.lost_disks.lock().clone();
         let is_gone = |disk: &u64| {
             lost.contains(disk)
                 && *disk != self.disk
@@ -306,57 +302,6 @@ impl Node {
         }
         phase::until_last_tick_within(&*self.env.clock, ANNOUNCE_INTERVAL_MAX)
             .unwrap_or(ANNOUNCE_INTERVAL_MAX)
-    }
-
-    /// Marks a disk as leaving, so that its replicas move to other disks. A disk that has left can't return. If it `is_lost`, shards that
-    /// have no other replica are given up.
-    pub(crate) async fn retire(self: &Arc<Self>, disk: u64, is_lost: bool) -> Result<(), ReplicaError> {
-        let cluster = self.cluster().await?;
-        let Some(info) = cluster.nodes.get(&disk) else { return Ok(()) };
-        let (broker, singles) = (info.broker, Box::pin(self.single_replica_groups_on(&cluster, disk)).await?);
-        // A disk may be declared lost while it is already leaving.
-        if info.is_leaving && (!is_lost || singles.is_empty()) {
-            return Ok(());
-        }
-        if !info.is_leaving && cluster.nodes.values().filter(|info| !info.is_leaving).count() == 1 {
-            return Err(MembershipError::LastBroker(broker).into());
-        }
-        if is_lost || !singles.is_empty() {
-            let reported = self.connections.status_at(&info.address, DISCOVERY_CALL_TIMEOUT).await;
-            let is_running = reported.is_some_and(|status| status.introduction.disk == disk);
-            match (is_lost, is_running) {
-                (true, true) => return Err(MembershipError::DiskNotLost(broker).into()),
-                (false, false) => return Err(MembershipError::OnlyReplica(broker).into()),
-                (true, false) => {
-                    for id in singles {
-                        Box::pin(self.give_up(id)).await?;
-                    }
-                }
-                (false, true) => {}
-            }
-        }
-        let info = NodeInfo { is_leaving: true, ..info.clone() };
-        let remote = RemoteGroup::new(self, 0, Arc::clone(&cluster));
-        remote.set_node(disk, info).await?.map_err(ReplicaError::Membership)
-    }
-
-    /// Returns whether `disk` is a member of any of this broker's groups other than the metadata group. Also returns true while a group has
-    /// not started.
-    pub(crate) fn is_disk_in_any_shard_group(&self, disk: u64) -> bool {
-        let groups = self.running_groups();
-        let [known, _] = self.known_and_settled_groups(0);
-        known.iter().any(|id| groups.iter().all(|group| group.id != *id))
-            || groups.iter().any(|group| group.id != 0 && group.members().get_node(&disk).is_some())
-    }
-
-    /// Returns whether all remaining brokers confirm that none of their groups uses `disk` any more.
-    pub(crate) async fn is_disk_unused(&self, cluster: &Cluster, disk: u64) -> bool {
-        let remaining = cluster.nodes.iter().filter(|(other, info)| !info.is_leaving && **other != self.disk);
-        let requests = remaining.map(|(other, info)| async move {
-            let holds = self.connections.call(HasMember, *other, info, &disk, DISCOVERY_CALL_TIMEOUT).await;
-            holds.is_ok_and(|holds| !holds)
-        });
-        !self.is_disk_in_any_shard_group(disk) && join_all(requests).await.into_iter().all(|is_free| is_free)
     }
 }
 

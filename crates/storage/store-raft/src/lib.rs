@@ -26,7 +26,7 @@
 //! relocation        moves values out of files that are being retired
 //! group_log, log    Raft's log of each group; those of a directory in one journal, so that one sync serves all
 //! files, gc         files for large, long-lived values; garbage collection of the shared log
-//! cluster, joining  how brokers form a cluster; discovery: which addresses they trust
+//! cluster, joining  how brokers form a cluster; discovery: which addresses they trust; leaving: how a disk is retired
 //! directories       which data directory holds each group; directory: opens one, and refuses it if a part is missing
 //! rebuilding        copies the replicas of a lost directory again
 //! rollback          a disk that lost its last writes; election_floor: the candidates that it may vote for
@@ -34,7 +34,8 @@
 //! seed              a process that only exchanges the brokers' addresses
 //! placement         which disks should have a group's replicas; reconciler: the membership changes that get them there
 //! planner           surveys the disks, and stores the placement; lost_disks: the part of it that a start needs
-//! forecast          the facts by which a stop or a removal is judged
+//! forecast          the facts by which a stop or a removal is judged; advisor: who judges
+//! rescue            restarts a group from one surviving replica; stranding: which groups need that, and from which replica
 //! single            groups with one replica, which never leave their disk
 //! node              this broker's replicas, and the state that they share
 //! operator          the client that changes a cluster from outside
@@ -46,6 +47,7 @@
 //! Contract: a command is durable on a majority of a group's disks when its response is sent. A vote is durable before it is granted. Any
 //! broker can read and write any group. The broker that writes to a journal soon becomes the leader of its group.
 
+mod advisor;
 mod append;
 mod audit;
 mod blobs;
@@ -76,6 +78,7 @@ mod invariants;
 mod joining;
 mod lag;
 mod leadership;
+mod leaving;
 mod log;
 mod lost_disks;
 mod machine;
@@ -98,6 +101,7 @@ mod reconciler;
 mod relocation;
 mod repair;
 mod replicas;
+mod rescue;
 mod rollback;
 mod router;
 mod rpc;
@@ -111,6 +115,7 @@ mod snapshot_install;
 mod staged_snapshot;
 mod stalls;
 mod state;
+mod stranding;
 mod survivor;
 #[cfg(test)]
 mod tests;
@@ -150,12 +155,14 @@ use crate::{
     shard::Shards,
 };
 
+pub use advisor::{Advisor, ShardFacts};
 pub use change_requests::ChangeRequest;
 pub use cluster::AmbiguousCluster;
 pub use forecast::RemovalForecast;
 pub use group_log::forced::OfflineLogReader;
-pub use node::RemovalGuard;
-pub use operator::{ClusterDisk, Operator, OperatorError, ReplicaMoveProgress, VerifyError};
+pub use operator::{
+    ClusterDisk, Operator, OperatorError, RecoveryPlan, ReplicaMoveProgress, StrandedShard, VerifyError,
+};
 pub use placement::policy::{Occasion, ShardDemand};
 pub use planner::{PlacementPlan, PlannedDisk};
 pub use seed::Seed;
@@ -403,7 +410,7 @@ impl Backend for Replicas {
                 let needed = all.len() / 2 + 1;
                 format!(
                     "the cluster needs {needed} of the {} brokers at {}; start the others. If their disks are lost for good, \
-                     stop this broker and run `klamm cluster recover`",
+                     run `klamm cluster recover-shards`, or stop this broker and run `klamm cluster recover`",
                     all.len(),
                     all.join(", ")
                 )

@@ -150,6 +150,12 @@ impl SharedLog {
         })
     }
 
+    /// Waits until the oldest entry that is not durable is, if there is one.
+    pub(crate) async fn wait_for_pending_write(&self) -> io::Result<()> {
+        let durable = self.durable();
+        if durable < self.next_slot() { self.wait_durable(durable).await } else { Ok(()) }
+    }
+
     /// Returns the size at which the log rolls to a new file.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.file_bytes

@@ -10,7 +10,6 @@ use std::{
 
 use futures_util::{Stream, StreamExt as _};
 use klamm_model::{FormatLevel, Slot};
-use klamm_store::value_bytes;
 use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
@@ -106,10 +105,10 @@ impl GroupStateMachine {
 
     /// Returns the location of a put's value in the shared log, where the value stays. Other entries get a dummy location that is never
     /// read.
-    fn value_location(&self, entry: &Entry) -> Location {
+    pub(crate) fn value_location(&self, entry: &Entry) -> Location {
         match &entry.payload {
-            EntryPayload::Normal(Command::Put { value, .. }) => {
-                self.log.index.lock().value_location(entry.log_id.index(), value_bytes(value))
+            EntryPayload::Normal(command @ (Command::Put { .. } | Command::Logged { .. })) => {
+                self.log.index.lock().value_location(entry.log_id.index(), command.value_bytes())
             }
             _ => Location::Log { slot: Slot(0), offset: 0 },
         }

@@ -21,6 +21,7 @@ use tokio::{
 
 use crate::{
     Scale, Settings,
+    advisor::Advisor,
     change_requests::ChangeRequests,
     cluster::{Cluster, Introduction, JoinState},
     connections::Connections,
@@ -56,9 +57,11 @@ pub(crate) struct Node {
     pub(crate) is_missed: AtomicBool,
     /// Whether an operator has run `klamm cluster init`.
     pub(crate) is_initialized: AtomicBool,
+    /// The disks that a start does not wait for, because others have their replicas or an operator has declared them lost.
+    pub(crate) lost_disks: Mutex<BTreeSet<u64>>,
     /// Held while the disk proves that it takes writes.
     pub(crate) probe_lock: Arc<tokio::sync::Mutex<()>>,
-    pub(crate) removal_guard: std::sync::OnceLock<Box<dyn RemovalGuard>>,
+    pub(crate) advisor: std::sync::OnceLock<Box<dyn Advisor>>,
     /// The addresses at which there may be other brokers.
     pub(crate) known_addresses: Mutex<BTreeSet<String>>,
     /// The addresses that have not responded yet. A broker that uses a seed waits for them before it may found a cluster.
@@ -111,8 +114,9 @@ impl Node {
             known_addresses: Mutex::new(settings.seeds.iter().cloned().collect()),
             is_missed: AtomicBool::new(false),
             is_initialized: AtomicBool::new(false),
+            lost_disks: Mutex::default(),
             probe_lock: Arc::default(),
-            removal_guard: Default::default(),
+            advisor: Default::default(),
             awaited_addresses: Mutex::default(),
             election_floors: Mutex::default(),
             serving_brokers: Mutex::default(),
@@ -293,11 +297,4 @@ impl Node {
         join_all(groups.iter().map(|group| group.stop())).await;
         self.join_state.send_replace(JoinState::Refused(closed().text));
     }
-}
-
-/// Decides whether a broker may leave the cluster now. The layers above know what its topics need.
-#[async_trait::async_trait]
-pub trait RemovalGuard: Send + Sync {
-    /// Returns the reasons against the removal.
-    async fn objections(&self, broker: BrokerId) -> Vec<String>;
 }

@@ -1,5 +1,7 @@
 //! The admin client that changes a cluster from outside, through any of its brokers.
 
+mod recovery;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -12,14 +14,17 @@ use klamm_model::BrokerId;
 use klamm_peer::{Call, ClusterBinding, PeerError, Peers};
 
 use crate::{
+    advisor::ShardFacts,
     cluster::{AmbiguousCluster, Cluster, Introduction, NO_DISK, PeerStatus, newest_cluster, sole_cluster},
     placement::NodeInfo,
     rpc::{
-        Introduce, RequiredClusterVersion, Retire, RetireAnyway, SetExpectedBrokers, Settled, Verify,
-        peer_at, peer_identity,
+        DescribeShards, Introduce, PreviewRetire, Reinstate, RequiredClusterVersion, Retire, RetireAnyway,
+        SetExpectedBrokers, Settled, Verify, peer_at, peer_identity,
     },
     verification_progress::Verification,
 };
+
+pub use self::recovery::{RecoveryPlan, StrandedShard};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a call that changes the cluster.
@@ -52,6 +57,23 @@ pub enum OperatorError {
     /// The disk to retire is the cluster's only one.
     #[error("it is the last of its cluster")]
     LastDisk,
+    /// A broker that was not declared lost does not respond.
+    #[error(
+        "broker {0} does not respond, and may have the best copy of a shard. Start it, or name it too if its disk is lost"
+    )]
+    Undeclared(BrokerId),
+    /// A broker that was declared lost responds with its disk.
+    #[error("broker {0} runs, and has its disk")]
+    NotLost(BrokerId),
+    /// A broker that was declared lost is not in the cluster.
+    #[error("the cluster has no broker {0}")]
+    UnknownBroker(BrokerId),
+    /// The brokers have not all learnt that the lost disks were given up.
+    #[error("the brokers have not all removed the lost disks yet")]
+    StillMembers,
+    /// This rescued shard has no owner yet.
+    #[error("no broker serves shard {0} yet")]
+    NotServed(u32),
     /// A call failed, or the broker refused it.
     #[error(transparent)]
     Call(#[from] PeerError),
@@ -80,6 +102,8 @@ pub struct ClusterDisk {
     pub disk: u64,
     /// The address at which other brokers reach the disk's broker.
     pub address: String,
+    /// Whether its replicas are moving to other disks.
+    pub is_leaving: bool,
 }
 
 /// The progress of moving replicas after a change of the cluster's disks.
@@ -284,6 +308,36 @@ impl Operator {
         self.call_another(disk, RetireAnyway, &disk).await
     }
 
+    /// Changes nothing, and fails if [`Self::retire`] would refuse a disk that is not lost.
+    ///
+    /// # Errors
+    /// If the cluster would refuse.
+    pub async fn preview_retirement(&self, disk: u64) -> Result<(), OperatorError> {
+        self.call_another(disk, PreviewRetire, &disk).await
+    }
+
+    /// Lets a disk stay that has begun to leave.
+    ///
+    /// # Errors
+    /// If it has left, or its broker does not respond.
+    pub async fn reinstate(&self, disk: u64) -> Result<(), OperatorError> {
+        self.call_another(disk, Reinstate, &disk).await
+    }
+
+    /// Describes the replicated shards. The list is empty if no broker has loaded the metadata.
+    ///
+    /// # Errors
+    /// If no broker responds.
+    pub async fn shards(&self) -> Result<Vec<ShardFacts>, OperatorError> {
+        for (_, info) in self.survey().await?.members() {
+            match self.peers.request(DescribeShards, &peer_at(&info.address), &(), CALL_TIMEOUT).await {
+                Ok(shards) if !shards.is_empty() => return Ok(shards),
+                _ => {}
+            }
+        }
+        Ok(Vec::new())
+    }
+
     /// Sends a change to the first broker that responds, apart from that of `disk`.
     async fn call_another<C: Call<Response = ()> + Copy>(
         &self,
@@ -353,6 +407,7 @@ impl Operator {
             broker: info.broker,
             disk: *disk,
             address: info.address.clone(),
+            is_leaving: info.is_leaving,
         };
         let mut all: Vec<_> = survey.cluster()?.nodes.iter().map(disk_info).collect();
         all.sort_by_key(|disk_info| disk_info.broker);

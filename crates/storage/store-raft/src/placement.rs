@@ -10,7 +10,7 @@ pub(crate) mod table;
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_machine::codec;
-use klamm_model::{BrokerId, ShardId};
+use klamm_model::{BrokerId, Bug, ShardId, planted};
 use openraft::ChangeMembers;
 use twox_hash::XxHash3_64;
 
@@ -96,6 +96,16 @@ pub(crate) fn next_membership_change(
     }
     let learners: BTreeSet<_> = members.non_write_voter_ids().collect();
     (!keep_learners && !learners.is_empty()).then_some(ChangeMembers::RemoveNodes(learners))
+}
+
+/// Returns whether a group still takes the writes that it takes now, with the voters `next`. `working` are the disks that have just completed one.
+pub(crate) fn may_replace_voters(
+    current: &BTreeSet<u64>,
+    next: &BTreeSet<u64>,
+    working: &BTreeSet<u64>,
+) -> bool {
+    (next - current).is_subset(working) && 2 * (next & working).len() > next.len()
+        || planted(Bug::MoveWithoutProof)
 }
 
 #[cfg(test)]

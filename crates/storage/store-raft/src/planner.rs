@@ -91,10 +91,7 @@ impl Node {
         // Replicas take turns among the directories, so the fullest one limits them all.
         let mut free_bytes_min = u64::MAX;
         for ReplicaDirectory { folder, storage, .. } in &self.directories.all {
-            let durable = storage.log.durable();
-            if durable < storage.log.next_slot() {
-                storage.log.wait_durable(durable).await?;
-            }
+            storage.log.wait_for_pending_write().await?;
             free_bytes_min = free_bytes_min.min(match self.env.disk.space(folder).await {
                 Err(error) if error.kind() == ErrorKind::Unsupported => UNREPORTED_FREE_BYTES,
                 space => space?.usable.saturating_sub(self.free_bytes_min.get().map_or(0, |bytes| bytes())),

@@ -1,10 +1,11 @@
 //! Sends a command to its group's leader, and waits for the commit. This is step 2 of the [append path](crate::append).
 
+use klamm_store::Name;
 use klamm_store_remote::{DEADLINE, Failure};
 use openraft::errors::{ClientWriteError, RaftError};
 
 use crate::{
-    command::{Command, Outcome},
+    command::{Command, Outcome, ValueName},
     error::ReplicaError,
     group::Group,
     router::Route,
@@ -36,6 +37,10 @@ impl Group {
         &self,
         command: Command,
     ) -> Result<DoneOrRedirect<Outcome>, ReplicaError> {
+        if matches!(command, Command::Put { name: ValueName::Journal(Name::Entry(key)), .. } if self.is_fenced(key))
+        {
+            return Ok(DoneOrRedirect::Done(Outcome::Exists));
+        }
         match self.raft.client_write(command).await {
             Ok(applied) => Ok(DoneOrRedirect::Done(applied.data)),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {

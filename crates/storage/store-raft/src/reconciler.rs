@@ -14,7 +14,10 @@ use crate::{
     group::Group,
     lost_disks,
     node::Node,
-    placement::{Membership, NO_BROKER_ID, NodeInfo, Nodes, next_membership_change, place_metadata_voters},
+    placement::{
+        Membership, NO_BROKER_ID, NodeInfo, Nodes, may_replace_voters, next_membership_change,
+        place_metadata_voters,
+    },
     router::RemoteGroup,
 };
 
@@ -75,7 +78,7 @@ impl Node {
     }
 
     /// Updates and returns the cached cluster, from the metadata group's applied membership.
-    async fn refresh_cluster(&self, known: Arc<Cluster>) -> Arc<Cluster> {
+    pub(crate) async fn refresh_cluster(&self, known: Arc<Cluster>) -> Arc<Cluster> {
         let Some(metadata) = self.running_groups().into_iter().find(|group| group.id == 0) else {
             return known;
         };
@@ -90,11 +93,9 @@ impl Node {
             return known;
         }
         self.join_state.send_if_modified(|join_state| {
-            let is_member = matches!(join_state, JoinState::Member(_));
-            if is_member {
-                *join_state = JoinState::Member(Arc::clone(&cluster));
-            }
-            is_member
+            let (JoinState::Member(known) | JoinState::Rejoining(known)) = join_state else { return false };
+            *known = Arc::clone(&cluster);
+            true
         });
         cluster
     }
@@ -215,6 +216,15 @@ impl Group {
             {
                 return Ok(());
             }
+            if matches!(change, ChangeMembers::ReplaceAllVoters(_)) && members.get_joint_config().len() == 1 {
+                let probes = wanted
+                    .iter()
+                    .map(async |(disk, info)| node.takes_writes(*disk, info).await.then_some(*disk));
+                let working = join_all(Vec::from_iter(probes)).await.into_iter().flatten().collect();
+                if !may_replace_voters(&voters_of(&members), &placed, &working) {
+                    return Ok(());
+                }
+            }
             tracing::info!(shard = self.id, %change, "the replicas move");
             return self.change_membership(change).await;
         }
@@ -253,7 +263,10 @@ impl Group {
         self.change_membership(ChangeMembers::SetNodes([(disk, info)].into())).await
     }
 
-    async fn change_membership(&self, change: ChangeMembers<u64, NodeInfo>) -> Result<(), ReplicaError> {
+    pub(crate) async fn change_membership(
+        &self,
+        change: ChangeMembers<u64, NodeInfo>,
+    ) -> Result<(), ReplicaError> {
         let changed = self.raft.change_membership(change, self.id == 0).await;
         changed.map(drop).map_err(ReplicaError::raft)
     }

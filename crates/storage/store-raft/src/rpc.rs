@@ -1,21 +1,24 @@
 //! The calls between brokers' replicas, and the encodings of their requests and responses.
 //!
-//! Calls below 16 are about the cluster. Each other call is about one group, and its body starts with a [`GroupHeader`].
+//! Calls below 16 and from 64 on are about the cluster. Each other call is about one group, and its body starts with a [`GroupHeader`].
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, codec};
+use klamm_model::{Reconciled, Reconciliation};
 use klamm_peer::{Call, Limits, Member, PeerAddress, Raw, Repeated, Secret, UNASSIGNED_ID};
 use klamm_store::{SpacePressure, Value};
 use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteResponse};
 
 use crate::{
+    advisor::ShardFacts,
     cluster::{Introduction, PeerStatus},
     codec::RaftFormat,
     command::{Command, Outcome, ValueName},
     election_floor::LogEnd,
     placement::{NodeInfo, policy::DiskContents},
+    stranding::{ReplicaSummary, RescueRequest},
     types::{SnapshotMeta, Types, Vote},
     verification_progress::Verification,
     wire::{self, AppendResponse, Candidacy, Manifest},
@@ -50,6 +53,20 @@ klamm_peer::calls! {
         ProbeDisk = 11: u64 => bool,
         /// Like `Retire` for a disk that is not lost, but even if partitions then take no writes.
         RetireAnyway = 12: u64 => (),
+        /// Fails if `Retire` would refuse a disk that is not lost, and changes nothing.
+        PreviewRetire = 13: u64 => (),
+        /// Lets a leaving disk stay.
+        Reinstate = 14: u64 => (),
+        /// Returns the replicated shards, or none while the callee has not loaded the metadata.
+        DescribeShards = 15: () => Vec<ShardFacts>,
+        /// Returns the replicas of the given disk.
+        DescribeReplicas = 64: u64 => Vec<ReplicaSummary>,
+        /// Makes the callee's replica the only one of its group.
+        Rescue = 65: RescueRequest => u64,
+        /// Removes lost disks from the cluster at once, although groups still name them.
+        GiveUpDisks = 66: BTreeSet<u64> => (),
+        /// Makes the callee's shards agree with the metadata and the coordinators.
+        Reconcile = 67: Reconciliation => Reconciled,
 
         /// Raft's AppendEntries. Only replicas send this call and the others with numbers below `Propose`.
         AppendEntries = 16: AppendEntriesRequest<Types> => AppendResponse,
@@ -83,6 +100,8 @@ klamm_peer::calls! {
         /// Waits until a number of voters have the log up to an index, where 0 means the commit index. Returns that index, and whether
         /// they have it. An earlier release refuses the call, and the caller's write times out.
         AwaitReplicas = 48: (u64, u32) => DoneOrRedirect<(u64, bool)>,
+        /// The part of `GiveUpDisks` that the leader of the metadata does.
+        Expel = 49: BTreeSet<u64> => DoneOrRedirect<()>,
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use klamm_machine::{Format as _, PayloadReader};
 use klamm_model::BrokerId;
-use klamm_peer::{Call as _, PeerHandler, Refusal, Repeated, Response};
+use klamm_peer::{Call as _, PeerHandler, Refusal, Repeated, Response, serve};
 
 use crate::{
     audit,
@@ -19,8 +19,9 @@ use crate::{
     error::ReplicaError,
     node::Node,
     rpc::{
-        AppendEntries, DescribeDisk, GroupHeader, HasMember, Introduce, Kind, LogEnds, ProbeDisk, Promise,
-        Propose, ReportPartialPressure, ReportPressure, RequiredClusterVersion, Retire, RetireAnyway,
+        AppendEntries, DescribeDisk, DescribeReplicas, DescribeShards, GiveUpDisks, GroupHeader, HasMember,
+        Introduce, Kind, LogEnds, PreviewRetire, ProbeDisk, Promise, Propose, Reconcile, Reinstate,
+        ReportPartialPressure, ReportPressure, RequiredClusterVersion, Rescue, Retire, RetireAnyway,
         SetExpectedBrokers, Settled, Verify, redirect_to_any,
     },
 };
@@ -90,6 +91,17 @@ impl RpcHandler {
                 node.retire(RetireAnyway::decode_request(input)?, false).await?;
                 Ok(RetireAnyway::encode_response(&()))
             }
+            Some(Kind::PreviewRetire) => serve(PreviewRetire, input, |disk| node.check_removal(disk)).await,
+            Some(Kind::Reinstate) => serve(Reinstate, input, |disk| node.reinstate(disk)).await,
+            Some(Kind::DescribeShards) => Ok(DescribeShards::encode_response(
+                &node.advisor.get().map(|advisor| advisor.shards()).unwrap_or_default(),
+            )),
+            Some(Kind::DescribeReplicas) => {
+                serve(DescribeReplicas, input, |disk| node.describe_replicas(disk)).await
+            }
+            Some(Kind::Rescue) => serve(Rescue, input, |request| node.rescue(request)).await,
+            Some(Kind::Reconcile) => serve(Reconcile, input, |request| node.reconcile_shards(request)).await,
+            Some(Kind::GiveUpDisks) => serve(GiveUpDisks, input, |lost| node.give_up_disks(lost)).await,
             Some(Kind::ProbeDisk) => Ok(ProbeDisk::encode_response(
                 &node.probe_disk(ProbeDisk::decode_request(input)?).await.is_ok(),
             )),

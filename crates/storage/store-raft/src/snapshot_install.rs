@@ -38,6 +38,7 @@ impl Group {
         request: SnapshotRequest,
     ) -> Result<SnapshotResponse<Types>, ReplicaError> {
         let SnapshotRequest { vote, meta, manifest } = request;
+        self.check_not_given_up(vote)?;
         self.check_leader_log(meta.last_log_id)?;
         let _guard = self.staged.install_lock.try_lock().map_err(|_| SnapshotError::InProgress)?;
         let last = meta.last_log_id.map(|last| last.index());

@@ -5,11 +5,11 @@
 
 use klamm_machine::{Corrupt, Format as _, PayloadReader, PayloadWriter};
 use klamm_model::Slot;
-use klamm_store::Value;
+use klamm_store::{Name, Value};
 
 use crate::{
     codec::RaftFormat,
-    command::{Command, Outcome, Part},
+    command::{Command, Outcome, Part, ValueName},
     pieces::{Location, Piece, StoredValue},
     values::Values,
 };
@@ -24,8 +24,8 @@ impl State {
     /// Applies a command. `location` is where the value of a put is stored.
     pub(crate) fn apply(&mut self, command: &Command, location: Location) -> Outcome {
         let (name, stored) = match command {
-            Command::Put { name, value } => {
-                let bytes = value.iter().map(|piece| piece.len() as u64).sum();
+            Command::Put { name, .. } | Command::Logged { name, .. } => {
+                let bytes = command.value_bytes() as u64;
                 (name, Some(StoredValue::new([Piece { location, bytes }])))
             }
             Command::Compose { name, parts } => (name, self.compose_value(parts)),
@@ -53,6 +53,14 @@ impl State {
             indirect.extend_from_slice(found.indirect());
         }
         Some(StoredValue::with_indirect_pieces(pieces, indirect))
+    }
+
+    /// Returns the names of the journal's entries and head markers, in order.
+    pub(crate) fn journal_names(&self) -> impl Iterator<Item = Name> {
+        self.values.keys().map_while(|name| match name {
+            ValueName::Journal(name) => Some(*name),
+            ValueName::Blob(_) => None,
+        })
     }
 
     /// Returns the first slot of the shared log that the values need.

@@ -215,7 +215,12 @@ impl Survivor {
     pub fn other_disks(&self) -> Vec<ClusterDisk> {
         let others = self.nodes().into_iter().filter(|(disk, _)| *disk != self.disk);
         let mut others: Vec<_> = others
-            .map(|(disk, info)| ClusterDisk { broker: info.broker, disk, address: info.address })
+            .map(|(disk, info)| ClusterDisk {
+                broker: info.broker,
+                disk,
+                address: info.address,
+                is_leaving: info.is_leaving,
+            })
             .collect();
         others.sort_by_key(|other| other.broker);
         others
@@ -409,17 +414,7 @@ impl Driver for LocalReplica {
     }
 
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
-        let names = self.state.values.keys().map_while(|name| match name {
-            ValueName::Journal(name) => Some(*name),
-            ValueName::Blob(_) => None,
-        });
-        let is_listed = |name: &Name| match (*name, listing) {
-            (Name::Head(_), Listing::Heads) => true,
-            (Name::Entry(key), Listing::EntriesBelow(slot)) => key.slot < slot,
-            (Name::Entry(key), Listing::EntriesFrom(from)) => key >= from,
-            _ => false,
-        };
-        Ok(names.filter(is_listed).collect())
+        Ok(self.state.journal_names().filter(|name| listing.includes(*name)).collect())
     }
 
     async fn delete(&self, _: &[Name]) -> Result<(), DriverError> {

@@ -5,6 +5,7 @@ mod storage;
 use std::{path::Path, pin::pin, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use futures_util::TryStreamExt as _;
 use klamm_env::Env;
 use klamm_model::Slot;
 use klamm_store::{
@@ -13,7 +14,7 @@ use klamm_store::{
 use klamm_store_file::{FileStore, OpenedStore, Options};
 use klamm_testing::TempDir;
 use openraft::{
-    EntryPayload, StorageError,
+    EntryPayload, RaftLogReader as _, StorageError,
     storage::{IOFlushed, RaftLogStorage as _},
     testing::log::{StoreBuilder, Suite},
 };
@@ -22,6 +23,7 @@ use tokio::{sync::Semaphore, time::timeout};
 
 use crate::{
     SHARED_LOG_SHARD_ID,
+    command::{Command, ValueName},
     files::ValueFiles,
     group_log::{GroupIndex, GroupLog, split_group_id},
     log::{LogError, SharedLog, claim},
@@ -107,6 +109,34 @@ async fn an_older_snapshot_does_not_replace_a_newer_one() {
     files.close().await;
     let (_files, log) = group(folder.path(), 2, |journal| journal).await;
     assert_eq!(saved_log_id(&log), log_id(3, 195));
+}
+
+/// `openraft` holds all entries that it applies at once, which after a restart is the whole log.
+#[tokio::test]
+async fn entries_are_applied_without_their_values() {
+    let (folder, sizes) = (TempDir::fast(), [100, 100_000]);
+    let put = |(index, bytes): (u64, usize)| Entry {
+        log_id: LogId::new_term_index(1, index),
+        payload: EntryPayload::Normal(Command::Put {
+            name: ValueName::Blob("a".into()),
+            value: vec![vec![7; bytes].into()],
+        }),
+    };
+    let (files, mut log) = group(folder.path(), 1, |journal| journal).await;
+    log.append((0..).zip(sizes).map(put), IOFlushed::noop()).await.unwrap();
+    log.save_vote(&Vote::new(1, 1)).await.unwrap();
+    drop(log);
+    files.close().await;
+    let (_files, mut log) = group(folder.path(), 2, |journal| journal).await;
+    let held_and_declared = |entry: &Entry| match &entry.payload {
+        EntryPayload::Normal(command) => (command.value().concat().len(), command.value_bytes()),
+        _ => panic!("it is a put"),
+    };
+    let applied: Vec<_> = log.entries_stream(0..2).await.try_collect().await.unwrap();
+    assert!(applied.iter().map(held_and_declared).eq(sizes.map(|bytes| (0, bytes))));
+    assert_eq!(log.try_get_log_entries(0..2).await.unwrap(), applied);
+    let replicated = log.limited_get_log_entries(0, 2).await.unwrap();
+    assert!(replicated.iter().map(held_and_declared).eq(sizes.map(|bytes| (bytes, bytes))));
 }
 
 /// The advice to replace the disk is given only for errors that count as damage.

@@ -1,6 +1,5 @@
 //! The type configuration of a group for `openraft`.
 
-use bytes::Bytes;
 use openraft::{EntryPayload, impls::leader_id_std::LeaderId, type_config::alias};
 
 use crate::{
@@ -30,7 +29,7 @@ pub(crate) type Snapshot = alias::SnapshotOf<Types, crate::state::State>;
 /// Returns the size of the value that an entry puts, or 0 for any other entry.
 pub(crate) fn value_bytes_of(entry: &Entry) -> usize {
     match &entry.payload {
-        EntryPayload::Normal(command) => command.value().iter().map(Bytes::len).sum(),
+        EntryPayload::Normal(command) => command.value_bytes(),
         _ => 0,
     }
 }

@@ -85,6 +85,13 @@ fn plan_leader_moves(leaders: &PartitionLeaders, brokers: &BTreeSet<i32>) -> Par
 }
 
 pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), CliError> {
+    if args.cancel {
+        let partitions = plural(client.cancel_reassignments().await?, "partition");
+        let disks = placement(client, PlacementAction::Cancel).await?.unwrap_or_default().disks;
+        let remaining = describe_moves(&disks)
+            .map_or_else(|| "no replica moves".to_owned(), |moving| format!("{moving} must still move"));
+        return print(&format!("the moves of {partitions} are cancelled; {remaining}\n"));
+    }
     let preview = placement(client, PlacementAction::Preview).await?.unwrap_or_default();
     let moves_partitions = balance_partitions(client, args, stays_uneven(&preview.disks)).await?;
     if preview.disks.is_empty() {
@@ -191,6 +198,11 @@ async fn balance_partitions(client: &Client, args: &BalanceArgs, is_by_size: boo
     let counts: Vec<_> = counts.iter().map(|(broker, count)| format!("{count} to broker {broker}")).collect();
     let (total, counts) = (plural(replicas.len(), "partition"), counts.join(", "));
     if args.dry_run {
+        let mut topics = BTreeMap::<&str, usize>::new();
+        moves.keys().for_each(|partition| *topics.entry(&partition.topic).or_default() += 1);
+        topics
+            .into_iter()
+            .for_each(|(topic, count)| print_stderr(format!("{topic}: {}", plural(count, "partition"))));
         return print(&format!("{} of {total} would move: {counts}\n", moves.len())).map(|()| true);
     }
     let replica_lists = moves.iter().map(|(topic_partition, leader)| {

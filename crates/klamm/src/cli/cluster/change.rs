@@ -1,16 +1,18 @@
-//! `klamm cluster init`, `join`, `remove`, `replace-disk` and `recover`: membership changes of a cluster that stores everything on its
+//! `klamm cluster init`, `join`, `remove`, `replace-disk`, `recover-shards` and `recover`: membership changes of a cluster that stores everything on its
 //! brokers' disks.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use klamm::Env;
+use klamm_client::ErrorCode;
 use klamm_env::Backoff;
 use klamm_store_raft::{ClusterDisk, Operator, OperatorError, ReplicaMoveProgress, Verification};
 use tokio::time::sleep;
 
+use super::{operations, preview, recover};
 use crate::cli::{
-    CliError, ServeArgs,
+    CliError, ConnectionArgs, ServeArgs,
     listing::print,
     recovery::{self, RepairArgs},
     say::{plural, print_stderr},
@@ -33,7 +35,7 @@ const INIT_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
 #[derive(Debug, Args)]
 pub(crate) struct SeedArgs {
     /// The peer addresses of some brokers of the cluster [default: cluster.seeds or cluster.brokers of the
-    /// configuration]
+    /// configuration, or else what the broker of -b names]
     #[arg(long, value_name = "HOST:PORT,…")]
     seeds: Option<String>,
     /// A configuration file with the seeds and the secret; also KLAMM_CONFIG
@@ -41,7 +43,7 @@ pub(crate) struct SeedArgs {
     config: Option<std::path::PathBuf>,
 }
 
-/// The subcommands of `klamm cluster` that change the membership. They need no Kafka client.
+/// The subcommands of `klamm cluster` that change the membership, through the brokers' peer ports.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MembershipChange {
     /// Bootstrap a cluster from the brokers that are running
@@ -74,10 +76,12 @@ Examples:
     },
     /// Decommission a broker: its data is copied to other brokers, then it stops
     #[command(after_help = "\
-Clients are not interrupted. The command is refused if the other brokers could not take all writes, or lack the space.
+Clients are not interrupted. The command is refused if the other brokers could not take all writes, or lack the space. Over a shared
+store, it unregisters a broker that has stopped.
 
 Examples:
-  klamm cluster remove 4 --seeds a:9093")]
+  klamm cluster remove 4 --dry-run       only show the topics whose replicas would move
+  klamm cluster remove 4")]
     Remove {
         /// The broker's id
         broker: i32,
@@ -90,6 +94,12 @@ Examples:
         /// Remove it even if partitions then take no writes
         #[arg(long)]
         allow_outage: bool,
+        /// Only show what would move, and whether the removal would be refused
+        #[arg(long)]
+        dry_run: bool,
+        /// Stop a removal that is under way
+        #[arg(long, conflicts_with_all = ["dry_run", "allow_outage", "no_verify"])]
+        cancel: bool,
         #[command(flatten)]
         at: SeedArgs,
     },
@@ -98,7 +108,8 @@ Examples:
 Start the broker with an empty data directory, before or after this.
 
 Examples:
-  klamm cluster replace-disk 2 --seeds a:9093")]
+  klamm cluster replace-disk 2 --dry-run      only show the topics that are copied again, or lose their only replica
+  klamm cluster replace-disk 2")]
     ReplaceDisk {
         /// The broker's id
         broker: i32,
@@ -111,6 +122,23 @@ Examples:
         /// Succeed if the cluster has no such broker
         #[arg(long)]
         if_exists: bool,
+        /// Only show what the disk held, and whether it can be replaced
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        at: SeedArgs,
+    },
+    /// Restart the shards that lost their quorum with several disks, each from its best surviving replica
+    #[command(after_help = "\
+The other shards go on serving. All brokers that still have their disks must run. The command prints what may be lost, and asks before it
+changes anything. The lost disks are refused from then on. See docs/operate/recovery.md.
+
+Examples:
+  klamm cluster recover-shards 2 3 --seeds a:9093 --dry-run     only show what may be lost
+  klamm cluster recover-shards 2 3 --seeds a:9093 --yes         do not ask")]
+    RecoverShards {
+        #[command(flatten)]
+        args: recover::RecoverShardsArgs,
         #[command(flatten)]
         at: SeedArgs,
     },
@@ -126,13 +154,13 @@ Examples:
 }
 
 /// Runs a membership change.
-pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
+pub(super) async fn run(change: MembershipChange, remote: &ConnectionArgs) -> Result<(), CliError> {
     match change {
         MembershipChange::Init { expect, if_not_exists, at } => {
-            init(&operator(at).await?, expect, if_not_exists).await
+            init(&operator(at, None).await?, expect, if_not_exists).await
         }
         MembershipChange::Join { broker, at } => {
-            let operator = operator(at).await?;
+            let operator = operator(at, Some(remote)).await?;
             operator.join(&broker).await.map_err(CliError::failed)?;
             loop {
                 let disks = operator.disks().await.map_err(CliError::failed)?;
@@ -142,11 +170,31 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
                 sleep(POLL_INTERVAL).await;
             }
         }
-        MembershipChange::Remove { broker, no_verify, if_exists, allow_outage, at } => {
-            let operator = operator(at).await?;
+        MembershipChange::Remove { broker, no_verify, if_exists, allow_outage, dry_run, cancel, at } => {
+            let Some(operator) = find_operator(at, Some(remote)).await? else {
+                return unregister(remote, broker, if_exists, dry_run, cancel).await;
+            };
             let Some(leaving) = disks_of(&operator, broker).await?.into_iter().next() else {
                 return report_unknown_broker(broker, if_exists);
             };
+            if cancel {
+                operator.reinstate(leaving.disk).await.map_err(CliError::failed)?;
+                return print(&format!(
+                    "broker {broker} stays in the cluster; if it then takes no partitions, restart it\n"
+                ));
+            }
+            if dry_run {
+                print(&preview::of_retirement(
+                    &operator.shards().await.map_err(CliError::failed)?,
+                    broker,
+                    false,
+                ))?;
+                if !allow_outage {
+                    operator.preview_retirement(leaving.disk).await.map_err(CliError::failed)?;
+                }
+                print_stderr(preview::DRY_RUN);
+                return Ok(());
+            }
             if !no_verify {
                 verify_other_replicas(&operator, &leaving, false).await?;
             }
@@ -159,14 +207,13 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
             print_stderr(format!(
                 "copying the replicas of broker {broker} to others; this continues if the command exits"
             ));
-            let mut progress = ProgressThrottle::default();
-            while operator
-                .disks()
-                .await
-                .map_err(CliError::failed)?
-                .iter()
-                .any(|member| member.disk == leaving)
+            let (mut progress, mut was_leaving) = (ProgressThrottle::default(), false);
+            while let Some(member) =
+                disks_of(&operator, broker).await?.iter().find(|member| member.disk == leaving)
             {
+                if std::mem::replace(&mut was_leaving, member.is_leaving) && !member.is_leaving {
+                    return Err(CliError::failed(format!("the removal of broker {broker} was cancelled")));
+                }
                 if let Ok(settlement) = operator.settlement().await {
                     progress.report(|| settlement_progress(&settlement));
                 }
@@ -174,11 +221,23 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
             }
             print(&format!("broker {broker} has left the cluster\n"))
         }
-        MembershipChange::ReplaceDisk { broker, no_wait, no_verify, if_exists, at } => {
-            let operator = operator(at).await?;
+        MembershipChange::ReplaceDisk { broker, no_wait, no_verify, if_exists, dry_run, at } => {
+            let operator = operator(at, Some(remote)).await?;
             let disks = disks_of(&operator, broker).await?;
             if disks.is_empty() {
                 return report_unknown_broker(broker, if_exists);
+            }
+            if dry_run {
+                print(&preview::of_retirement(
+                    &operator.shards().await.map_err(CliError::failed)?,
+                    broker,
+                    true,
+                ))?;
+            }
+            recover::check_replacement(&operator, broker).await?;
+            if dry_run {
+                print_stderr(preview::DRY_RUN);
+                return Ok(());
             }
             let addresses = Vec::from_iter(disks.iter().map(|member| member.address.clone()));
             let lost = retire_lost_disks(&operator, disks, no_verify).await?;
@@ -206,7 +265,33 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
             }
             print(&format!("broker {broker} has all copies\n"))
         }
+        MembershipChange::RecoverShards { args, at } => {
+            Box::pin(recover::run(&operator(at, Some(remote)).await?, &args)).await
+        }
         MembershipChange::Recover(args) => Box::pin(recovery::recover(&args)).await,
+    }
+}
+
+/// Removes a stateless broker, which only takes its registration away.
+async fn unregister(
+    remote: &ConnectionArgs,
+    broker: i32,
+    if_exists: bool,
+    dry_run: bool,
+    cancel: bool,
+) -> Result<(), CliError> {
+    if dry_run || cancel {
+        return Err(CliError::failed(
+            "over a shared store, a removal only unregisters a broker that has stopped, and moves nothing",
+        ));
+    }
+    match remote.client().await?.unregister_broker(broker).await {
+        Err(error) if error.code() == Some(ErrorCode::BROKER_ID_NOT_REGISTERED) => {
+            report_unknown_broker(broker, if_exists)
+        }
+        result => result
+            .map_err(CliError::from)
+            .and_then(|()| print(&format!("broker {broker} has left the cluster\n"))),
     }
 }
 
@@ -328,18 +413,29 @@ fn report_unknown_broker(broker: i32, if_exists: bool) -> Result<(), CliError> {
     if if_exists { print(&format!("{message}\n")) } else { Err(CliError::failed(message)) }
 }
 
-async fn operator(SeedArgs { seeds, config }: SeedArgs) -> Result<Operator, CliError> {
+async fn operator(at: SeedArgs, remote: Option<&ConnectionArgs>) -> Result<Operator, CliError> {
+    find_operator(at, remote)
+        .await?
+        .ok_or_else(|| CliError::failed("this cluster does not replicate to its brokers' disks"))
+}
+
+/// Without seeds, asks the broker of `remote` for some. Returns None if its cluster has no replicas.
+async fn find_operator(
+    SeedArgs { seeds, config }: SeedArgs,
+    remote: Option<&ConnectionArgs>,
+) -> Result<Option<Operator>, CliError> {
     let env = Env::os();
     let config =
         ServeArgs { config, seeds, ..ServeArgs::default() }.load(&*env.disk, std::env::vars_os()).await?;
     let env = klamm::between_brokers(&env, &config).await.map_err(CliError::failed)?;
     let all = [config.cluster_seeds, config.cluster_brokers].join(",");
-    let seeds: Vec<_> =
+    let mut seeds: Vec<_> =
         all.split(',').map(|seed| seed.trim().to_owned()).filter(|seed| !seed.is_empty()).collect();
     if seeds.is_empty() {
-        return Err(CliError::failed(
-            "specify the peer address of a broker of the cluster: --seeds HOST:PORT",
-        ));
+        let advice = "specify the peer address of a broker of the cluster: --seeds HOST:PORT";
+        let remote = remote.ok_or_else(|| CliError::failed(advice))?;
+        let asked = async { operations::seeds(&remote.client().await?).await };
+        seeds = asked.await.map_err(|error| CliError::failed(format!("{error}; or {advice}")))?;
     }
-    Ok(Operator::new(env, seeds, &config.cluster_secret))
+    Ok((!seeds.is_empty()).then(|| Operator::new(env, seeds, &config.cluster_secret)))
 }

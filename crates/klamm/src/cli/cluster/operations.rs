@@ -64,6 +64,13 @@ pub(super) async fn placement(
     decode(call(client, Request { placement: Some(action.into()), ..Request::default() }).await?)
 }
 
+/// Returns the brokers' peer addresses. There are none unless the brokers replicate to their own disks.
+pub(super) async fn seeds(client: &Client) -> Result<Vec<String>, CliError> {
+    let response = decode(call(client, Request { seeds: true, ..Request::default() }).await?)?;
+    let seeds = response.and_then(|response| response.seeds).map(|seeds| seeds.addresses);
+    seeds.ok_or_else(|| CliError::failed("the brokers don't name their peer addresses"))
+}
+
 /// Returns None if the brokers don't tell this user.
 pub(super) async fn health(client: &Client) -> Result<Option<Health>, CliError> {
     let body = call(client, Request { health: true, ..Request::default() }).await?;

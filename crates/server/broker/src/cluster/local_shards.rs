@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use super::{
     faults::ClusterCondition,
     held_clients::HeldClients,
-    placement::ReplicaPlacement,
+    placement::{ReplicaPlacement, WriteProof},
     store_waits::{ReadWaits, StoreWaits},
 };
 use crate::{GroupShard, PeerClient, Tunables, limits::ledger::Ledger, request::connections::Connections};
@@ -67,6 +67,7 @@ struct ServingState {
     connections: Arc<Connections>,
     ledger: Arc<Ledger>,
     placement: OnceLock<Weak<dyn ReplicaPlacement>>,
+    write_proof: OnceLock<Weak<dyn WriteProof>>,
     /// Whether this broker has been out of contact with the controller for so long that other brokers may own its shards.
     is_cut_off: AtomicBool,
     /// See [`LocalShards::set_unfenced_until`].
@@ -173,6 +174,15 @@ impl LocalShards {
     /// Gives the broker access to the placement of replicas. Only the first call has an effect.
     pub fn set_replica_placement(&self, placement: Weak<dyn ReplicaPlacement>) {
         self.served.placement.get_or_init(|| placement);
+    }
+
+    /// Lets the broker test its disks and stores. Only the first call has an effect.
+    pub fn set_write_proof(&self, proof: Weak<dyn WriteProof>) {
+        self.served.write_proof.get_or_init(|| proof);
+    }
+
+    pub(crate) fn write_proof(&self) -> Option<Arc<dyn WriteProof>> {
+        self.served.write_proof.get()?.upgrade()
     }
 
     pub(crate) fn replica_placement(&self) -> Option<Arc<dyn ReplicaPlacement>> {

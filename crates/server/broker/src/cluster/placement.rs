@@ -17,6 +17,15 @@ pub enum PlacementAction {
     Preview = 1,
     /// Start those moves.
     Balance = 2,
+    /// Stop the moves that no leaving or lost disk needs.
+    Cancel = 3,
+}
+
+impl PlacementAction {
+    /// Returns whether it changes the placement.
+    pub fn is_change(self) -> bool {
+        matches!(self, Self::Balance | Self::Cancel)
+    }
 }
 
 /// A disk before and after the planned moves.
@@ -47,6 +56,16 @@ pub struct DiskPlan {
 pub trait ReplicaPlacement: Send + Sync {
     /// Measures the disks, and performs the action.
     async fn plan(&self, cluster: &Cluster, action: PlacementAction) -> Result<Vec<DiskPlan>, DriverError>;
+
+    /// Returns whether a broker's disk is leaving the cluster, or has left it.
+    fn is_departing(&self, broker: BrokerId) -> bool;
+}
+
+/// Finds out whether disks and stores take writes now, by making one.
+#[async_trait]
+pub trait WriteProof: Send + Sync {
+    /// Returns whether all remote stores with journals work for this broker.
+    async fn are_remote_stores_working(&self) -> bool;
 
     /// Returns the brokers whose disks fail to complete a write now.
     async fn unproven_brokers(&self) -> BTreeSet<BrokerId>;

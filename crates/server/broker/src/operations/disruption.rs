@@ -33,12 +33,30 @@ impl MonitoringService {
     }
 
     async fn judge_now(&self, step: Step<'_>) -> Verdict {
-        let unproven = match self.local_shards.replica_placement() {
-            Some(placement) => placement.unproven_brokers().await,
-            None => BTreeSet::new(),
+        let (unproven, are_stores_working) = match self.local_shards.write_proof() {
+            Some(proof) => tokio::join!(proof.unproven_brokers(), proof.are_remote_stores_working()),
+            None => (BTreeSet::new(), true),
         };
+        // A broker that has withdrawn says nothing about the others' way to the stores.
+        let are_stores_working =
+            are_stores_working || self.local_shards.condition().unreliable.contains(&self.config.id);
         let (image, condition) = (self.local_shards.image.load(), self.local_shards.condition());
+        let placement = self.local_shards.replica_placement();
+        let brokers = image.brokers().map(|known| known.registration.id);
+        let departing = brokers
+            .filter(|id| placement.as_ref().is_some_and(|placement| placement.is_departing(*id)))
+            .collect();
         let in_sync_min = &|topic: &Topic| self.configs.tunables().log.with(&topic.configs).replicas_min;
-        judge(&Facts { image: &image, condition: &condition, unproven: &unproven, in_sync_min }, step)
+        judge(
+            &Facts {
+                image: &image,
+                condition: &condition,
+                unproven: &unproven,
+                departing,
+                are_stores_working,
+                in_sync_min,
+            },
+            step,
+        )
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_cluster::{Cluster, ShardRole, Topic};
-use klamm_model::{BrokerId, ShardId, StorageClass};
+use klamm_model::{BrokerId, Bug, ShardId, StorageClass, planted};
 use prost::Message;
 
 use crate::cluster::{
@@ -45,6 +45,10 @@ pub(super) struct Facts<'a> {
     pub(super) condition: &'a ClusterCondition,
     /// The brokers whose disks have just failed to complete a write.
     pub(super) unproven: &'a BTreeSet<BrokerId>,
+    /// The brokers that are being removed. Their replicas may stop voting at any moment.
+    pub(super) departing: BTreeSet<BrokerId>,
+    /// False if a remote store has just failed to complete a write.
+    pub(super) are_stores_working: bool,
     pub(super) in_sync_min: &'a dyn Fn(&Topic) -> usize,
 }
 
@@ -74,6 +78,7 @@ impl Facts<'_> {
         self.image.accepts_shards(broker)
             && !self.condition.unreliable.contains(&broker)
             && !self.unproven.contains(&broker)
+            && !self.departing.contains(&broker)
     }
 
     /// Returns None if the step does not concern the shard.
@@ -117,6 +122,7 @@ impl Facts<'_> {
     fn state_of(&self, broker: BrokerId) -> &'static str {
         match self.image.broker(broker) {
             _ if self.works(broker) => "has not caught up",
+            Some(known) if known.is_live() && self.departing.contains(&broker) => "is being removed",
             Some(known) if known.is_live() && !self.image.accepts_shards(broker) => "is stopping or drained",
             Some(known) if known.is_live() && !self.condition.unreliable.contains(&broker) => {
                 "does not complete a write"
@@ -146,13 +152,15 @@ pub(super) fn judge(facts: &Facts<'_>, step: Step<'_>) -> Verdict {
             "no other broker can take its shards; if the others are gone for good, unregister them"
                 .to_owned(),
         );
-    } else if image.has_journal_store()
-        && others.all(|other| condition.has_fault(other, FaultKind::StoreUnavailable))
+    } else if !facts.are_stores_working
+        || others.all(|other| condition.has_fault(other, FaultKind::StoreUnavailable))
     {
-        // An owner can still write without the bucket, but a takeover needs it.
+        // An owner can still serve reads, and with a journal store even writes, but a takeover needs all stores.
         verdict.blockers.push("no other broker can take its shards while a store is unavailable".to_owned());
     }
-    judge_quorums(facts, step, &mut verdict);
+    if !planted(Bug::ApproveWithoutProof) {
+        judge_quorums(facts, step, &mut verdict);
+    }
     if let Step::Remove(removal) = step {
         verdict.blockers.extend(removal.disks.iter().filter_map(lack_of_space));
     }

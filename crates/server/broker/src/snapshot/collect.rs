@@ -95,6 +95,19 @@ impl MonitoringService {
         snapshot
     }
 
+    /// Returns the part of a snapshot that concerns the health, which is cheap to collect.
+    pub fn condition_snapshot(&self, principal: &Principal, from: IpAddr) -> Snapshot {
+        let (_, _, lost_records) =
+            self.led_partitions(&|resource| self.access.may(principal, from, Operation::Describe, resource));
+        Snapshot {
+            unready: self.unready_reasons(),
+            is_disk_full: self.metadata.is_disk_full(),
+            lost_records,
+            stalled_shards: self.stalled_shards(),
+            ..Snapshot::default()
+        }
+    }
+
     fn stalled_shards(&self) -> Vec<u32> {
         const STALLED_AFTER: std::time::Duration = std::time::Duration::from_secs(3);
         let (now, partitions, groups) =

@@ -39,6 +39,8 @@ pub struct Topology {
     pub topics_by_shard: BTreeMap<u32, BTreeSet<Arc<str>>>,
     /// The topics with a partition that has no leader, or whose writes lack in-sync replicas.
     pub unwritable_topics: BTreeSet<Arc<str>>,
+    /// Whether this broker has no contact with a controller, so that all else may be stale.
+    pub is_cut_off: bool,
     /// The faults that the brokers have reported to each other.
     pub faults: Vec<ClusterFault>,
 }
@@ -54,11 +56,18 @@ pub struct Member {
     pub rack: Option<String>,
     /// True unless the broker is fenced.
     pub is_live: bool,
+    /// Whether it has withdrawn, or misses this broker's probes.
+    pub is_unreliable: bool,
     /// The number of partitions that the broker leads.
     pub partitions: usize,
 }
 
 impl MonitoringService {
+    /// Returns whether the brokers replicate to their own disks.
+    pub fn has_replicas(&self) -> bool {
+        self.local_shards.replica_placement().is_some()
+    }
+
     /// Returns the cluster's topology, limited to the topics that the principal may describe.
     pub fn topology(&self, principal: &Principal, from: IpAddr) -> Topology {
         let image = self.local_shards.image.load();
@@ -67,6 +76,7 @@ impl MonitoringService {
         let mut topology =
             Topology { id, listener, controller: self.metadata.controller_id(), ..Topology::default() };
         topology.faults.clone_from(&self.local_shards.condition().faults);
+        topology.is_cut_off = self.local_shards.is_cut_off();
         // The partitions of a shard have the same leader and the same replicas.
         let (mut shards, mut leaders) = (BTreeMap::new(), BTreeMap::<_, usize>::new());
         for topic in image.topics() {
@@ -119,6 +129,7 @@ impl MonitoringService {
                 address: if is_bare_ipv6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") },
                 rack: broker.registration.rack.as_ref().map(ToString::to_string),
                 is_live: broker.is_live(),
+                is_unreliable: self.local_shards.condition().unreliable.contains(&id),
                 partitions: leaders.get(&id).copied().unwrap_or(0),
             });
         }
@@ -129,6 +140,7 @@ impl MonitoringService {
                 address: topology.listener.address.clone(),
                 rack: self.config.rack.clone(),
                 is_live: true,
+                is_unreliable: false,
                 partitions: leaders.get(&self.config.id).copied().unwrap_or(0),
             });
             topology.members.sort_by_key(|member| member.id);

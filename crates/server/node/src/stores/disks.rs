@@ -7,21 +7,25 @@ use std::{
 };
 
 use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::future::join_all;
 use klamm_broker::{
     Broker, LocalShards,
-    operations::{DiskPlan, PlacementAction, Removal, ReplicaPlacement, Verdict},
+    operations::{DiskPlan, PlacementAction, Removal, ReplicaPlacement, Verdict, WriteProof},
 };
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::{Backoff, Clock, LogLimit};
 use klamm_member::Disks;
-use klamm_model::{BrokerId, FormatLevel, ShardId};
+use klamm_model::{BrokerId, FormatLevel, Reconciled, Reconciliation, ShardId};
 use klamm_peer::phase;
-use klamm_shard::Image;
 use klamm_store::DriverError;
-use klamm_store_raft::{Occasion, PlannedDisk, RemovalForecast, RemovalGuard, ShardDemand};
-use tokio::{task::JoinSet, time::sleep};
+use klamm_store_raft::{Advisor, Occasion, PlannedDisk, RemovalForecast, ShardDemand, ShardFacts};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
-use super::Stores;
+use super::{STORE_CHECK_TIMEOUT, Stores};
 
 /// How often the controller measures the disks, unless one joins, leaves or is lost.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
@@ -84,6 +88,10 @@ impl Disks for Stores {
         self.replicas.as_ref().is_some_and(|replicas| replicas.is_disk_full())
     }
 
+    fn was_metadata_rescued(&self) -> bool {
+        self.replicas.as_ref().is_some_and(|replicas| replicas.was_metadata_rescued())
+    }
+
     fn has_failed_directory(&self) -> bool {
         self.failed_replica_folders() > 0
     }
@@ -95,13 +103,36 @@ impl Disks for Stores {
 
 #[async_trait]
 impl ReplicaPlacement for Stores {
+    fn is_departing(&self, broker: BrokerId) -> bool {
+        self.replicas
+            .as_ref()
+            .is_some_and(|replicas| replicas.is_leaving(broker) || replicas.lacks_broker(broker))
+    }
+
     async fn plan(&self, cluster: &Cluster, action: PlacementAction) -> Result<Vec<DiskPlan>, DriverError> {
         let Some(replicas) = &self.replicas else { return Ok(Vec::new()) };
-        let occasion = if action == PlacementAction::Describe { Occasion::Change } else { Occasion::Balance };
-        let plan = replicas
-            .revise_placement(&self.demand(cluster), &occasion, action != PlacementAction::Balance)
-            .await?;
+        let occasion = match action {
+            PlacementAction::Describe => Occasion::Change,
+            PlacementAction::Preview | PlacementAction::Balance => Occasion::Balance,
+            PlacementAction::Cancel => Occasion::Cancel,
+        };
+        let plan = replicas.revise_placement(&self.demand(cluster), &occasion, !action.is_change()).await?;
         Ok(plan.disks.into_iter().map(disk_plan).collect())
+    }
+}
+
+#[async_trait]
+impl WriteProof for Stores {
+    async fn are_remote_stores_working(&self) -> bool {
+        let name = format!("write-probe/{:016x}", self.env.entropy.u64());
+        let probes = self.backends_with_journals().map(async |(_, backend)| {
+            let (blobs, names) = (backend.blobs(), [name.clone()]);
+            let probe = async {
+                blobs.put(&name, vec![Bytes::from_static(&[0])]).await.and(blobs.delete(&names).await)
+            };
+            matches!(timeout(STORE_CHECK_TIMEOUT, probe).await, Ok(Ok(())))
+        });
+        join_all(Vec::from_iter(probes)).await.into_iter().all(|has_passed| has_passed)
     }
 
     async fn unproven_brokers(&self) -> BTreeSet<BrokerId> {
@@ -123,18 +154,18 @@ fn disk_plan(disk: PlannedDisk) -> DiskPlan {
     }
 }
 
-/// Has the broker judge a removal by the placement that would follow it.
-struct RemovalJudge {
+/// Answers the replicas from the metadata, and has the broker judge a removal by the placement that would follow it.
+struct BrokerAdvisor {
     clock: Arc<dyn Clock>,
     stores: Weak<Stores>,
-    image: Arc<Image<Cluster>>,
+    local_shards: LocalShards,
     broker: Weak<Broker>,
 }
 
-impl RemovalJudge {
+impl BrokerAdvisor {
     async fn judge(&self, id: BrokerId) -> Option<Result<Verdict, DriverError>> {
         let (stores, broker) = (self.stores.upgrade()?, self.broker.upgrade()?);
-        let shards = stores.demand(&self.image.load());
+        let shards = stores.demand(&self.local_shards.image.load());
         let RemovalForecast { replicas, disks } =
             match stores.replicas.as_ref()?.forecast_removal(&shards, id).await {
                 Ok(forecast) => forecast,
@@ -146,7 +177,39 @@ impl RemovalJudge {
 }
 
 #[async_trait]
-impl RemovalGuard for RemovalJudge {
+impl Advisor for BrokerAdvisor {
+    async fn reconcile(&self, request: &Reconciliation) -> Reconciled {
+        self.local_shards.reconcile(request).await
+    }
+
+    fn shards(&self) -> Vec<ShardFacts> {
+        let (Some(stores), image) = (self.stores.upgrade(), self.local_shards.image.load()) else {
+            return Vec::new();
+        };
+        let mut topics = BTreeMap::<ShardId, BTreeMap<String, Vec<u32>>>::new();
+        for topic in image.topics() {
+            for (index, partition) in (0..).zip(&topic.partitions) {
+                topics
+                    .entry(partition.shard)
+                    .or_default()
+                    .entry(topic.name.to_string())
+                    .or_default()
+                    .push(index);
+            }
+        }
+        let replicated = image.shards().filter(|(_, shard)| stores.replicas_for(shard.role).is_some());
+        replicated
+            .map(|(id, shard)| ShardFacts {
+                id: id.0,
+                epoch: shard.epoch.0,
+                topics: topics.remove(&id).into_iter().flatten().collect(),
+                has_groups: shard.role == ShardRole::Groups,
+                replicas: image.replicas(id).iter().map(|replica| replica.broker).collect(),
+                in_sync: Some(image.in_sync(image.replicas(id)).collect()),
+            })
+            .collect()
+    }
+
     async fn objections(&self, id: BrokerId) -> Vec<String> {
         let deadline = self.clock.monotonic() + CATCH_UP_WAIT;
         loop {
@@ -170,17 +233,18 @@ pub(crate) fn start_placement(
     broker: &Arc<Broker>,
     tasks: &mut JoinSet<()>,
 ) {
+    parts.set_write_proof(Arc::downgrade(stores) as _);
     if let Some(replicas) = &stores.replicas {
         let image = parts.image.clone();
         replicas.set_coordinator_shards(move |id| {
             image.load().shard(id).is_some_and(|shard| shard.role == ShardRole::Groups)
         });
         parts.set_replica_placement(Arc::downgrade(stores) as _);
-        replicas.guard_removals(Box::new(RemovalJudge {
+        replicas.set_advisor(Box::new(BrokerAdvisor {
             clock: Arc::clone(&stores.env.clock),
             stores: Arc::downgrade(stores),
             broker: Arc::downgrade(broker),
-            image: parts.image.clone(),
+            local_shards: parts.clone(),
         }));
         tasks.spawn(maintain_placement(Arc::downgrade(stores), parts.clone(), Arc::downgrade(broker)));
     }

@@ -164,14 +164,20 @@ impl klamm_member::Stores for Stores {
     }
 
     async fn find_unreachable(&self) -> Option<String> {
-        let remote = self.backends.iter().filter(|(url, backend)| {
-            !plan::is_tiered(url) && backend.replication(ShardId::CLUSTER).is_none()
-        });
-        let checks = Vec::from_iter(remote.map(|(url, backend)| async move {
+        let checks = Vec::from_iter(self.backends_with_journals().map(|(url, backend)| async move {
             let has_passed = matches!(timeout(STORE_CHECK_TIMEOUT, backend.check()).await, Ok(Ok(())));
             (!has_passed).then(|| plan::without_secrets(url))
         }));
         join_all(checks).await.into_iter().flatten().next()
+    }
+}
+
+impl Stores {
+    /// Returns the remote stores that a takeover needs, with their URLs.
+    pub(super) fn backends_with_journals(&self) -> impl Iterator<Item = (&String, &Arc<dyn Backend>)> {
+        self.backends
+            .iter()
+            .filter(|(url, backend)| !plan::is_tiered(url) && backend.replication(ShardId::CLUSTER).is_none())
     }
 }
 

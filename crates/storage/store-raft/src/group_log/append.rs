@@ -115,7 +115,14 @@ impl GroupIndex {
     fn insert_appended(&mut self, slot: Slot, entries: Vec<Entry>, positions: Vec<Range<usize>>) {
         self.first_slot.get_or_insert(slot);
         for (entry, Range { start, end }) in entries.into_iter().zip(positions) {
-            self.cache_entry(IndexedEntry { log_id: entry.log_id, slot, start, end, entry: Some(entry) });
+            self.cache_entry(IndexedEntry {
+                log_id: entry.log_id,
+                slot,
+                start,
+                end,
+                entry: Some(entry),
+                outline: None,
+            });
         }
     }
 }

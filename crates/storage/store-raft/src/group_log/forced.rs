@@ -61,15 +61,16 @@ impl GroupIndex {
             let entry = RaftFormat::get::<Entry>(&mut PayloadReader::new(bytes)).map_err(io::Error::other)?;
             match &entry.payload {
                 EntryPayload::Normal(command) => {
-                    let bytes = command.value().iter().map(|piece| piece.len()).sum();
-                    replayed.state.apply(command, self.value_location(indexed.log_id.index(), bytes));
+                    replayed
+                        .state
+                        .apply(command, self.value_location(indexed.log_id.index(), command.value_bytes()));
                 }
                 EntryPayload::Membership(membership) => replayed.members = nodes_of(membership),
                 EntryPayload::Blank => {}
             }
             last = Some(indexed.log_id);
         }
-        replayed.term = self.vote.map_or(0, |vote| vote.leader_id.term);
+        replayed.term = self.term();
         let newest = self.entries.last_key_value().map(|(_, indexed)| indexed.log_id);
         for id in [last, newest, self.purged].into_iter().flatten() {
             replayed.term = replayed.term.max(**id.committed_leader_id());

@@ -45,6 +45,8 @@ pub enum Occasion {
     Change,
     /// An operator asks to balance the disks, and to apply their current racks.
     Balance,
+    /// An operator asks to leave the replicas where they are.
+    Cancel,
     /// The controller looks for lost brokers and for uneven disks.
     Routine {
         /// Whether each broker is live, and for how long that has been so.
@@ -190,7 +192,9 @@ fn model(table: &PlacementTable, survey: &Survey, shards: &[ShardDemand], occasi
     let groups = shards.iter().filter(|shard| !shard.id.is_single()).map(|shard| {
         let (id, bytes) = (shard.id.0, survey.bytes_of(shard.id.0));
         let is_placed = table.groups.contains_key(&id) || survey.founded.contains(&id);
-        let pin = survey.staying_disk(|broker| shard.pin == Some(broker));
+        let (pin, holders) = (survey.staying_disk(|broker| shard.pin == Some(broker)), survey.holders_of(id));
+        let are_complete =
+            holders.len() == shard.id.replicas() && holders.iter().all(|id| !survey.nodes[id].is_leaving);
         Group {
             id,
             bytes,
@@ -198,8 +202,12 @@ fn model(table: &PlacementTable, survey: &Survey, shards: &[ShardDemand], occasi
                 + shard
                     .partitions
                     .map_or(PARTITION_WEIGHT / 4, |count| (u64::from(count) + 4) * PARTITION_WEIGHT),
-            disks: if is_placed { table.disks_of(&survey.nodes, id) } else { BTreeSet::new() },
-            holders: survey.holders_of(id),
+            disks: match occasion {
+                Occasion::Cancel if are_complete => holders.clone(),
+                _ if is_placed => table.disks_of(&survey.nodes, id),
+                _ => BTreeSet::new(),
+            },
+            holders,
             anchor: survey.staying_disk(|broker| shard.id.has_home(broker)).or(pin),
             owner: survey.staying_disk(|broker| shard.owner == Some(broker)),
         }

@@ -18,9 +18,9 @@ use crate::{
     node::Node,
     placement::NodeInfo,
     rpc::{
-        AppendEntries, AwaitReplicas, DoneOrRedirect, FetchValue, FetchValues, Get, InstallSnapshot, Kind,
-        List, Members, PreVote, Propose, ReadIndex, RequestLeadership, RequestVote, SetNode, TransferLeader,
-        VALUE_TRANSFER_PART_BYTES, ValuePart, ValueRange,
+        AppendEntries, AwaitReplicas, DoneOrRedirect, Expel, FetchValue, FetchValues, Get, InstallSnapshot,
+        Kind, List, Members, PreVote, Propose, ReadIndex, RequestLeadership, RequestVote, SetNode,
+        TransferLeader, VALUE_TRANSFER_PART_BYTES, ValuePart, ValueRange,
     },
     types::Types,
     wire::{Candidacy, Manifest},
@@ -57,6 +57,7 @@ pub(super) async fn dispatch(
         Kind::AwaitReplicas => {
             serve(AwaitReplicas, input, |(index, count)| group.handle_await_replicas(index, count)).await
         }
+        Kind::Expel => serve(Expel, input, |lost| group.expel(lost)).await,
         _ => Err(UnknownKind(number).into()),
     }
 }
@@ -78,6 +79,7 @@ async fn pre_vote(group: &Group, request: Candidacy) -> HandlerResult<VoteRespon
 
 /// Checks that this replica may vote. A replica that was deleted votes only after it has received entries again.
 fn check_may_vote(group: &Group, request: &Candidacy) -> HandlerResult<()> {
+    group.check_not_given_up(request.vote)?;
     if group.is_barred(request.vote.leader_id.voted_for) {
         return Err(ReplicaError::Barred);
     }
