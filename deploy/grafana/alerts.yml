@@ -6,6 +6,18 @@ groups:
         expr: up{job="klamm"} == 0
         for: 1m
         annotations: { summary: "{{ $labels.instance }} does not answer" }
+      - alert: KlammHasOfflinePartitions
+        expr: max(klamm_offline_partitions) > 0
+        for: 1m
+        annotations: { summary: "{{ $value }} partitions have no leader: klamm cluster status" }
+      - alert: KlammTopicTakesNoWrites
+        expr: max by (topic) (klamm_topic_unwritable) > 0
+        for: 1m
+        annotations: { summary: "A partition of {{ $labels.topic }} takes no writes: klamm cluster status" }
+      - alert: KlammIsUnhealthy
+        expr: max by (kind) (klamm_health_problems) > 0
+        for: 5m
+        annotations: { summary: "The cluster has a problem of the kind {{ $labels.kind }}: klamm cluster status" }
       - alert: KlammAnswersWithErrors
         expr: sum by (api) (rate(klamm_request_errors_total[5m])) / sum by (api) (rate(klamm_request_duration_seconds_count[5m])) > 0.05
         for: 10m

@@ -7,8 +7,13 @@ from markdown import code, page, prose, table
 INTRODUCTION = """This page lists the metrics at `/metrics`. [Health and metrics](../operate/monitoring.md) shows how to use them.
 A histogram has the series `_bucket`, `_sum` and `_count`.
 A binary with the feature `sql` also has metrics of [materialized views](../use/sql/views.md#watching-a-view)."""
-# The labels of the metrics that have no series in the brokers of references.py, because they need a journal store or another client.
-UNOBSERVED = {"klamm_journal_backlog_ratio": [], "klamm_client_metric": ["metric", "client", "client_instance", "of_…"]}
+# The labels of the metrics that have no series in the brokers of references.py: they need a journal store, a fault or another client.
+UNOBSERVED = {
+    "klamm_journal_backlog_ratio": [],
+    "klamm_health_problems": ["kind"],
+    "klamm_topic_unwritable": ["topic"],
+    "klamm_client_metric": ["metric", "client", "client_instance", "of_…"],
+}
 
 
 def types(exposition: str) -> dict[str, str]:

@@ -19,6 +19,7 @@ use klamm_model::ShardId;
 
 use crate::{
     AppState,
+    api::overview::{LocalHealth, local_health},
     caller::Caller,
     cost, iceberg, machine,
     metric_families::{counters, gauges, histograms, one, saturating_i64},
@@ -63,6 +64,7 @@ impl Collector for Caller {
         let (brokers, controller) = broker.monitoring.live_broker_count_and_controller();
         gauges(&mut out, "kafka_brokers", "Live brokers", one(saturating_i64(brokers)))?;
         gauges(&mut out, "klamm_controller", "The controller's id", one(controller.into()))?;
+        encode_health(&mut out, local_health(broker, &self.identity.principal, self.identity.address.ip()))?;
         app.encode_registry(&mut out)?;
         let can_describe = |topic: &str| self.may(Operation::Describe, Resource::Topic(topic));
         let mut partitions = SeriesBudget::new(app.metrics_partitions_max);
@@ -110,6 +112,31 @@ impl Collector for Caller {
         encode_views(&mut out, self)?;
         encode_client_metrics(&mut out, self)
     }
+}
+
+fn encode_health(out: &mut DescriptorEncoder<'_>, health: LocalHealth) -> fmt::Result {
+    let LocalHealth { severity, problems, offline_partitions, affected_topics } = health;
+    gauges(
+        out,
+        "klamm_health",
+        "The cluster's health as this broker sees it: 0 healthy, 1 degraded, 2 down",
+        one(severity),
+    )?;
+    let problems = problems.into_iter().map(|(kind, count)| ([("kind", kind.to_owned())], count));
+    gauges(out, "klamm_health_problems", "Problems that this broker sees, by kind", problems)?;
+    gauges(
+        out,
+        "klamm_offline_partitions",
+        "Partitions of the cluster without a leader",
+        one(saturating_i64(offline_partitions)),
+    )?;
+    let topics = affected_topics.into_iter().map(|topic| ([("topic", topic)], 1));
+    gauges(
+        out,
+        "klamm_topic_unwritable",
+        "1 for each of up to 100 topics with a partition that takes no writes",
+        topics,
+    )
 }
 
 /// Limits the number of series that grow with the partitions or the committed offsets. A topic or group gets all its series or none,

@@ -23,8 +23,8 @@ use klamm_broker::{
 use serde_json::json;
 
 use self::types::{
-    BrokerMetrics, BrokerOverview, BrokerState, ClassStorage, ClusterHealth, DiskUsage, KafkaListener,
-    Overview,
+    BrokerMetrics, BrokerOverview, BrokerState, ClassStorage, ClusterHealth, DiskUsage, HealthStatus,
+    KafkaListener, Overview,
 };
 use super::snapshots::{self, Silence, SnapshotResult};
 use crate::{caller::Caller, problem::Problem};
@@ -41,18 +41,58 @@ pub struct OverviewHealth(pub Weak<Broker>);
 #[async_trait]
 impl HealthSource for OverviewHealth {
     async fn health(&self, principal: &Principal, from: IpAddr) -> Option<Health> {
+        let broker = self.0.upgrade()?;
         let ClusterHealth { status, reasons, affected_topics } =
-            overview(&self.0.upgrade()?, principal, from).await.health;
-        let problems = reasons.iter().map(|reason| match health::next_step(reason) {
-            Some(step) => format!("{}; {step}", reason.message),
-            None => reason.message.clone(),
-        });
+            overview(&broker, principal, from).await.health;
+        let problems =
+            reasons.iter().map(|reason| match health::next_step(reason, broker.monitoring.has_replicas()) {
+                Some(step) => format!("{}; {step}", reason.message),
+                None => reason.message.clone(),
+            });
         Some(Health {
             status: json!(status).as_str()?.to_owned(),
             problems: problems.collect(),
             affected_topics,
         })
     }
+}
+
+/// The health as one broker sees it, without a call to the others. The worst of all brokers' is the cluster's.
+pub(crate) struct LocalHealth {
+    /// 0 for healthy, 1 for degraded, and 2 for down.
+    pub(crate) severity: i64,
+    /// The number of problems of each kind.
+    pub(crate) problems: BTreeMap<&'static str, i64>,
+    pub(crate) offline_partitions: usize,
+    pub(crate) affected_topics: Vec<String>,
+}
+
+pub(crate) fn local_health(broker: &Broker, principal: &Principal, from: IpAddr) -> LocalHealth {
+    let (mut topology, own) =
+        (broker.monitoring.topology(principal, from), broker.monitoring.condition_snapshot(principal, from));
+    let polled = |member: &Member| match member.id == broker.id() {
+        true => Some(Ok(own.clone())),
+        false if member.is_live && member.is_unreliable => {
+            Some(Err(Silence::NoResponse("it misses probes, or has withdrawn".to_owned())))
+        }
+        false => member.is_live.then(|| Err(Silence::NoMetrics(String::new()))),
+    };
+    let brokers = Vec::from_iter(
+        std::mem::take(&mut topology.members)
+            .into_iter()
+            .map(|member| broker_overview(polled(&member), member)),
+    );
+    let stalled = own.stalled_shards.iter().copied().collect();
+    let ClusterHealth { status, reasons, affected_topics } =
+        health::assess(&topology, &brokers, &stalled, health::storage_problems(broker.id(), &own));
+    let mut problems = BTreeMap::new();
+    reasons.iter().for_each(|reason| *problems.entry(reason.kind).or_default() += 1);
+    let severity = match status {
+        HealthStatus::Healthy => 0,
+        HealthStatus::Degraded => 1,
+        HealthStatus::Down => 2,
+    };
+    LocalHealth { severity, problems, offline_partitions: topology.offline, affected_topics }
 }
 
 async fn overview(broker: &Arc<Broker>, principal: &Principal, from: IpAddr) -> Overview {

@@ -46,9 +46,22 @@ pub(super) fn assess(
     }
     let is_any_ready =
         brokers.iter().any(|one| matches!(one.state, BrokerState::Ready | BrokerState::Unknown));
+    let silent = brokers
+        .iter()
+        .filter(|one| matches!(one.state, BrokerState::Gone | BrokerState::Unresponsive))
+        .count();
+    let lacks_metadata = silent > 0 && (topology.is_cut_off || stalled_shards.contains(&0));
+    reasons.extend(lacks_metadata.then(|| {
+        HealthReason {
+            kind: "metadata_unavailable",
+            broker: None,
+            message: "No controller commits the metadata, so no shard can move and new producers can't start"
+                .to_owned(),
+        }
+    }));
     let status = if reasons.is_empty() {
         HealthStatus::Healthy
-    } else if !is_any_ready || (unwritable > 0 && unwritable == topology.partitions) {
+    } else if !is_any_ready || lacks_metadata || (unwritable > 0 && unwritable == topology.partitions) {
         HealthStatus::Down
     } else {
         HealthStatus::Degraded
@@ -60,10 +73,19 @@ pub(super) fn assess(
 }
 
 /// Returns what an operator should do about a problem, unless it only follows from another.
-pub(super) fn next_step(HealthReason { kind, broker, .. }: &HealthReason) -> Option<String> {
+pub(super) fn next_step(
+    HealthReason { kind, broker, .. }: &HealthReason,
+    has_replicas: bool,
+) -> Option<String> {
     let id = broker.unwrap_or_default();
     Some(match *kind {
-        "broker_gone" => format!("start it; if its disk is lost, run `klamm cluster replace-disk {id}`"),
+        "broker_gone" if has_replicas => {
+            format!("start it; if its disk is lost, run `klamm cluster replace-disk {id}`")
+        }
+        "broker_gone" => format!("start it; if it is not needed, run `klamm cluster remove {id}`"),
+        "metadata_unavailable" | "offline_partitions" | "stalled_partitions" if has_replicas => {
+            "if several disks are lost for good, run `klamm cluster recover-shards`".to_owned()
+        }
         "broker_unresponsive" | "link_down" => format!("check the network and the machine of broker {id}"),
         "disk_nearly_full" | "disk_full" => {
             "add space, or delete records; `klamm topic list` has the topics".to_owned()

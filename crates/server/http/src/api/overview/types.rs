@@ -75,7 +75,7 @@ pub(super) enum HealthStatus {
 pub(super) struct HealthReason {
     /// `broker_gone`, `broker_unresponsive`, `broker_unready`, `disk_nearly_full`, `disk_full`, `records_lost`, `link_down`, `disk_stalled`,
     /// `store_unavailable`, `metadata_stale`, `shard_failed`, `broker_withdrawn`, `commits_stalled`, `reads_stalled`, `offline_partitions`,
-    /// `stalled_partitions`, `under_replicated_partitions`, `missing_replicas` or `directory_failed`.
+    /// `stalled_partitions`, `metadata_unavailable`, `under_replicated_partitions`, `missing_replicas` or `directory_failed`.
     pub(super) kind: &'static str,
     /// The id of the affected broker.
     pub(super) broker: Option<i32>,
