@@ -45,6 +45,8 @@ pub(crate) enum World {
     Journal,
     /// Whole brokers during one lasting fault.
     Partial,
+    /// Whole brokers, and an operator who gives commands during faults.
+    Incidents,
 }
 
 impl World {
@@ -67,6 +69,7 @@ impl World {
             Self::Accidents => "accidents",
             Self::Journal => "journal",
             Self::Partial => "partial",
+            Self::Incidents => "incidents",
         }
     }
 
@@ -79,6 +82,7 @@ impl World {
                 turn => cluster::run_journal(seed, turn == 1),
             },
             Self::Partial => cluster::partial::run(seed),
+            Self::Incidents => cluster::incidents::run(seed),
             Self::Cluster => cluster::run(seed, Kept::InOneStore),
             Self::Disks => cluster::run(seed, Kept::OnTheirDisks),
             Self::Factors => cluster::run_factors(seed),

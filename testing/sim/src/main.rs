@@ -116,6 +116,8 @@ enum Command {
     Journal(compete::Seeds),
     /// Checks liveness during a lasting fault. Seeds 0..128 are the 64 patterns of links between three brokers, on a store and on disks.
     Partial(compete::Seeds),
+    /// Has an operator give commands during faults. In odd seeds, several disks are lost at once, and their shards are recovered.
+    Incidents(compete::Seeds),
     /// Runs a seed twice, in two processes, and compares the logs: they must be equal.
     Meta {
         /// The seed; or how many seeds from 0 on.
@@ -173,6 +175,7 @@ fn main() -> ExitCode {
         (Some(Command::Accidents(seeds)), _) => seeds.run(World::Accidents),
         (Some(Command::Journal(seeds)), _) => seeds.run(World::Journal),
         (Some(Command::Partial(seeds)), _) => seeds.run(World::Partial),
+        (Some(Command::Incidents(seeds)), _) => seeds.run(World::Incidents),
         (Some(Command::Days { seed, hours }), _) => {
             days(seed, hours).map(|text| println!("{text}\ntest result: ok. 1 passed; 0 failed"))
         }

@@ -16,13 +16,14 @@ const CLUSTER: [&str; 1] = [World::Cluster.command()];
 const DISKS: [&str; 1] = [World::Disks.command()];
 const MACHINES: [&str; 1] = [World::Machines.command()];
 const ROLLBACKS: [&str; 1] = [World::Rollbacks.command()];
+const INCIDENTS: [&str; 1] = [World::Incidents.command()];
 const ZONES: [&str; 1] = [World::Zones.command()];
 const CONSUMER_GROUPS: [&str; 1] = [World::Group(GroupProtocol::Consumer).command()];
 const STREAMS_GROUPS: [&str; 1] = [World::Group(GroupProtocol::Streams).command()];
 const SHARE_GROUPS: [&str; 1] = [World::ShareGroups.command()];
 
 fn is_of_cluster(command: &[&str]) -> bool {
-    command == CLUSTER || command == DISKS || command == MACHINES || command == ROLLBACKS || command == ZONES
+    [CLUSTER, DISKS, MACHINES, ROLLBACKS, INCIDENTS, ZONES].iter().any(|world| command == world)
 }
 
 /// Looks for the bugs of clusters or for all others, or for one.
@@ -46,6 +47,7 @@ pub(crate) fn find(
         (&DISKS, &Bug::DISKS),
         (&MACHINES, &Bug::MACHINES),
         (&ROLLBACKS, &Bug::ROLLBACKS),
+        (&INCIDENTS, &Bug::INCIDENTS),
         (&ZONES, &Bug::ZONES),
         (&CONSUMER_GROUPS, &Bug::CONSUMER_GROUPS),
         (&STREAMS_GROUPS, &Bug::STREAMS_GROUPS),

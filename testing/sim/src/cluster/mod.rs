@@ -10,6 +10,7 @@
 //! - Only the runs of `sim machines` have `filler`, which fills all disks, or a `defect` of one machine.
 //! - Only the runs of `sim rollbacks` have `rollbacks`, which takes the last moments from a disk.
 //! - `partial` is a world of its own, which checks liveness during one lasting fault.
+//! - `incidents` is another one, in which an operator gives commands during faults, and recovers from the loss of several disks.
 //! - Only the runs of `sim zones` have `zones`, their configuration and final checks, and `pipeliner`, a producer without idempotence.
 
 mod admin;
@@ -25,6 +26,7 @@ mod failover;
 mod faults;
 mod filler;
 mod forker;
+pub mod incidents;
 mod keeper;
 mod onlooker;
 mod operator;
