@@ -13,6 +13,7 @@ from zoned_cluster import BROKER_IDS, PARTITIONS, running, stored
 from clients import create_topic, new_producer, send
 
 NO_ZONES = {"klamm.zone.subnets": "", "klamm.zone.listeners": ""}
+RESERVE_PIECE_BYTES = 4 << 20
 
 
 def test_default_budget_bounds_the_puts_of_many_shards() -> None:
@@ -116,9 +117,13 @@ def test_large_entries_are_uploaded_once_and_deleted_with_their_topic() -> None:
         def large_objects() -> list[str]:
             return re.findall(r"<Key>([^<]*)</Key>(?:(?!<Key>).)*<Size>\d{7,}<", cluster.server.request("GET", "").decode())
 
+        def uploads_besides_the_reserve() -> int:
+            uploaded = sum(cluster.counter('klamm_store_bytes_total{.*request="put".*}'))
+            return uploaded - RESERVE_PIECE_BYTES * sum("/reserve/" in key for key in cluster.server.keys())
+
         wait_for("a checkpoint is complete", lambda: any("/head/" in key for key in cluster.server.keys()))
         # A shard that moves while the cluster starts can cost one more link.
-        assert sum(cluster.counter('klamm_store_bytes_total{.*request="put".*}')) < 1.4 * sum(map(len, values))
+        wait_for("the records were uploaded once", lambda: uploads_besides_the_reserve() < 1.4 * sum(map(len, values)))
         with cluster.killed(BROKER_IDS["c"]):
             send(producer, "large", [{"value": b"after"}], index)
         assert list(map(crc32, stored(cluster, "large")[index])) == list(map(crc32, [*values, b"after"]))
