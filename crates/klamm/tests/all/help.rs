@@ -183,7 +183,12 @@ const FIXTURES: &[Fixture] = &[
     ("cluster replace-disk", "", Servers::LostDisk, ""),
     ("cluster recover-shards", "", Servers::LostQuorum, ""),
     ("cluster recover", "", Servers::LostMajority, ""),
-    ("cluster", "", Servers::Cluster(3), "klamm topic create orders -p 6"),
+    (
+        "cluster",
+        "",
+        Servers::Cluster(3),
+        "klamm topic create orders -p 6; klamm cluster may-stop 2 --wait 60; until klamm cluster status; do sleep 0.2; done",
+    ),
     ("config", "", EMPTY, ""),
     ("context", "", Servers::Secure, "klamm context set staging -b $BROKER"),
     ("storage check", "s3://", Servers::Stopped("--store \"$BUCKET\""), ""),
