@@ -64,9 +64,9 @@ impl SimDisk {
         self
     }
 
-    /// Makes one kind of operation hang, or lets all complete.
-    pub(crate) fn hang(&self, op: Option<Op>) {
-        self.0.lock().hanging = op;
+    /// Makes these kinds of operations hang, and lets all others complete.
+    pub(crate) fn hang(&self, ops: &[Op]) {
+        self.0.lock().hanging = ops.to_vec();
     }
 
     /// Replaces the seeded limits of the disk's random latency.
@@ -220,7 +220,7 @@ async fn begin(disk: &SimDisk, generation: u64, op: Op, path: &Path) -> io::Resu
     if pause > 0 {
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
-    while disk.0.lock().hanging == Some(op) {
+    while disk.0.lock().hanging.contains(&op) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     // The operation that triggered the fault may still take effect; no other one does.

@@ -76,7 +76,8 @@ impl World<'_> {
         match fault {
             Fault::None => {}
             Fault::Crash => self.kill(victim),
-            Fault::HungDisk => self.disks[victim].hang(Some(Op::Sync)),
+            // A file is synced before it replaces another.
+            Fault::HungDisk => self.disks[victim].hang(&[Op::Sync, Op::Replace]),
             Fault::LostDisk => {
                 self.kill(victim);
                 self.disks[victim].wipe();

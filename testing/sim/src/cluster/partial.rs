@@ -275,12 +275,14 @@ impl World<'_> {
             Fault::Storage(victims) => {
                 for machine in victims.iter().map(|victim| &self.machines[number(victim)]) {
                     machine.way.as_ref().map_or_else(
-                        || machine.disk.hang(is_on.then_some(Op::Sync)),
+                        || machine.disk.hang(is_on.then_some(Op::Sync).as_slice()),
                         |way| way.set_cut(is_on),
                     );
                 }
             }
-            Fault::Reads(victim) => self.machines[number(victim)].disk.hang(is_on.then_some(Op::Read)),
+            Fault::Reads(victim) => {
+                self.machines[number(victim)].disk.hang(is_on.then_some(Op::Read).as_slice())
+            }
             Fault::StrandedController => {
                 block(&[(0, 1), (0, 2), (1, 0), (2, 0)]);
                 match is_on {

@@ -93,7 +93,7 @@ pub(super) struct State {
     pub(super) frozen: bool,
     /// The minimum duration of a sync.
     pub(super) sync_ms_min: u64,
-    pub(super) hanging: Option<Op>,
+    pub(super) hanging: Vec<Op>,
     pace: Pace,
     rng: Rng,
     name: String,
@@ -132,7 +132,7 @@ impl State {
             trap: None,
             frozen: false,
             sync_ms_min: 0,
-            hanging: None,
+            hanging: Vec::new(),
             pace: Pace { sync_ms_max, change_ms_max: sync_ms_max.min(5) },
             rng,
             name: name.to_owned(),

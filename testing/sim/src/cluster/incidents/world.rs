@@ -188,7 +188,7 @@ impl World<'_> {
     /// Ends all faults, and gives the removed brokers empty disks. Runs until all brokers have their replicas, and all partitions take writes.
     pub(super) fn settle(&mut self) -> Result<(), String> {
         let (deadline, mut emptied) = (self.log.millis() + HEALS_MS, BTreeSet::new());
-        self.disks.iter().for_each(|disk| disk.hang(None));
+        self.disks.iter().for_each(|disk| disk.hang(&[]));
         loop {
             let look = async |operator: &Operator| {
                 Some((operator.disks().await.ok()?, operator.settlement().await.ok()?))
