@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use klamm_model::BrokerId;
 use openraft::async_runtime::WatchReceiver as _;
 
-use crate::{Replicas, failover::TURN_MIN, group::Group, node::Node};
+use crate::{Replicas, failover::TURN_MIN, group::Group, node::Node, placement::NodeInfo};
 
 /// If the serving voters elect no leader in this time, any voter may lead. One of them may be blank, or lack committed entries.
 const BAR_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,8 +46,12 @@ impl Node {
             (members.membership(), self.known_cluster(), self.serving_brokers.lock());
         let info = |disk: &u64| cluster.as_ref()?.nodes.get(disk);
         let is_serving = |disk: &u64| info(disk).is_some_and(|info| serving.contains(&info.broker));
-        // A disk that leaves may be lost, and share its broker's id with its replacement.
-        let is_reliable = |disk: &&u64| is_serving(disk) && info(disk).is_some_and(|info| !info.is_leaving);
+        // A disk that leaves is lost if its broker has another one. It is that one which serves.
+        let is_replaced = |own: &NodeInfo| {
+            let all = cluster.iter().flat_map(|cluster| cluster.nodes.values());
+            own.is_leaving && all.filter(|other| other.broker == own.broker).count() > 1
+        };
+        let is_reliable = |disk: &&u64| is_serving(disk) && info(disk).is_some_and(|info| !is_replaced(info));
         let mut configs = members.get_joint_config().iter();
         let is_majority = configs.all(|voters| 2 * voters.iter().filter(is_reliable).count() > voters.len());
         members.voter_ids().filter(|disk| is_majority && !is_serving(disk)).collect()
