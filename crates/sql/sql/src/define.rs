@@ -10,7 +10,7 @@ use klamm_client::{ErrorCode, NewTopic};
 
 use crate::{
     Access, Caller, ErrorKind, debezium,
-    entry::{CatalogEntry, MaterializedView, TopicLayout, ValueFormat},
+    entry::{CatalogEntry, MaterializedView, ObjectKind, TopicLayout, ValueFormat},
     error::broker_error,
     gc::{self, CatalogEntryData, StagedDataGuard},
     lock::with_lock,
@@ -40,7 +40,8 @@ impl Scope {
         }
         self.check_access(Access::Create, name)?;
         let old = store.entry(name).await?;
-        if !may_create(name, if_exists, old.as_ref(), self.check_access(Access::Delete, name))? {
+        if !may_create(name, object.kind(), if_exists, old.as_ref(), self.check_access(Access::Delete, name))?
+        {
             return Ok(());
         }
         // An entry hides the topic with the same name, so it is allowed only if it refers to that topic.
@@ -130,12 +131,16 @@ impl Scope {
         }
     }
 
-    pub(crate) async fn drop_all(&self, names: &[String], if_exists: bool) -> Result<()> {
+    pub(crate) async fn drop_all(&self, kind: ObjectKind, names: &[String], if_exists: bool) -> Result<()> {
         let mut found: Vec<&String> = Vec::new();
         for name in names {
             match self.entry(name).await? {
                 Some(_) if found.contains(&name) => {}
-                Some(_) => found.push(self.check_access(Access::Delete, name).map(|()| name)?),
+                Some(entry) => {
+                    self.check_access(Access::Delete, name)?;
+                    check_kind(name, &entry, kind)?;
+                    found.push(name);
+                }
                 None if if_exists => {}
                 None if self.has_topic(name).await? => {
                     return plan_err!(
@@ -147,7 +152,7 @@ impl Scope {
         }
         for name in found {
             let remove_entry =
-                remove_entry(Arc::clone(&self.shared), self.caller.clone(), name.clone(), if_exists);
+                remove_entry(Arc::clone(&self.shared), self.caller.clone(), name.clone(), kind, if_exists);
             let dropped = with_lock(&self.shared, name, remove_entry).await?;
             self.delete_unreferenced_data(dropped).await?;
         }
@@ -181,9 +186,19 @@ fn name_conflict_result(name: &str, if_exists: IfExists, kind: &str) -> Result<(
     }
 }
 
+/// Fails if a statement would drop or replace another kind of object than it names.
+fn check_kind(name: &str, entry: &CatalogEntry, named: ObjectKind) -> Result<()> {
+    let kind = entry.object_kind();
+    if kind == named {
+        return Ok(());
+    }
+    plan_err!("{name} is not a {}; DROP {} removes it", named.keywords().to_lowercase(), kind.keywords())
+}
+
 /// Returns true if a `CREATE` may proceed, given the existing entry `old`, and false if it must succeed without effect.
 fn may_create(
     name: &str,
+    kind: ObjectKind,
     if_exists: IfExists,
     old: Option<&CatalogEntry>,
     may_delete: Result<()>,
@@ -194,7 +209,7 @@ fn may_create(
             name_conflict_result(name, if_exists, old.kind()).map(|()| false)
         }
         Some(CatalogEntry::Materialized(_)) => plan_err!("{name} is a materialized view: DROP it first"),
-        Some(_) => may_delete.map(|()| true),
+        Some(old) => may_delete.and_then(|()| check_kind(name, old, kind)).map(|()| true),
     }
 }
 
@@ -210,7 +225,7 @@ async fn write_entry(
 ) -> Result<Option<CatalogEntryData>> {
     let store = shared.store()?;
     let old = store.entry(&name).await?;
-    if !may_create(&name, if_exists, old.as_ref(), may_delete)? {
+    if !may_create(&name, entry.object_kind(), if_exists, old.as_ref(), may_delete)? {
         return Ok(None);
     }
     let replaced = match &old {
@@ -237,6 +252,7 @@ async fn remove_entry(
     shared: Arc<Shared>,
     caller: Caller,
     name: String,
+    kind: ObjectKind,
     if_exists: bool,
 ) -> Result<Option<CatalogEntryData>> {
     let store = shared.store()?;
@@ -245,6 +261,7 @@ async fn remove_entry(
         None if if_exists => return Ok(None),
         None => return Err(ErrorKind::NotFound.with_message(format!("another statement has dropped {name}"))),
     };
+    check_kind(&name, &entry, kind)?;
     let dropped = CatalogEntryData::mark_dropped(&shared, &entry).await?;
     store.remove(&name).await?;
     shared.host.audit(&caller, "dropped", entry.kind(), &name);

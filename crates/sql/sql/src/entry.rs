@@ -34,7 +34,33 @@ pub(crate) enum CatalogEntry {
     Materialized(Box<MaterializedView>),
 }
 
+/// The kind of object that a statement names, as in `DROP VIEW`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ObjectKind {
+    Table,
+    View,
+    MaterializedView,
+}
+
+impl ObjectKind {
+    pub(crate) fn keywords(self) -> &'static str {
+        match self {
+            Self::Table => "TABLE",
+            Self::View => "VIEW",
+            Self::MaterializedView => "MATERIALIZED VIEW",
+        }
+    }
+}
+
 impl CatalogEntry {
+    pub(crate) fn object_kind(&self) -> ObjectKind {
+        match self {
+            Self::Table(_) | Self::Topic { .. } | Self::External { .. } => ObjectKind::Table,
+            Self::View { .. } => ObjectKind::View,
+            Self::Materialized(_) => ObjectKind::MaterializedView,
+        }
+    }
+
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Table(_) => "table",

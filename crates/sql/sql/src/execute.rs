@@ -29,7 +29,9 @@ impl Scope {
             PlannedStatement::Create { name, if_exists, object } => {
                 Box::pin(self.create(&name, if_exists, object)).await?
             }
-            PlannedStatement::Drop { names, if_exists } => Box::pin(self.drop_all(&names, if_exists)).await?,
+            PlannedStatement::Drop { kind, names, if_exists } => {
+                Box::pin(self.drop_all(kind, &names, if_exists)).await?
+            }
             PlannedStatement::AddColumns(new) => Box::pin(self.add_columns(new)).await?,
             PlannedStatement::CreateIndex(new) => Box::pin(self.create_index(&new)).await?,
             PlannedStatement::DropIndexes { names, table, if_exists } => {

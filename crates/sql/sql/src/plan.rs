@@ -20,7 +20,7 @@ use crate::{
     Statement,
     alter::NewColumns,
     continuous,
-    entry::CatalogEntry,
+    entry::{CatalogEntry, ObjectKind},
     index::NewIndex,
     options::Options,
     scope::Scope,
@@ -40,6 +40,7 @@ pub(crate) enum PlannedStatement {
         object: NewCatalogObject,
     },
     Drop {
+        kind: ObjectKind,
         names: Vec<String>,
         if_exists: bool,
     },
@@ -79,6 +80,16 @@ pub(crate) enum NewCatalogObject {
     },
     /// A view or an external table. It has no data, so its catalog entry with the SQL text is all that is created.
     CatalogEntry(CatalogEntry),
+}
+
+impl NewCatalogObject {
+    pub(crate) fn kind(&self) -> ObjectKind {
+        match self {
+            Self::Table { .. } | Self::Topic { .. } => ObjectKind::Table,
+            Self::Materialized { .. } => ObjectKind::MaterializedView,
+            Self::CatalogEntry(entry) => entry.object_kind(),
+        }
+    }
 }
 
 impl Scope {
@@ -122,12 +133,17 @@ impl Scope {
                     });
                 }
                 Ansi::Drop {
-                    object_type: ObjectType::Table | ObjectType::View | ObjectType::MaterializedView,
+                    object_type: kind @ (ObjectType::Table | ObjectType::View | ObjectType::MaterializedView),
                     names,
                     if_exists,
                     ..
                 } => {
                     return Ok(PlannedStatement::Drop {
+                        kind: match kind {
+                            ObjectType::View => ObjectKind::View,
+                            ObjectType::MaterializedView => ObjectKind::MaterializedView,
+                            _ => ObjectKind::Table,
+                        },
                         names: names.iter().map(unqualified_table_name).collect::<Result<_>>()?,
                         if_exists: *if_exists,
                     });
@@ -248,10 +264,12 @@ impl PlannedStatement {
     /// Returns true if the action changes anything. That includes `EXPLAIN ANALYZE` of a write, which is a query but executes its
     /// statement.
     pub(crate) fn writes(&self) -> bool {
-        match self {
-            Self::Run(plan) if let LogicalPlan::Analyze(analyze) = &**plan => !is_query(&analyze.input),
-            _ => !self.is_query(),
+        let Self::Run(plan) = self else { return !self.is_query() };
+        let mut executed = &**plan;
+        while let LogicalPlan::Analyze(analyze) = executed {
+            executed = &analyze.input;
         }
+        !is_query(executed)
     }
 
     pub(crate) fn is_query(&self) -> bool {
