@@ -58,6 +58,8 @@ impl Scope {
             .with_default_catalog_and_schema(CATALOG, SCHEMA)
             .with_information_schema(true)
             .set_str("datafusion.execution.time_zone", "+00:00")
+            // Beside `min` or `max` of a column, this filter skips files that the aggregate of an expression needs.
+            .set_bool("datafusion.optimizer.enable_aggregate_dynamic_filter_pushdown", false)
             // Disable IN-list filters from hash joins, as delta-rs does in its own sessions: they don't work with its partition columns.
             .set_usize("datafusion.optimizer.hash_join_inlist_pushdown_max_size", 0);
         let state = SessionStateBuilder::new_with_default_features()
