@@ -189,6 +189,7 @@ fn from_text(cells: &[RawValue], pg_type: &Type, data_type: &DataType) -> Result
         Type::DATE => parse_each(cells, |cell| {
             utf8(cell.trim_ascii())?.split([' ', 'T']).next().filter(|_| !cell.ends_with(b"BC"))
         })?,
+        Type::TIMESTAMP => parse_each(cells, |cell| utf8(cell.trim_ascii()).map(without_zone))?,
         _ => parse_each(cells, |cell| utf8(cell.trim_ascii()))?,
     };
     let has_nanos = |value: &str| {
@@ -202,6 +203,17 @@ fn from_text(cells: &[RawValue], pg_type: &Type, data_type: &DataType) -> Result
         other => other,
     };
     strict_cast(&(Arc::new(texts) as ArrayRef), data_type).map_err(ValueError::Cast)
+}
+
+/// Removes the offset or the zone after a local time, which PostgreSQL ignores for a `TIMESTAMP`. JDBC appends the offset of its JVM.
+fn without_zone(text: &str) -> &str {
+    const DATE_BYTES: usize = "2026-03-01".len();
+    let Some(rest) = text.get(DATE_BYTES..) else { return text };
+    let zone = rest
+        .trim_start_matches([' ', 'T'])
+        .trim_start_matches(|symbol: char| symbol.is_ascii_digit() || ":. ".contains(symbol));
+    let is_zone = zone.starts_with(['+', '-']) && !zone.contains(' ') || zone.contains('/');
+    if is_zone { text[..text.len() - zone.len()].trim_end() } else { text }
 }
 
 /// Rewrites an interval part such as `-1:02:03.5`, which Arrow cannot parse, as hours, minutes and seconds. Other parts are unchanged.
