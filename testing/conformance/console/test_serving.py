@@ -193,7 +193,7 @@ def test_read_only_refuses_sql_that_writes(guarded):
         "INSERT INTO numbers VALUES (1)",
         "/* SELECT */ explain analyze INSERT INTO numbers SELECT 2",
         "EXPLAIN ANALYZE VERBOSE DELETE FROM numbers",
-        "DESCRIBE ANALYZE INSERT INTO numbers SELECT 3",
+        "EXPLAIN ANALYZE EXPLAIN ANALYZE INSERT INTO numbers SELECT 3",
         "UPDATE numbers SET n = 4",
         "SELECT 1 AS n INTO copied",
         "COPY numbers TO 'numbers.csv'",

@@ -26,6 +26,7 @@ use pgwire::{
 use tokio::sync::Notify;
 
 use crate::{
+    access_mode::AccessMode,
     cursor::Cursor,
     decode,
     local::Command,
@@ -48,6 +49,7 @@ pub(crate) struct QueryHandler {
     portals: BTreeMap<Option<String>, Portal>,
     /// `None` outside a transaction block. After a `BEGIN`, true once a statement has written something.
     transaction_has_writes: Option<bool>,
+    mode: AccessMode,
     /// A `COPY … FROM STDIN` that is waiting for its rows.
     upload: Option<CopyUpload>,
 }
@@ -70,12 +72,14 @@ struct Portal {
 }
 
 impl QueryHandler {
-    pub(crate) fn new(session: Session) -> Self {
+    pub(crate) fn new(mut session: Session, mode: AccessMode) -> Self {
+        session.set_read_only(mode.is_read_only());
         Self {
             session,
             statements: BTreeMap::new(),
             portals: BTreeMap::new(),
             transaction_has_writes: None,
+            mode,
             upload: None,
         }
     }

@@ -7,8 +7,10 @@
 //! Code map: `wire` reads and writes messages, `framing` validates them, and `login` authenticates a client. `conversation` handles the
 //! client's messages. `local` recognizes the statements that concern only the connection, and `cursor` sends rows. `types` maps types;
 //! `encode`, `decode` and `numeric` convert values. `copy` and `upload` implement `COPY`. `catalog` provides PostgreSQL's system tables,
-//! and `reflection` rewrites the queries with which drivers inspect them. `settings` lists the fixed settings of a connection.
+//! and `reflection` rewrites the queries with which drivers inspect them. `settings` lists the fixed settings of a connection, and
+//! `access_mode` tracks whether it may write.
 
+mod access_mode;
 mod catalog;
 mod conversation;
 mod copy;
@@ -113,12 +115,12 @@ impl Server {
             let admitted = timeout(LOGIN_TIMEOUT, self.handshake_and_authenticate(connection, peer, &cancel))
                 .await
                 .map_err(io::Error::from)?;
-            let Some((mut wire, identity)) = admitted? else { return Ok(()) };
+            let Some((mut wire, identity, mode)) = admitted? else { return Ok(()) };
             let caller = Caller { principal: Some(identity.principal.to_text()), from: peer.ip() };
             let session = self.database.session(caller, Some(self.dialect.clone()));
             let expired = tokio::select! { biased;
                 expired = identity.expired() => expired,
-                ended = QueryHandler::new(session).run(&mut wire, &cancel) => return ended,
+                ended = QueryHandler::new(session, mode).run(&mut wire, &cancel) => return ended,
             };
             wire.output.send_error("FATAL", user_error("28000", expired.to_string())).await
         };

@@ -6,6 +6,7 @@ use klamm_sql::{Statement, quoted};
 use pgwire::error::PgWireResult;
 
 use crate::{
+    access_mode::{ModeChange, declared_mode},
     copy::CopyStatement,
     settings::{REPORTED_SETTINGS, unapplied_warning},
     wire::{sql_to_wire_error, user_error},
@@ -18,13 +19,19 @@ pub(crate) enum Command {
     Sql(Statement),
     Copy(Box<CopyStatement>),
     Empty,
-    Begin,
+    /// Holds whether the transaction is declared read-only.
+    Begin(Option<bool>),
     Commit,
     Rollback {
         to_savepoint: bool,
     },
     /// Sets `statement_timeout`. `None` removes the limit.
     SetTimeout(Option<Duration>),
+    SetMode(ModeChange),
+    /// `RESET ALL`, or `DISCARD ALL`, which also drops the prepared statements.
+    Reset {
+        discards: bool,
+    },
     /// Drops the named prepared statement, or all of them for `None`.
     Deallocate(Option<String>),
     /// Closes the named portal, or all of them for `None`.
@@ -41,17 +48,23 @@ impl Command {
         if let Some(copy) = CopyStatement::parse(&statement)? {
             return Ok(Self::Copy(Box::new(copy)));
         }
+        if let ["set" | "reset", ..] = statement.words()[..]
+            && let Some(change) = ModeChange::parse(&statement.words(), &statement.to_string())?
+        {
+            return Ok(Self::SetMode(change));
+        }
         let setting =
             |name: &str| REPORTED_SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         Ok(match &statement.words()[..] {
-            ["begin", ..] | ["start", "transaction", ..] => Self::Begin,
+            ["begin", modes @ ..] | ["start", "transaction", modes @ ..] => Self::Begin(declared_mode(modes)),
             ["commit" | "end", ..] => Self::Commit,
             ["rollback" | "abort", rest @ ..] => Self::Rollback { to_savepoint: rest.contains(&"to") },
             ["set", "statement_timeout", ..] | ["set", "session", "statement_timeout", ..] => {
                 Self::SetTimeout(parse_timeout(&statement.to_string())?)
             }
-            ["reset", "statement_timeout" | "all"] => Self::SetTimeout(None),
-            ["deallocate" | "discard", .., "all"] => Self::Deallocate(None),
+            ["reset", "statement_timeout"] => Self::SetTimeout(None),
+            [verb @ ("reset" | "discard"), "all"] => Self::Reset { discards: *verb == "discard" },
+            ["deallocate", .., "all"] => Self::Deallocate(None),
             ["deallocate", .., name] => Self::Deallocate(Some((*name).to_owned())),
             ["set", "role", ..] | ["set", _, "role" | "authorization", ..] => {
                 return Err(user_error("0A000", "the user of a connection can't be changed"));

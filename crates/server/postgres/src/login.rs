@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 
 use crate::{
     Server,
+    access_mode::AccessMode,
     settings::{REPORTED_SETTINGS, unapplied_warning},
     wire::{ClientConnection, MESSAGE_BYTES_MAX, user_error},
 };
@@ -34,7 +35,7 @@ impl Server {
         connection: Box<dyn Connection>,
         peer: SocketAddr,
         cancel: &Arc<Notify>,
-    ) -> PgWireResult<Option<(ClientConnection, Identity)>> {
+    ) -> PgWireResult<Option<(ClientConnection, Identity, AccessMode)>> {
         let (mut wire, mut tls) = (ClientConnection::new(connection), self.tls.as_ref());
         let startup = loop {
             match wire.input.next().await? {
@@ -68,9 +69,9 @@ impl Server {
             }
             _ => self.authenticate(&mut wire, &startup, peer).await,
         };
-        match caller {
-            Ok(caller) => {
-                self.complete_login(&mut wire, &startup, cancel).await.map(|()| Some((wire, caller)))
+        match caller.and_then(|caller| Ok((caller, AccessMode::of_login(&startup.parameters)?))) {
+            Ok((caller, mode)) => {
+                self.complete_login(&mut wire, &startup, cancel).await.map(|()| Some((wire, caller, mode)))
             }
             Err(error) => wire.output.send_error("FATAL", error).await.map(|()| None),
         }

@@ -163,6 +163,7 @@ pub(crate) fn sql_to_wire_error(error: impl Into<klamm_sql::Error>) -> PgWireErr
         ErrorKind::Invalid => "42000",
         ErrorKind::NotFound => "42P01",
         ErrorKind::Denied => "42501",
+        ErrorKind::ReadOnly => "25006",
         ErrorKind::Exists => "42P07",
         ErrorKind::DuplicateKey => "23505",
         ErrorKind::OutOfMemory => "53200",

@@ -16,6 +16,8 @@ pub enum ErrorKind {
     NotFound,
     /// The caller lacks a required permission.
     Denied,
+    /// The statement would write, and the session is read-only.
+    ReadOnly,
     /// The name is already in use.
     Exists,
     /// Two rows would have the same primary key.

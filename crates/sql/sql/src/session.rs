@@ -34,6 +34,7 @@ const STALLED_READER_TIMEOUT: Duration = Duration::from_millis(200);
 pub struct Session {
     inner: Arc<SessionInner>,
     time_max: Duration,
+    is_read_only: bool,
 }
 
 /// The part of a session that its tasks share. The first statement creates the `Scope`, on the database's threads.
@@ -93,12 +94,18 @@ impl Session {
                 scope: OnceCell::new(),
             }),
             time_max,
+            is_read_only: false,
         }
     }
 
     /// Sets the time limit of later statements, capped at the database's limit. `None` restores the database's limit.
     pub fn limit_time(&mut self, time_max: Option<Duration>) {
         self.time_max = time_max.unwrap_or(Duration::MAX).min(self.inner.shared.limits.time);
+    }
+
+    /// Sets whether later statements that would write fail with [`ErrorKind::ReadOnly`].
+    pub fn set_read_only(&mut self, is_read_only: bool) {
+        self.is_read_only = is_read_only;
     }
 
     /// Returns how far the current statement has read its topics.
@@ -161,8 +168,10 @@ impl Session {
 
     async fn submit(&self, request: SessionRequest) -> Result<Answer, Error> {
         let ((started, schema), (sender, rows)) = (oneshot::channel(), mpsc::channel(1));
+        let is_read_only = self.is_read_only;
         let mut task = self.spawn(async move |scope, mut permit| {
-            let (is_query, mut batches) = scope.run_with_retries(|| scope.start(&request).boxed()).await?;
+            let (is_query, mut batches) =
+                scope.run_with_retries(|| scope.start(&request, is_read_only).boxed()).await?;
             let _ = started.send((batches.schema(), is_query));
             while let Some(batch) = batches.next().await {
                 if timeout(STALLED_READER_TIMEOUT, sender.reserve()).await.is_err()

@@ -7,7 +7,7 @@ use datafusion::{
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::Value;
 
-use crate::{Statement, scope::Scope};
+use crate::{ErrorKind, Statement, scope::Scope};
 
 /// A query over inferred columns buffers up to this many rows before it returns any. Until then, it can be retried with wider columns.
 const BUFFERED_ROWS_MAX: usize = 100_000;
@@ -25,7 +25,11 @@ pub(crate) enum SessionRequest {
 
 impl Scope {
     /// Plans and starts a request. Returns whether it is a query, and the stream of its rows.
-    pub(crate) async fn start(&self, request: &SessionRequest) -> Result<(bool, SendableRecordBatchStream)> {
+    pub(crate) async fn start(
+        &self,
+        request: &SessionRequest,
+        is_read_only: bool,
+    ) -> Result<(bool, SendableRecordBatchStream)> {
         let action = match request {
             SessionRequest::Statement(statement, parameters) => {
                 self.plan(statement).await?.bind(parameters.clone())?
@@ -35,6 +39,11 @@ impl Scope {
         };
         let guesses = &self.progress.guesses;
         if action.writes() {
+            if is_read_only {
+                return Err(
+                    ErrorKind::ReadOnly.with_message("a read-only transaction or session can't write")
+                );
+            }
             guesses.mark_as_writing();
             // A write to a topic or a file is lazy: it happens only when the returned stream is polled.
             return Ok((action.is_query(), self.execute(action).await?));

@@ -4,7 +4,6 @@
 //! rows.
 
 mod response;
-mod writes;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -75,12 +74,10 @@ pub(super) async fn run(
             .map_err(|error| Problem::bad_request(format!("the parameter ${number}: {error}")))
     });
     let parameters = parameters.collect::<Result<Vec<_>, _>>()?;
-    if guard.is_read_only {
-        let types = parameters.iter().map(|value| Some(value.data_type())).collect();
-        guard.check(writes::may_write(&session, &statement, types).await?)?;
-    }
-    let result = session.run(statement, parameters).await?;
-    Ok(response::respond(result, format, identity).await?)
+    session.set_read_only(guard.is_read_only);
+    let result = session.run(statement, parameters).await;
+    guard.check(result.as_ref().is_err_and(|error| error.kind == ErrorKind::ReadOnly))?;
+    Ok(response::respond(result?, format, identity).await?)
 }
 
 impl From<Error> for Problem {
@@ -88,7 +85,7 @@ impl From<Error> for Problem {
         let status = match error.kind {
             ErrorKind::Syntax | ErrorKind::Invalid => StatusCode::BAD_REQUEST,
             ErrorKind::NotFound => StatusCode::NOT_FOUND,
-            ErrorKind::Denied => StatusCode::FORBIDDEN,
+            ErrorKind::Denied | ErrorKind::ReadOnly => StatusCode::FORBIDDEN,
             ErrorKind::Exists | ErrorKind::DuplicateKey => StatusCode::CONFLICT,
             ErrorKind::OutOfMemory | ErrorKind::TimedOut => StatusCode::UNPROCESSABLE_ENTITY,
             ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,

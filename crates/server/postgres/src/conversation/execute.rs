@@ -11,6 +11,7 @@ use pgwire::{
 
 use super::{Portal, QueryHandler, describe_rows};
 use crate::{
+    access_mode::{AccessMode, ModeChange},
     copy::{CopyFormat, CopyStatement},
     cursor::Cursor,
     local::{Command, command_tag},
@@ -60,15 +61,20 @@ impl QueryHandler {
             Command::Empty => {
                 return output.enqueue(BackendMessage::EmptyQueryResponse(EmptyQueryResponse::new())).await;
             }
-            Command::Begin => {
+            Command::Begin(declared) => {
+                self.change_mode(|mode| mode.begin(*declared));
                 self.transaction_has_writes.get_or_insert(false);
                 "BEGIN"
             }
             Command::Commit => {
+                self.change_mode(AccessMode::end);
                 self.transaction_has_writes = None;
                 "COMMIT"
             }
             Command::Rollback { to_savepoint } => {
+                if !to_savepoint {
+                    self.change_mode(AccessMode::end);
+                }
                 match if *to_savepoint {
                     self.transaction_has_writes
                 } else {
@@ -87,6 +93,16 @@ impl QueryHandler {
                 self.session.limit_time(*time_max);
                 "SET"
             }
+            Command::SetMode(change) => {
+                self.change_mode(|mode| mode.change(*change));
+                "SET"
+            }
+            Command::Reset { discards } => {
+                self.session.limit_time(None);
+                self.change_mode(|mode| mode.change(ModeChange::Session(None)));
+                self.statements.retain(|_, _| !discards);
+                if *discards { "DISCARD ALL" } else { "RESET" }
+            }
             Command::Deallocate(name) => {
                 self.statements.retain(|known, _| name.is_some() && known != name);
                 "DEALLOCATE"
@@ -94,6 +110,11 @@ impl QueryHandler {
             Command::Ignored(tag) => tag,
         };
         output.complete_command(tag, &[]).await
+    }
+
+    fn change_mode(&mut self, change: impl FnOnce(&mut AccessMode)) {
+        change(&mut self.mode);
+        self.session.set_read_only(self.mode.is_read_only());
     }
 
     /// Runs a statement that is not a query to completion, and sends its command tag. `format_tag` receives the number of rows written.
