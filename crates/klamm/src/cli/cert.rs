@@ -71,6 +71,8 @@ fn generate_certificates(args: &DevArgs) -> Result<[(&'static str, String); 5], 
         let mut params = CertificateParams::new(names)?;
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);
+        // Python's default context refuses a certificate without it.
+        params.use_authority_key_identifier_extension = true;
         Ok::<_, rcgen::Error>(params)
     };
     let mut authority = params_for(Vec::new(), "Klamm development authority")?;
