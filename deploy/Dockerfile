@@ -2,7 +2,7 @@
 # With --build-arg BINARY=prebuilt, it takes prebuilt/amd64/klamm or prebuilt/arm64/klamm, and compiles nothing.
 ARG BINARY
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /klamm
 COPY rust-toolchain.toml .
 RUN rustup toolchain install --no-self-update

@@ -5,7 +5,7 @@ ARG KLAMM_IMAGE=klamm
 ARG BINARY
 FROM ${KLAMM_IMAGE} AS broker
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 # The operator shares one crate with the broker. That crate takes its version from the broker's workspace.
 COPY Cargo.toml /source/
 COPY crates/foundation/resources /source/crates/foundation/resources

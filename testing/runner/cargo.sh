@@ -102,11 +102,12 @@ build_all_features() (
 )
 
 # check_warnings LOG...: fails if a build printed a warning. Cargo repeats the warnings of a crate that it did not compile again.
+# Its notice of dependencies that a later Rust will reject does not count.
 check_warnings() {
   local log status=0
   for log in "$@"; do
     grep -q '^ *Finished ' "$log" || { echo "$log is not the log of a finished build"; status=1; }
-    awk '/^warning/ { found = 1; within = 1 } /^ +(Compiling|Finished) / { within = 0 } within { print } END { exit found }' "$log" || status=1
+    awk '/^warning/ && !/rejected by a future version/ { found = 1; within = 1 } /^ +(Compiling|Finished) / { within = 0 } within { print } END { exit found }' "$log" || status=1
   done
   return "$status"
 }

@@ -213,7 +213,7 @@ pub fn run_klamm(arguments: &[&str], variables: &[(&str, &str)]) -> Finished {
 /// A program that was built with this test.
 pub(crate) fn beside(name: &str) -> PathBuf {
     let test = env::current_exe().expect("a test knows where it is");
-    test.parent().and_then(|deps| deps.parent()).expect("target/PROFILE/deps").join(name)
+    test.ancestors().nth(5).expect("a test is in target/PROFILE/build/PACKAGE/HASH/out").join(name)
 }
 
 /// `KLAMM_BIN`, else `klamm` beside the folder of this test's own binary.

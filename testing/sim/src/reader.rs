@@ -195,8 +195,7 @@ impl Reader {
             let records = partition.records.as_ref().map(|records| records.in_frame(reply.frame()));
             match values(&records.unwrap_or_default(), part, requested) {
                 Ok(records) => {
-                    let log_start =
-                        Some(partition.log_start_offset).filter(|_| fetch.manner.reports_log_start());
+                    let log_start = fetch.manner.reports_log_start().then_some(partition.log_start_offset);
                     self.polled(wanted, begun, (partition.high_watermark, log_start), records);
                 }
                 Err(what) => self.refuse(format!("{part:?}: {what}")),

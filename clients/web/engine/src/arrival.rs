@@ -99,7 +99,7 @@ impl Engine {
         let mut format =
             lowercase_name.trim_end_matches(".gz").rsplit('.').next().and_then(TextFormat::of_extension);
         let (mut read_options, mut replaces) = (ReadOptions::default(), false);
-        for pair in options.chunks_exact(2) {
+        for pair in options.as_chunks::<2>().0 {
             match (&*pair[0], &*pair[1]) {
                 ("replace", value) => replaces = value == "true",
                 ("format", value) => match TextFormat::of_extension(value) {

@@ -64,7 +64,7 @@ impl ProxySettings {
             return true;
         }
         // The matcher evaluates its exceptions only together with a proxy, so it gets a placeholder.
-        let matcher = Matcher::builder().http("proxy.invalid").no(self.no_proxy.as_str()).build();
+        let matcher = Matcher::builder().http("proxy.invalid").no(self.no_proxy.as_str()).build_lossy();
         let destination = format!("http://{}", server.host_str().unwrap_or_default()).parse::<Uri>();
         destination.is_ok_and(|destination| matcher.intercept(&destination).is_none())
     }
@@ -73,7 +73,7 @@ impl ProxySettings {
 impl Proxy {
     /// Parses a proxy's URL. Returns `None` if it is malformed or has another scheme than `http`.
     fn parse(url: &str) -> Option<Self> {
-        let matcher = Matcher::builder().http(url).build();
+        let matcher = Matcher::builder().http(url).build_lossy();
         let parsed = matcher.intercept(&Uri::from_static("http://server.invalid"))?;
         let uri = parsed.uri();
         if uri.scheme_str() != Some("http") {

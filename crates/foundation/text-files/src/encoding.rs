@@ -60,7 +60,7 @@ pub fn detect_utf16(start: &[u8]) -> Option<&'static Encoding> {
     if let Some((encoding, _)) = Encoding::for_bom(start) {
         return (encoding != UTF_8).then_some(encoding);
     }
-    let units = || start.chunks_exact(2).take(SNIFF_BYTES / 2);
+    let units = || start.as_chunks::<2>().0.iter().take(SNIFF_BYTES / 2);
     let is_mostly = |zero: usize| {
         units().filter(|unit| unit[zero] == 0 && unit[1 - zero] >= b'\t').count() * 2 > units().count()
     };

@@ -96,7 +96,7 @@ fn the_status_names_the_cause_and_the_topics() {
     });
     assert!(refusal(&one, "status").contains("klamm cluster replace-disk 3"));
     for series in
-        ["klamm_health{} 1", "klamm_offline_partitions{} 1", "klamm_topic_unwritable{topic=\"scratch\"} 1"]
+        ["\nklamm_health 1", "\nklamm_offline_partitions 1", "klamm_topic_unwritable{topic=\"scratch\"} 1"]
     {
         wait_for_text(series, || one.get("/metrics"));
     }

@@ -66,7 +66,7 @@ pub(crate) struct Cache {
 impl Cache {
     pub(crate) fn new() -> Self {
         Self {
-            schemas: unsync::Cache::with_weighter(256, CAPACITY_BYTES, SizeWeighter),
+            schemas: unsync::Cache::with_weighter(CAPACITY_BYTES, SizeWeighter),
             failures: unsync::Cache::new(CACHED_FAILURES_MAX),
             misses: 0,
             window_start: Duration::ZERO,

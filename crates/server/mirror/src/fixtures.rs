@@ -12,13 +12,7 @@ pub(crate) fn batch(base: i64, count: i32, producer: Option<i64>, records: &[(i3
         batch = batch.producer(id, 0, 0).transactional();
     }
     for (delta, key, value) in records {
-        batch.push_at(
-            *delta,
-            1000,
-            Some(key.as_bytes()),
-            Some(value.as_bytes()).filter(|_| *value != "-"),
-            &[],
-        );
+        batch.push_at(*delta, 1000, Some(key.as_bytes()), (*value != "-").then_some(value.as_bytes()), &[]);
     }
     batch.build().unwrap()
 }

@@ -283,7 +283,7 @@ fn text_array_elements(cell: &[u8]) -> Option<Vec<RawValue>> {
             b',' => {
                 item.truncate(item.trim_ascii_end().len().max(literal_len.unwrap_or(0)));
                 let is_null = literal_len.take().is_none() && item.eq_ignore_ascii_case(b"null");
-                items.push(Some(std::mem::take(&mut item)).filter(|_| !is_null));
+                items.push((!is_null).then_some(std::mem::take(&mut item)));
             }
             _ if item.is_empty() && byte.is_ascii_whitespace() => {}
             _ => item.push(*byte),

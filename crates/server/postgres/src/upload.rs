@@ -135,7 +135,7 @@ impl CopyUpload {
                 Some(b'\\') if *format == CopyFormat::Text => cell.push(read_escape(rest)?),
                 Some(byte) if !b"\r\n".contains(byte) && byte != delimiter => cell.push(*byte),
                 end => {
-                    cells.push(Some(std::mem::take(&mut cell)).filter(|_| raw != null.as_bytes()));
+                    cells.push((raw != null.as_bytes()).then_some(std::mem::take(&mut cell)));
                     cells.truncate(self.columns.fields().len() + 1);
                     if end == Some(&b'\r') {
                         *rest = rest.strip_prefix(b"\n").unwrap_or(rest);

@@ -109,13 +109,14 @@ pub(crate) fn decode_directory(prefix: &[u8]) -> Result<Vec<Row>, DecodeError> {
         return Err(DecodeError::Newer(version));
     }
     let mut end = bytes as u64;
-    let decode_row = |mut row: &[u8]| {
+    let decode_row = |row: &[u8; ROW_BYTES]| {
+        let mut row = row.as_slice();
         let (shard, epoch, slot) = (ShardId(row.get_u32()), Epoch(row.get_u32()), Slot(row.get_u64()));
         let start = end;
         end += u64::from(row.get_u32());
         Row { shard, key: Key { epoch, slot }, range: start..end }
     };
-    Ok(directory[HEADER_BYTES..].chunks_exact(ROW_BYTES).map(decode_row).collect())
+    Ok(directory[HEADER_BYTES..].as_chunks::<ROW_BYTES>().0.iter().map(decode_row).collect())
 }
 
 pub(crate) fn add_link(log: Option<LogId>, mut value: Value) -> Value {

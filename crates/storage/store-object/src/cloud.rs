@@ -124,7 +124,9 @@ pub(crate) fn open_gcs(
         true => host.to_owned(),
         false => format!("http://{host}"),
     });
+    // Batches of deletes belong to the JSON API, which other servers of the XML API lack.
     let mut builder = GoogleCloudStorageBuilder::new()
+        .with_disable_bulk_delete(true)
         .with_bucket_name(&address.bucket)
         .with_retry(no_retries())
         .with_http_connector(HttpConnectionPool::new(None, &address.bucket, options, Arc::clone(usage))?);

@@ -33,13 +33,13 @@ impl ProxyConnector {
         let proxy = variable(options, &["https_proxy", "HTTPS_PROXY"]).filter(|_| exempt.trim() != "*");
         let builder = || Matcher::builder().https(proxy.unwrap_or_default());
         // The matcher drops a URL that it can't parse.
-        let parsed = builder().build().intercept(&Uri::from_static("https://store.invalid"));
+        let parsed = builder().build_lossy().intercept(&Uri::from_static("https://store.invalid"));
         if proxy.is_some() && parsed.is_none_or(|parsed| parsed.uri().scheme_str() != Some("http")) {
             // Only warn, because the variable may be meant for other programs. Its value is not logged, because it may contain a password.
             tracing::warn!("HTTPS_PROXY is not http://[user:password@]host:port; connecting without a proxy");
-            return Self { tcp, matcher: Arc::new(Matcher::builder().build()) };
+            return Self { tcp, matcher: Arc::new(Matcher::builder().build_lossy()) };
         }
-        Self { tcp, matcher: Arc::new(builder().no(exempt).build()) }
+        Self { tcp, matcher: Arc::new(builder().no(exempt).build_lossy()) }
     }
 }
 

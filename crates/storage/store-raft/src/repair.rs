@@ -93,7 +93,7 @@ impl Group {
         sources: &[u64],
         name: &ValueName,
         bytes: u64,
-    ) -> Result<Bytes, NoIntactCopy> {
+    ) -> Result<Bytes, Box<NoIntactCopy>> {
         let mut failure =
             NoIntactCopy { damaged: None, unresponsive: Vec::new(), error: ReplicaError::ValueGone };
         for &disk in sources {
@@ -123,7 +123,7 @@ impl Group {
                 }
             }
         }
-        Err(failure)
+        Err(Box::new(failure))
     }
 
     async fn fetch_value_from(

@@ -178,7 +178,7 @@ impl Group {
         let NoIntactCopy { damaged, unresponsive, error } =
             match self.fetch_intact_copy(node, sources, name, bytes).await {
                 Ok(value) => return Ok(value),
-                Err(failure) => failure,
+                Err(failure) => *failure,
             };
         let may_improve = damaged.is_none() || !unresponsive.is_empty();
         if unresponsive.contains(&sources[0])

@@ -89,7 +89,8 @@ pub fn check_block(extent: &Extent, block: &[u8], directory_at: u64) -> Result<(
         return Err(IndexError("it is another partition's"));
     }
     let mut previous_last_offset = None;
-    for mut batch in count[4..].chunks_exact(BATCH_ENTRY_BYTES) {
+    for batch in count[4..].as_chunks::<BATCH_ENTRY_BYTES>().0 {
+        let mut batch = batch.as_slice();
         let (base_offset, last_offset) = (batch.get_i64(), batch.get_i64());
         if previous_last_offset >= Some(base_offset) || base_offset > last_offset || last_offset == i64::MAX {
             return Err(IndexError("its batches are not in order"));
@@ -313,7 +314,7 @@ mod tests {
         let (_, mut extents) = encode_blocks(1000, &[batch(1, 0, 500), batch(2, 9, 600)]);
         let directory = encode_directory(&extents);
         let mut older = [&DIRECTORY_V1_MAGIC.to_be_bytes(), &directory[4..8]].concat();
-        for extent in directory[8..directory.len() - 4].chunks_exact(EXTENT_ENTRY_BYTES) {
+        for extent in directory[8..directory.len() - 4].as_chunks::<EXTENT_ENTRY_BYTES>().0 {
             let age_at = PartitionId::BYTES + 24;
             older.extend([&extent[..age_at], &extent[age_at + 8..]].concat());
         }

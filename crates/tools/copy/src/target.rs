@@ -201,7 +201,7 @@ impl TargetTopic {
                         "topic {name} gets no subject, and its records keep their schemas: {error}"
                     ));
                 }
-                carrier => schemas = Some(carrier?).filter(|_| !is_shared),
+                carrier => schemas = (!is_shared).then_some(carrier?),
             }
         }
         if is_missing && !job.is_dry_run {

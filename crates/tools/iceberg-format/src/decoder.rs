@@ -166,7 +166,7 @@ impl Decoder {
     /// Returns the position of a change event in its database, or None for another record.
     pub(crate) fn position(&self, datums: &[Datum<'_>], record_ns: i64) -> Option<SourcePosition> {
         let envelope =
-            Some((datums, &self.shape)).filter(|_| matches!(self.form, Form::Envelope | Form::Document))?;
+            matches!(self.form, Form::Envelope | Form::Document).then_some((datums, &self.shape))?;
         let number = |parent, name: &str| {
             if let Datum::Integer(number) = member(parent, name)?.0[0] { Some(number) } else { None }
         };

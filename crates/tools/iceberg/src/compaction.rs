@@ -28,8 +28,8 @@ impl Table {
         offsets: &[i64],
     ) -> Result<bool> {
         // Each partition with a replaced row costs a delete file in every commit.
-        let only_partition = Some(Partition { spec_id: self.metadata.default_spec_id, value: None })
-            .filter(|_| mode == Mode::Upsert && self.metadata.is_unpartitioned());
+        let only_partition = (mode == Mode::Upsert && self.metadata.is_unpartitioned())
+            .then_some(Partition { spec_id: self.metadata.default_spec_id, value: None });
         let policy =
             Policy { limits: memory.limits, now_ms: self.now_ms(), purge_interval_ms, only_partition };
         let groups = busy(|| plan(&self.files, &policy));

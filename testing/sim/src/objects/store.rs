@@ -487,7 +487,7 @@ impl ObjectStore for Client {
         };
         let outcome = self.call(Request::Get { name: location.to_string(), range: range.clone() }).await?;
         let (Outcome::Object { bytes, size }, cut) = outcome else { unreachable!("a get gives an object") };
-        let range = range.unwrap_or(0..size);
+        let range = range.map_or(0..size, |range| range.start..range.end.min(size));
         let body = match cut {
             false => vec![Ok(bytes)],
             true => vec![Ok(bytes.slice(..bytes.len() / 2)), Err(failed("connection reset"))],

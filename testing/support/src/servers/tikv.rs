@@ -15,8 +15,8 @@ pub(super) struct FakeTikv(PathBuf);
 impl FakeTikv {
     pub(super) fn find() -> Result<Self, String> {
         let test = env::current_exe().map_err(|error| error.to_string())?;
-        // A test is in the folder `deps`, beside `examples`.
-        let built = test.parent().and_then(Path::parent).map(|folder| folder.join("examples/fake_tikv"));
+        // A test is in `build/PACKAGE/HASH/out`, and `build` is beside `examples`.
+        let built = test.ancestors().nth(5).map(|folder| folder.join("examples/fake_tikv"));
         let built = built.filter(|program| program.exists());
         built.map(Self).ok_or_else(|| {
             "the stand-in for TiKV is not built (cargo build -p klamm-store-tikv --examples)".to_owned()

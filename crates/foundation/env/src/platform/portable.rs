@@ -100,7 +100,10 @@ impl Platform for Portable {
 
     fn process_usage(&self) -> ProcessUsage {
         let open_files = fs::read_dir("/dev/fd").map_or(0, Iterator::count);
-        let (mut system, pid) = (System::new(), Pid::from_u32(std::process::id()));
+        let Ok(mut system) = System::new() else {
+            return ProcessUsage { resident_bytes: 0, cpu_s: 0.0, open_files };
+        };
+        let pid = Pid::from_u32(std::process::id());
         let wanted = ProcessRefreshKind::nothing().without_tasks().with_memory().with_cpu();
         system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, wanted);
         let (resident_bytes, cpu_ms) =
@@ -109,7 +112,7 @@ impl Platform for Portable {
     }
 
     fn memory_size(&self) -> Option<MemorySize> {
-        let mut system = System::new();
+        let mut system = System::new().ok()?;
         system.refresh_memory();
         let machine_bytes = system.total_memory();
         (machine_bytes > 0).then_some(MemorySize { machine_bytes, limit_bytes: None })

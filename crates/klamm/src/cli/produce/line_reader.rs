@@ -179,7 +179,9 @@ fn detect_encoding(
         }
         (None, utf16) if settings.format.has_json() => Ok(utf16),
         // Binary data can look the same, so neither reading is safe. Splitting at the line feed's byte would halve characters.
-        (None, Some(utf16)) if start.chunks_exact(2).any(|unit| matches!(unit, [b'\n', 0] | [0, b'\n'])) => {
+        (None, Some(utf16))
+            if start.as_chunks::<2>().0.iter().any(|unit| matches!(unit, [b'\n', 0] | [0, b'\n'])) =>
+        {
             Err(InputProblem::UnmarkedUtf16(utf16.name()))
         }
         (encoding, _) => Ok(encoding),

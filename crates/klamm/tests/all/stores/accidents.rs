@@ -103,7 +103,7 @@ fn false_404s_during_a_takeover_lose_nothing() {
         let left = Arc::clone(&lies_left);
         let gateway = HttpMock::new(move |request| {
             let is_bundle = request.method == "GET" && request.target.contains("/blob/bundles/");
-            match is_bundle && left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
+            match is_bundle && left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
                 true => Reply::Status(404, body.to_owned()),
                 false => Reply::Forward(port),
             }

@@ -122,11 +122,11 @@ fn writes_continue_without_the_bucket_up_to_the_bound() {
     stores.s3.kill();
     broker.run(&format!("seq -f %01000g 2 {RECORDS} | klamm produce numbers -q"));
     assert!(!broker.succeeds("seq -f %01000g 1 12000 | timeout 6 klamm produce filler -q"));
-    assert!(broker.get("/metrics").contains("klamm_journal_backlog_ratio{} 1."));
+    assert!(broker.get("/metrics").contains("klamm_journal_backlog_ratio 1."));
     stores.s3.start_again().unwrap();
     eventually(|| {
         let ratio =
-            broker.run("curl -s --noproxy '*' $HTTP/metrics | sed -n 's/^klamm_journal_backlog_ratio{} //p'");
+            broker.run("curl -s --noproxy '*' $HTTP/metrics | sed -n 's/^klamm_journal_backlog_ratio //p'");
         if ratio.trim().parse::<f64>().unwrap() < 0.5 { Ok(()) } else { Err(ratio) }
     });
     broker.run("seq -f %01000g 1 12000 | klamm produce filler -q");

@@ -63,7 +63,7 @@ impl Snapshots for GatedSnapshots {
         self.get_started.notify_one();
         self.get_permits.acquire().await.expect("never closed").forget();
         let fail = |left: u32| left.checked_sub(1);
-        if self.failures.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fail).is_ok() {
+        if self.failures.try_update(Ordering::Relaxed, Ordering::Relaxed, fail).is_ok() {
             return Err(SnapshotError::Io { name: name.to_owned(), what: "503".to_owned() });
         }
         Snapshots::get(&*self.inner, name).await

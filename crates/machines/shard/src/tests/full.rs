@@ -195,7 +195,7 @@ struct LimitedSnapshots {
 impl Snapshots for LimitedSnapshots {
     async fn put(&self, name: &str, bytes: bytes::Bytes) -> Result<(), SnapshotError> {
         let fewer = |left: u32| left.checked_sub(1);
-        match self.remaining_puts.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer) {
+        match self.remaining_puts.try_update(Ordering::Relaxed, Ordering::Relaxed, fewer) {
             Ok(_) => self.inner.put(name, bytes).await,
             Err(_) => Err(SnapshotError::Io { name: name.to_owned(), what: "no space".to_owned() }),
         }

@@ -89,7 +89,7 @@ impl Journal for GatedJournal {
     async fn trim(&self, head: Head) -> Result<(), TrimError> {
         self.trims_requested.fetch_add(1, Ordering::Relaxed);
         let decrement = |left: u32| left.checked_sub(1);
-        if self.trim_failures_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok() {
+        if self.trim_failures_left.try_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok() {
             return Err(TrimError("no space".to_owned()));
         }
         self.trims.acquire().await.expect("never closed").forget();

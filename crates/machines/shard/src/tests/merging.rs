@@ -363,7 +363,7 @@ impl FaultySegments {
 
     fn inject_failure(&self) -> Result<(), SegmentError> {
         let left =
-            self.failures_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+            self.failures_left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         left.map_or(Ok(()), |_| Err(SegmentError::Io("no space".to_owned())))
     }
 }

@@ -33,7 +33,8 @@ impl Guesser<'_> {
                 '(' if depth == DEPTH_MAX => return None,
                 '(' => {
                     let is_assertion = self.group_prefix();
-                    Some(self.group(depth + 1)?).filter(|_| !is_assertion).unwrap_or_default()
+                    let example = self.group(depth + 1)?;
+                    if is_assertion { String::new() } else { example }
                 }
                 '[' => self.class()?.into(),
                 '\\' => self.escape().map(String::from).unwrap_or_default(),

@@ -116,7 +116,7 @@ pub(crate) fn synonyms(settings: &[Setting], name: &str) -> Vec<Synonym> {
     let is_in_family = |setting: &&Setting| setting.name == name || family.contains(&setting.name);
     let to_synonym = |setting: &Setting, value: &Option<String>, source| {
         let value = value.clone()?;
-        Some((setting.name, Some(value).filter(|_| !setting.sensitive), source))
+        Some((setting.name, (!setting.sensitive).then_some(value), source))
     };
     let set = settings.iter().filter(is_in_family).flat_map(|setting| {
         setting.values.iter().filter_map(move |(by, value)| to_synonym(setting, value, *by as i8))

@@ -140,7 +140,7 @@ fn validate(request: &ConsumerGroupHeartbeatRequest<'_>, version: i16) -> Result
     let epoch = request.member_epoch;
     let needs_id = version >= 1 || epoch > 0 || epoch == LEAVE_EPOCH;
     InvalidHeartbeat::check_not_blank([
-        ("MemberId", Some(&*request.member_id).filter(|_| needs_id)),
+        ("MemberId", needs_id.then_some(&*request.member_id)),
         ("GroupId", Some(&*request.group_id)),
         ("InstanceId", request.instance_id.as_deref()),
         ("RackId", request.rack_id.as_deref()),

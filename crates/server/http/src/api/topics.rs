@@ -141,7 +141,7 @@ async fn describe_topic(
         let of = TopicPartition::new(name, one.index);
         Partition {
             partition: one.index,
-            leader: Some(one.leader).filter(|_| end.contains_key(&of)),
+            leader: end.contains_key(&of).then_some(one.leader),
             replicas: one.replicas.clone(),
             in_sync: one.isr.clone(),
             first: first.get(&of).copied(),

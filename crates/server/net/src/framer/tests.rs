@@ -1,6 +1,5 @@
 //! Tests that the framer yields the same frames however the stream is divided into reads.
 
-use bytes::BufMut as _;
 use proptest::prelude::*;
 
 use super::{pieces::SimulatedReader, *};

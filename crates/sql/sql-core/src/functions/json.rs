@@ -122,7 +122,7 @@ fn child<'a>(json: &'a str, step: &PathStep<'_>) -> Result<Option<&'a str>, Jite
         Peek::Object => {
             let mut next = parser.known_object()?.map(|key| Some(key) == step.key);
             while let Some(is_match) = next {
-                found = Some(value(&mut parser)?).filter(|_| is_match).or(found);
+                found = is_match.then_some(value(&mut parser)?).or(found);
                 next = parser.next_key()?.map(|key| Some(key) == step.key);
             }
         }

@@ -67,7 +67,8 @@ impl PartTable {
             return Err(FormatError::Damaged("its length does not fit its parts"));
         }
         let mut table = Self::default();
-        for mut entry in body.chunks_exact(ENTRY_BYTES) {
+        for entry in body.as_chunks::<ENTRY_BYTES>().0 {
+            let mut entry = entry.as_slice();
             let id = PartId { first, generation: entry.get_u32(), number: entry.get_u32() };
             let bytes = entry.get_u64();
             if bytes == 0 || table.bytes().checked_add(bytes).is_none_or(|end| end > u64::MAX / 2) {

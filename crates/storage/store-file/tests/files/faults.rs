@@ -151,7 +151,7 @@ impl File for FaultyFile {
         let refused = self
             .1
             .allocation_failures
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         if refused.is_ok() || self.1.full.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::StorageFull.into());
         }

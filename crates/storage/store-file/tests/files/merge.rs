@@ -52,7 +52,7 @@ impl CrashState {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let left =
-            self.changes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+            self.changes_left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         left.map(drop).map_err(|_| io::Error::from_raw_os_error(5))
     }
 }

@@ -248,7 +248,7 @@ impl Resolver {
         let body = framed.body();
         let plan = self.read_plan((framed.id, &body), writer, readers)?;
         let resolved = plan.reader.as_ref().and_then(|(reader, shape)| {
-            Some((writer.decode_tolerant(&body, Some(&**reader).filter(|_| !plan.is_identical)).ok()?, shape))
+            Some((writer.decode_tolerant(&body, (!plan.is_identical).then_some(&**reader)).ok()?, shape))
         });
         let is_as_written = resolved.is_none() || plan.is_identical || writer.kind() == SchemaType::Json;
         let error = plan.fallback_error.as_ref().filter(|_| resolved.is_none()).cloned();
