@@ -76,7 +76,7 @@ def test_users_log_in_after_a_restart(shell):
 def test_secured_data_is_not_served_with_the_images_defaults(shell):
     """The image sets KLAMM_INSECURE, which must not count as consent to drop the logins."""
     logins = "KLAMM_LISTEN=SASL_PLAINTEXT://0.0.0.0:9092 KLAMM_SASL_FIRST_USER=admin:admin-password"
-    container = shell(f"if [ ! -e started ]; then touch started; export {logins}; fi; exec klamm serve")
+    container = shell(f"if [ ! -e started ]; then : > started; export {logins}; fi; exec klamm serve")
     container.wait_for("Klamm is ready")
     assert container.stop(60) == 0
     container.start()
