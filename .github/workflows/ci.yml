@@ -22,7 +22,7 @@ jobs:
     runs-on: ${{ vars.KLAMM_RUNNER || 'ubuntu-24.04' }}
     timeout-minutes: 240
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests create namespaces and mount loop devices. The volume keeps their data off overlayfs.
       options: --init --privileged --volume /dev:/dev --volume /tmp
     env:
@@ -31,10 +31,14 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false, fetch-depth: 0 } # tests read the commits of releases
+      - uses: actions/setup-python@v6
+        with: { python-version-file: .python-version }
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: 25 }
       - uses: actions/setup-go@v6
-        with: { go-version: "1.26", cache: false }
+        with: { go-version: "1.27", cache: false }
       - uses: actions/setup-node@v6
-        with: { node-version: 20 }
+        with: { node-version: 26 }
       - uses: mamba-org/setup-micromamba@v3
         with: { init-shell: none }
       - run: .ci/prepare

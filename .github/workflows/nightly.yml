@@ -14,6 +14,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
+      - uses: actions/setup-python@v6
+        with: { python-version-file: .python-version }
       - run: .ci/prepare
       - run: testing/sim/fresh-seeds
 
@@ -36,5 +38,7 @@ jobs:
         with: { persist-credentials: false }
       - uses: mamba-org/setup-micromamba@v3
         with: { init-shell: none }
+      - uses: actions/setup-python@v6
+        with: { python-version-file: .python-version }
       - run: .ci/prepare
       - run: deploy/check advisories

@@ -17,8 +17,8 @@ jobs:
       matrix:
         # Linux builds on Debian 12, since the runner's glibc is newer than the image's.
         include:
-          - { runner: ubuntu-24.04, container: "rust:1.95-bookworm" }
-          - { runner: ubuntu-24.04-arm, container: "rust:1.95-bookworm" }
+          - { runner: ubuntu-24.04, container: "rust:1.100-bookworm" }
+          - { runner: ubuntu-24.04-arm, container: "rust:1.100-bookworm" }
           - { runner: macos-15, container: "" }
     runs-on: ${{ matrix.runner }}
     container: ${{ matrix.container }}
@@ -26,6 +26,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
+      - uses: actions/setup-python@v6
+        with: { python-version-file: .python-version }
       - run: .ci/prepare
       - run: .ci/release packages
       - uses: actions/upload-artifact@v7

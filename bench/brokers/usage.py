@@ -101,7 +101,7 @@ class Inventory:
     sizes: dict[Path, int]
 
     @classmethod
-    def take(cls, folder: Path) -> "Inventory":
+    def take(cls, folder: Path) -> Inventory:
         taken_ns, sizes = time.time_ns(), {}
         for path in files(folder):
             with suppress(FileNotFoundError):

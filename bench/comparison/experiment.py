@@ -53,7 +53,7 @@ class Table:
         names = dict.fromkeys(name for figures in columns.values() for name in figures)
         lines = [["figure", *columns], *([name, *(cell(figures.get(name)) for figures in columns.values())] for name in names)]
         widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-        head, *body = ([line[0].ljust(widths[0]), *map(str.rjust, line[1:], widths[1:])] for line in lines)
+        head, *body = ([line[0].ljust(widths[0]), *map(str.rjust, line[1:], widths[1:], strict=False)] for line in lines)
         rule = ["-" * widths[0], *(":".rjust(width, "-") for width in widths[1:])]
         rows = [f"| {' | '.join(line)} |" for line in (head, rule, *body)]
         return "\n".join([self.about, "", *rows, "", *(f"- {note}" for note in self.notes), ""])

@@ -10,14 +10,12 @@ from collections.abc import Callable
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
-from typing import TypeVar
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 Job = dict[str, str]
 Reply = dict[str, float]
-T = TypeVar("T")
 TIMEOUT_S = 60
 SILENCE_S = 30
 # Unpaced producing looks at the clock and at delivery reports once in so many records.
@@ -136,7 +134,7 @@ def read(job: Job) -> Reply:
         consumer.close()
 
 
-def retried(attempt: Callable[[], T], pause_s: float = 0.1) -> T:
+def retried[T](attempt: Callable[[], T], pause_s: float = 0.1) -> T:
     deadline = time.monotonic() + TIMEOUT_S
     while True:
         try:

@@ -41,7 +41,7 @@ class Topic:
         }
         self.acknowledged: Reply = {}
 
-    def with_workload(self, workload: Workload) -> "Topic":
+    def with_workload(self, workload: Workload) -> Topic:
         """The same topic under another load, with nothing acknowledged yet."""
         other = Topic(self.cluster, self.loads, workload)
         other.job = self.job

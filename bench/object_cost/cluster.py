@@ -39,7 +39,7 @@ class Sample:
     latencies_ms: Counter[str]
     consumed: int
 
-    def __sub__(self, earlier: "Sample") -> "Sample":
+    def __sub__(self, earlier: Sample) -> Sample:
         return Sample(
             self.seconds - earlier.seconds,
             self.cpu_s - earlier.cpu_s,

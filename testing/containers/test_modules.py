@@ -34,7 +34,7 @@ def start(klamm, create, tools, tmp_path):
     programs = {
         "go": [tools / "go/start"],
         "python": [tools / "python/bin/python", MODULES / "start.py"],
-        "node": [tools / "programs/bin/node", shutil.copy(MODULES / "node/start.mjs", tmp_path)],
+        "node": [shutil.which("node"), shutil.copy(MODULES / "node/start.mjs", tmp_path)],
         "java": [shutil.which("java"), "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", f"-Duser.home={tmp_path}", "-cp", classes, "Start"],
     }
 

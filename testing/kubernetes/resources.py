@@ -22,7 +22,7 @@ class Resource:
         self.ns, self.kind, self.name = ns, kind, name
         ns.create(manifest(kind, name, **spec))
 
-    def change(self, **spec: Any) -> "Resource":
+    def change(self, **spec: Any) -> Resource:
         self.ns.patch(self.kind, self.name, {"spec": spec})
         return self
 
@@ -33,7 +33,7 @@ class Resource:
     def status(self) -> Object:
         return dict(self.ns.get(self.kind, self.name).get("status", {}))
 
-    def reaches(self, reason: str, text: str = "") -> "Resource":
+    def reaches(self, reason: str, text: str = "") -> Resource:
         """Waits until the condition Ready has this reason for the present spec, and this text in its message."""
 
         def is_there() -> bool:
@@ -45,7 +45,7 @@ class Resource:
         self.ns.wait(f"{self.kind} {self.name} to be {reason}: {text}", is_there)
         return self
 
-    def ready(self) -> "Resource":
+    def ready(self) -> Resource:
         return self.reaches("Reconciled")
 
 

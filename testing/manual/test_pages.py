@@ -34,7 +34,7 @@ DATABASE_NUMBERS = itertools.count()
 class Step:
     """How a command differs from the default."""
 
-    before: Sequence[str | Callable[["Shell"], object]] = ()  # preconditions: commands, or functions
+    before: Sequence[str | Callable[[Shell], object]] = ()  # preconditions: commands, or functions
     replace: dict[str, str] = field(default_factory=dict)
     status: int = 0
     prints: str = ""

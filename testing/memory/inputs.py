@@ -92,7 +92,7 @@ class Connection:
         nonce, salt, iterations = (field[2:] for field in challenge.split(","))
         key, final = client_key(password, salt, int(iterations)), f"c=biws,r={nonce}"
         signature = hmac.digest(hashlib.sha256(key).digest(), f"{first},{challenge},{final}".encode(), "sha256")
-        self.authenticate(f"{final},p={b64encode(bytes(map(xor, key, signature))).decode()}")
+        self.authenticate(f"{final},p={b64encode(bytes(map(xor, key, signature, strict=False))).decode()}")
 
     def authenticate(self, message: str) -> str:
         response = self.call(SASL_AUTHENTICATE, 0, struct.pack(">i", len(message)) + message.encode())

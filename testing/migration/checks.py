@@ -2,12 +2,9 @@
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import TypeVar
 
 from sides import Failure, Logs, Partition, Record
 from workload import COMPACTED, INPUTS, Ledger
-
-K = TypeVar("K")
 
 
 def require(condition: object, what: str) -> None:
@@ -15,7 +12,7 @@ def require(condition: object, what: str) -> None:
         raise Failure(what)
 
 
-def require_equal(what: str, expected: Mapping[K, object], found: Mapping[K, object]) -> None:
+def require_equal[K](what: str, expected: Mapping[K, object], found: Mapping[K, object]) -> None:
     if differing := [key for key in {**expected, **found} if expected.get(key) != found.get(key)]:
         shown = "; ".join(f"{key}: expected {expected.get(key)!s:.200}, found {found.get(key)!s:.200}" for key in differing[:3])
         raise Failure(f"{what}: {len(differing)} differ, such as {shown}")

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import kafka
 from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, KafkaException, TopicPartition
@@ -13,7 +13,6 @@ from klamm_harness import WaitTimeout, poll
 
 DEADLINE_S = 180
 REQUEST_S = 10
-T = TypeVar("T")
 Partition = tuple[str, int]
 
 
@@ -33,7 +32,7 @@ class Record(NamedTuple):
 Logs = dict[Partition, dict[int, Record]]
 
 
-def wait_for(what: str, condition: Callable[[], T | None], pause_s: float = 0.5) -> T:
+def wait_for[T](what: str, condition: Callable[[], T | None], pause_s: float = 0.5) -> T:
     """Returns the first result that is true. An error of the client counts as false: brokers come and go."""
 
     def attempt() -> Any:
@@ -63,7 +62,7 @@ class Side:
         common = {"bootstrap.servers": self.bootstrap, "log_level": 0, "reconnect.backoff.max.ms": 500, "retry.backoff.max.ms": 500}
         return common | {key.replace("_", "."): value for key, value in settings.items()}
 
-    def ask(self, what: str, request: Callable[[Any], T]) -> T:
+    def ask[T](self, what: str, request: Callable[[Any], T]) -> T:
         """Each attempt has a new client: librdkafka's admin keeps a leader that it has cached."""
         return wait_for(f"{self.name}: {what}", lambda: [request(AdminClient(self.config()))])[0]
 

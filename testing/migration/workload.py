@@ -52,7 +52,7 @@ class Ledger:
     acknowledged: set[tuple[str, bytes]] = field(default_factory=set)
     aborted: set[tuple[str, bytes]] = field(default_factory=set)
     # Each record has its own.
-    numbers: "itertools.count[int]" = field(default_factory=itertools.count)
+    numbers: itertools.count[int] = field(default_factory=itertools.count)
 
 
 class Worker:

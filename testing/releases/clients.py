@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
-from typing import Any, TypeVar
+from typing import Any
 
 from cluster import Cluster
 from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, KafkaException, Producer, TopicPartition
@@ -10,7 +10,6 @@ from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from klamm_harness import DEADLINE_S, PASSWORD, poll, wait_for
 
 Partition = tuple[str, int]
-T = TypeVar("T")
 # A whole minute, long ago.
 BEGIN_MS = 1_700_000_040_000
 # The names of background work whose owner is revoked begin with this.
@@ -30,7 +29,7 @@ TRANSIENT = [
 ]
 
 
-def retried(request: Callable[..., T], *arguments: object, **keywords: object) -> T:
+def retried[T](request: Callable[..., T], *arguments: object, **keywords: object) -> T:
     """For the requests that librdkafka does not repeat by itself."""
 
     def attempt() -> Any:

@@ -125,7 +125,7 @@ class Cluster:
         self.registry = stack.enter_context(closing(http.client.HTTPConnection(self.http[0], timeout=DEADLINE_S)))
 
     @cached_property
-    def source(self) -> "Cluster":
+    def source(self) -> Cluster:
         """The single broker that this cluster's mirrors copy. It is started on its own."""
         return Cluster(self.stack, self.binary, Backend(), self.level, self.host, self.ports)
 

@@ -56,7 +56,7 @@ class Fixture:
         return lzma.compress(packed.getvalue(), filters=[{"id": lzma.FILTER_LZMA2, "preset": 3, "dict_size": 64 << 20}])
 
     @classmethod
-    def unpack(cls, packed: bytes) -> "Fixture":
+    def unpack(cls, packed: bytes) -> Fixture:
         files: dict[str, bytes] = {}
         with tarfile.open(fileobj=io.BytesIO(lzma.decompress(packed))) as archive:
             for entry in archive:

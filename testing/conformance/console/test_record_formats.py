@@ -58,7 +58,7 @@ def test_plain_numbers_are_no_failures_and_damaged_records_are(broker):
     prefix = struct.pack(">bi", 0, schema_id)
     values = [long(42), long(EPOCH_MS), prefix + b"\0\0\7", prefix + b"\xff", b"\0\x7f\0\0\0\1"]
     keys = [prefix + b"\x0e" + long(EPOCH_MS), b"tea" + long(EPOCH_MS), long(7) + long(EPOCH_MS), prefix + b"\x0e\x0e", b"k"]
-    create(broker, topic, map(raw, keys, values))
+    create(broker, topic, map(raw, keys, values, strict=False))
 
     def failures(side):
         return [record["offset"] for record in step(broker, topic, "scan")["records"] if record[side]["error"]]

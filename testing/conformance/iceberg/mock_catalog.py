@@ -43,7 +43,7 @@ def sigv4(secret: str, scope: str, method: str, target: str, headers: Mapping[st
 
 
 class Handler(BaseHTTPRequestHandler):
-    server: "Catalog"
+    server: Catalog
 
     def do_GET(self) -> None:
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))

@@ -90,7 +90,7 @@ class Topic:
         # By the first five bytes of a value. A decoder returns the value's columns, or None for a deletion.
         self.decoders: dict[bytes, Callable[[bytes], Row | None]] = {}
 
-    def create(self, mode: str = "append", partitions: int = 1, config: dict[str, str] | None = None, **settings: object) -> "Topic":
+    def create(self, mode: str = "append", partitions: int = 1, config: dict[str, str] | None = None, **settings: object) -> Topic:
         """The keywords are the settings below `klamm.iceberg`, with underscores for dots."""
         self.mode = mode
         settings = {"mode": mode, "commit_interval_ms": 200} | settings

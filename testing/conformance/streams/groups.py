@@ -60,7 +60,7 @@ def encode_tasks(owned: set[Task]) -> list[Message]:
 class Member:
     """It owns the tasks of the latest response, and reports them in its next heartbeat."""
 
-    def __init__(self, group: "Group", member_id: str, **metadata: object) -> None:
+    def __init__(self, group: Group, member_id: str, **metadata: object) -> None:
         self.group, self.id = group, member_id
         self.metadata: Message = {"process_id": member_id, "rebalance_timeout_ms": 300_000, "topology": group.topology} | metadata
         self.epoch = self.endpoint_epoch = 0
@@ -77,7 +77,7 @@ class Member:
         fields |= {"active_tasks": encode_tasks(self.active), "standby_tasks": encode_tasks(self.standby), "warmup_tasks": []}
         return self.group.call("StreamsGroupHeartbeat", version, **fields | (self.metadata if self.epoch == 0 else {}) | changes)
 
-    def heartbeat(self, **changes: Any) -> "Member":
+    def heartbeat(self, **changes: Any) -> Member:
         self.response = response = self.send(**changes)
         assert error_of(response) == (0, None)
         assert len({response[role] is None for role in ROLES}) == 1

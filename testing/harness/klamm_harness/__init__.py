@@ -1,6 +1,6 @@
 """What all Python suites share: brokers and clusters as child processes, their ports, MinIO, and waiting for conditions.
 
-It imports only the standard library of Python 3.10, because the suites have different environments. `../suite.sh` puts it on the path.
+It imports only the standard library, because the suites have different environments. `../suite.sh` puts it on the path.
 """
 
 from .broker import Broker, BrokerProcess, check_logs, start_together

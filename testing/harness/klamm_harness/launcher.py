@@ -16,7 +16,7 @@ class Launcher:
         self.folder, self.kind, self.stack = folder, kind, ExitStack()
         self.brokers: list[Broker] = []
 
-    def __enter__(self) -> "Launcher":
+    def __enter__(self) -> Launcher:
         return self
 
     def __exit__(self, *_: object) -> None:

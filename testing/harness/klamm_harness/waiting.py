@@ -2,9 +2,8 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar, cast
+from typing import cast
 
-T = TypeVar("T")
 # Only a test that fails waits so long.
 DEADLINE_S = 120
 FIRST_PAUSE_S = 0.02
@@ -14,7 +13,7 @@ class WaitTimeout(AssertionError):
     """The goal was not reached in time."""
 
 
-def poll(goal: str, fetch: Callable[[], T], is_done: Callable[[T], object], seconds: float = DEADLINE_S, pause_s_max: float = 0.05) -> T:
+def poll[T](goal: str, fetch: Callable[[], T], is_done: Callable[[T], object], seconds: float = DEADLINE_S, pause_s_max: float = 0.05) -> T:
     """Returns the first value of `fetch` that `is_done` accepts. The pause between two calls grows to `pause_s_max`."""
     deadline, pause_s = time.monotonic() + seconds, FIRST_PAUSE_S
     while not is_done(value := fetch()):
@@ -26,7 +25,7 @@ def poll(goal: str, fetch: Callable[[], T], is_done: Callable[[T], object], seco
     return value
 
 
-def wait_for(goal: str, condition: Callable[[], T | None], seconds: float = DEADLINE_S, pause_s_max: float = 0.2) -> T:
+def wait_for[T](goal: str, condition: Callable[[], T | None], seconds: float = DEADLINE_S, pause_s_max: float = 0.2) -> T:
     """Returns the first true value of `condition`."""
     return cast(T, poll(goal, condition, bool, seconds, pause_s_max))
 

@@ -25,7 +25,7 @@ class Dockerfile:
     workdir: str
 
     @staticmethod
-    def read() -> "Dockerfile":
+    def read() -> Dockerfile:
         stage = (ROOT / "deploy/Dockerfile").read_text().replace("\\\n", " ").rpartition("\nFROM ")[2]
 
         def lines(instruction: str) -> list[str]:

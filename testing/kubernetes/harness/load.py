@@ -136,7 +136,7 @@ class Load:
 
     def progress(self) -> None:
         """Waits until new records were acknowledged and consumed on every partition."""
-        before = list(map(max, self._acked_end, self._consumed_end))
+        before = list(map(max, self._acked_end, self._consumed_end, strict=False))
         acked, consumed = self._acked_end, self._consumed_end
         self._wait("new records on every partition", lambda: all(min(acked[p], consumed[p]) > before[p] for p in self._parts))
 

@@ -14,7 +14,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from .api import Object, is_ready
 from .kubelet import Kubelet
@@ -25,7 +25,6 @@ from .processes import ROOT, SYSTEM_PATH, kill, program, run, spawn, tail, tool
 from .volumes import data
 from .waiting import wait
 
-T = TypeVar("T")
 Done = subprocess.CompletedProcess[str]
 
 
@@ -77,7 +76,7 @@ class Namespace:
     def ready_pods(self, labels: str = "") -> builtins.list[str]:
         return sorted(pod["metadata"]["name"] for pod in self.pods(labels) if is_ready(pod))
 
-    def wait(self, what: str, condition: Callable[[], T | None], seconds: float = 180) -> T:
+    def wait[T](self, what: str, condition: Callable[[], T | None], seconds: float = 180) -> T:
         def checked() -> T | None:
             assert not self.kubelet.errors, f"the stand-in kubelet failed:\n{self.kubelet.errors[0]}"
             return condition()
