@@ -116,8 +116,8 @@ def test_service_account_is_named_by_fallback_claim(start):
     assert broker.kafka_topics() == ["billing"]
     broker.produce("billing", "paid")
 
-    for key in FALLBACK:
-        del broker.configs[key]
+    del broker.configs["sasl.oauthbearer.fallback.claim.name"]
+    broker.configs["sasl.oauthbearer.fallback.prefix"] = ""
     broker.restart()
     assert broker.kafka_topics() is None
 
