@@ -73,7 +73,7 @@ class DuckDb:
         return [dict(zip(result.columns, row, strict=True)) for row in result.fetchall()]
 
     def count(self, namespace: str, table: str) -> int:
-        return int(self.connection.sql(f'SELECT count(*) FROM klamm.{namespace}."{table}"').fetchone()[0])
+        return int(self.connection.sql(f'SELECT count(*) FROM klamm.{namespace}."{table}"').fetchall()[0][0])
 
 
 def query_clickhouse(sql: str) -> list[Row]:
