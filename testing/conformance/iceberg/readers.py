@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 import duckdb
 import pyarrow
-from klamm_harness import CACHE, PASSWORD, claim_port, spawn, temporary, wait_for_line
+from klamm_harness import CACHE, PASSWORD, claim_port, spawn, temporary, wait_for, wait_for_line
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.types import ListType, StringType, StructType, TimestampType
 
@@ -181,6 +181,15 @@ class Trino:
         process = spawn(stack, command, log, AWS_EC2_METADATA_DISABLED="true")
         wait_for_line(process, log, "SERVER STARTED", 400)
         self.connection = stack.enter_context(closing(trino.dbapi.connect("127.0.0.1", port, user="test", timezone="UTC")))
+
+        def has_node() -> object:
+            try:
+                return self.connection.cursor().execute("SELECT 1 FROM system.runtime.nodes WHERE state = 'active'").fetchall()
+            except trino.exceptions.TrinoQueryError:
+                return False
+
+        # It announces itself as a worker only after its start.
+        wait_for("Trino has a node", has_node)
 
     def rows(self, namespace: str, table: str, where: str) -> list[Row]:
         cursor = self.connection.cursor().execute(f'SELECT * FROM klamm.{namespace}."{table}" WHERE {where}')
