@@ -58,12 +58,28 @@ def test_a_misfit_after_the_first_rows_stops_the_query(broker):
         broker.klamm("sql", "-o", "csv", "-c", "SELECT p, pad FROM wide")
 
 
+@pytest.mark.parametrize("format, lines", [("json", ['{"n":1,"s":"a"}', "oops", '{"n":5000000000,"s":"b"}']), ("csv", ["1,a", "oops", "5000000000,b"])])
+def test_a_misfit_of_a_declared_column_is_an_error(broker, format, lines):
+    put(broker, "t", *lines)
+    broker.sql(f"CREATE TABLE t (n INT, s TEXT) WITH (format = '{format}')")
+    for sql in ["SELECT sum(n) FROM t", "SELECT * FROM t", "SELECT s FROM t WHERE n > 0", "CREATE TABLE copy AS SELECT n FROM t"]:
+        with pytest.raises(Refused, match=r"column n of t is Int32, and t\[0\] offset 2 has the value 5000000000; declare .* _decode_error"):
+            broker.sql(sql)
+    rows, warnings = ask(broker, "SELECT count(s) FROM t")
+    assert rows == [(2,)] and "not fully decoded" in warnings
+    assert broker.sql("SELECT sum(n) FROM t WHERE _offset < 2") == [(1,)]
+    assert broker.sql("SELECT sum(n) FROM t WHERE _decode_error IS NULL") == [(1,)]
+    assert broker.sql("SELECT _offset, n FROM t WHERE _decode_error LIKE 'field n%'") == [(2, None)]
+    broker.sql("CREATE MATERIALIZED VIEW v AS SELECT n FROM t WHERE s = 'a'")
+    broker.settle("v")
+
+
 def test_what_is_lost_is_counted(broker):
     put(broker, "t", '{"n":1,"d":1.005}', "oops", '{"n":"many"}', '{"n":" 25","t":"soon"}')
     assert "not fully decoded (see `_decode_error`): 1, such as t[0] offset 1: not a JSON object" in ask(broker, "SELECT d FROM t")[1]
     broker.sql("CREATE TABLE t (n INT, d DECIMAL(8, 2), t TEXT) WITH (format = 'json')")
-    rows, warnings = ask(broker, "SELECT sum(n), sum(d) FROM t")
-    assert rows == [(26, decimal.Decimal("1.01"))] and ": 3, such as t[0] offset 0: field d was rounded" in warnings
+    rows, warnings = ask(broker, "SELECT sum(n), sum(d), count(_decode_error) FROM t")
+    assert rows == [(26, decimal.Decimal("1.01"), 3)] and ": 3, such as t[0] offset 0: field d was rounded" in warnings
     rows, warnings = ask(broker, "SELECT count(*) FROM TUMBLE(t, t, INTERVAL '1 minute')")
     assert rows == [(0,)] and "rows that are in no window, since they have no time from 1970 to 2199: 4" in warnings
 
@@ -137,8 +153,8 @@ def test_learning_comes_to_an_end(broker):
 def test_a_number_is_no_time_of_day(broker):
     put(broker, "clock", '{"t":"5"}', '{"t":5}', '{"t":"10:30:00"}')
     broker.sql("CREATE TABLE clock (t TIME) WITH (format = 'json')")
-    rows, warnings = ask(broker, "SELECT t FROM clock ORDER BY _offset")
-    assert rows == [(None,), (None,), ("10:30:00",)]
+    rows, warnings = ask(broker, "SELECT t FROM clock WHERE _decode_error IS NULL")
+    assert rows == [("10:30:00",)]
     assert "not fully decoded (see `_decode_error`): 2, such as clock[0] offset 0: field t is not a valid Time" in warnings
 
 

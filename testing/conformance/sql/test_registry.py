@@ -139,8 +139,10 @@ def test_extreme_values(topic):
         record(size="float", times=times, end=logical("long", "timestamp-millis")), {"size": -largest, "times": {"a": 5}, "end": 2**63 - 1}
     )
     assert topic.ask("size::double") == ([(-largest,)], "")
-    rows, warnings = topic.ask('"end"')
-    assert rows == [(None,)] and "field end is not a valid" in warnings
+    with pytest.raises(Refused, match=r"the column end of extreme_values is Timestamp.*, and extreme_values\[0\] offset 0 has the value"):
+        topic.ask('"end"')
+    rows, warnings = topic.ask('"end", _decode_error IS NULL')
+    assert rows == [(None, False)] and "field end is not a valid" in warnings
     topic.broker.sql("CREATE MATERIALIZED VIEW with_maps AS SELECT times FROM extreme_values")
     eventually(lambda: topic.broker.sql("SELECT times['a'] FROM with_maps"), [("1970-01-01T00:00:00.005Z",)])
     numbers = Topic(topic.broker, "numbers")

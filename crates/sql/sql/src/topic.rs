@@ -244,6 +244,7 @@ impl TopicTable {
             filter: None,
             learner: self.learner.clone(),
             is_pass_requested: Arc::default(),
+            refuses_misfits: false,
             limit: None,
             unseen: None,
         })
@@ -326,6 +327,9 @@ impl TableProvider for TopicTable {
             limit,
             ..self.scan_of_ranges(projection, distribute_ranges(ranges, readers))?
         };
+        // A query that reads `_decode_error` can tell a misfit from a NULL. A materialized view must outlive a bad record.
+        scan.refuses_misfits = scan.decoder.schema().column_with_name(hidden::DECODE_ERROR).is_none()
+            && !Arc::ptr_eq(state.runtime_env(), &self.shared.view_runtime);
         if self.layout.format == ValueFormat::Json && self.layout.inference.is_none() && filters.is_empty() {
             let unseen = UnseenColumns::new(
                 &self.name,

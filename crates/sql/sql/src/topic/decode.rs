@@ -47,6 +47,8 @@ pub(crate) struct DecodedRecords {
     pub(crate) errors: Vec<(usize, String)>,
     /// Values that don't fit their inferred columns. They were decoded as NULL, so `rows` must not be used if there are any.
     pub(crate) misfits: Vec<ValueFault>,
+    /// The first value that does not fit its declared column. It was decoded as NULL, and its row is in `errors`.
+    pub(super) declared_misfit: Option<ValueFault>,
     /// Fields of the records that have no column. Empty if the columns are declared.
     pub(crate) new_fields: Vec<ValueFault>,
 }
@@ -127,7 +129,10 @@ impl Decoder {
         };
         let ResolvedBatch { mut errors, unmapped_fields, .. } = resolved.unwrap_or_default();
         errors.extend(unreadable);
+        let mut declared_misfit = None;
         if self.layout.inference.is_none() {
+            declared_misfit =
+                faults.iter().find(|fault| matches!(fault.kind, ValueFaultKind::Misfit(_))).cloned();
             errors.extend(faults.drain(..).map(|fault| (fault.row, fault.reason())));
         }
         faults.extend(unmapped_fields);
@@ -142,7 +147,7 @@ impl Decoder {
         // Set the row count explicitly, because the projection may have no columns, as in `count(*)`.
         let options = RecordBatchOptions::new().with_row_count(Some(records.len()));
         let rows = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns.collect(), &options)?;
-        Ok(DecodedRecords { rows, errors, misfits, new_fields })
+        Ok(DecodedRecords { rows, errors, misfits, declared_misfit, new_fields })
     }
 }
 

@@ -1,14 +1,15 @@
 //! Handles the values and fields that a topic scan's columns can't hold.
 //!
 //! Contract: a value that does not fit an inferred column widens the column and fails the attempt. So does a new field, if the statement
-//! needs all fields and can still be retried. Any other lost data is counted in a warning.
+//! needs all fields and can still be retried. A value that does not fit a declared column fails the statement, unless that reads
+//! `_decode_error`. Any other lost data is counted in a warning.
 
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 
 use datafusion::{arrow::array::RecordBatch, common::runtime::JoinSet, error::Result};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use klamm_client::Fetched;
-use klamm_sql_core::{ValueFault, quoted};
+use klamm_sql_core::{ValueFault, ValueFaultKind, excerpt, quoted};
 
 use super::{
     DecodedRecords, hidden,
@@ -32,6 +33,16 @@ impl Scan {
                 (true, true) => {}
                 (false, true) => progress.guesses.request_retry(pass),
             }
+        }
+        if let Some(ValueFault { row, column, value, kind: ValueFaultKind::Misfit(data_type) }) =
+            decoded.declared_misfit.as_ref().filter(|_| self.refuses_misfits)
+        {
+            return Err(ErrorKind::Invalid.with_message(format!(
+                "the column {} of {topic} is {data_type}, and {} has the value {value}; declare the column wider or as TEXT, \
+                 or skip such records with WHERE _decode_error IS NULL",
+                excerpt(column.as_bytes()),
+                record_location(*row),
+            )));
         }
         if let Some(first) = decoded.new_fields.first().filter(|_| progress.guesses.takes_all_fields()) {
             let raw_value_expr = if self.decoder.layout().has_reader_schemas() {

@@ -45,6 +45,8 @@ pub(crate) struct Scan {
     pub(crate) learner: Option<LayoutLearner>,
     /// Whether one of the readers has already requested an inference pass over all ranges of the scan.
     pub(crate) is_pass_requested: Arc<AtomicBool>,
+    /// Whether a value that does not fit its declared column is an error. Otherwise it is NULL, with a warning.
+    pub(crate) refuses_misfits: bool,
     /// The maximum number of rows that the query needs.
     pub(crate) limit: Option<usize>,
     /// Detects misspelled column names. It is set only if the columns are declared and the entire topic is read.
