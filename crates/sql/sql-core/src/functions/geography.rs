@@ -80,8 +80,14 @@ fn parse_area(text: &str) -> Result<MultiPolygon> {
 }
 
 fn encode_geohash(call: &CallArguments) -> Result<ArrayRef> {
+    // The library wraps the eastern and northern edges around to the opposite ones. This margin is within the smallest cell.
+    const MARGIN_DEGREES: f64 = 1e-9;
+    let inside = |point: Point| Coord {
+        x: point.x().min(180.0 - MARGIN_DEGREES),
+        y: point.y().min(90.0 - MARGIN_DEGREES),
+    };
     let hashes = call.map_numbers(0, |_, row| {
-        let hash = valid_point(row).map(|point| geohash::encode(point.0, row[2] as usize)).transpose();
+        let hash = valid_point(row).map(|point| geohash::encode(inside(point), row[2] as usize)).transpose();
         hash.map_err(|error| exec_datafusion_err!("geohash: {error}"))
     })?;
     Ok(Arc::new(StringArray::from(hashes)))

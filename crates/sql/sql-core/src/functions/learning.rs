@@ -166,10 +166,22 @@ impl TrainingAccumulator {
         // Rows arrive in any order, so sort them to make the model deterministic.
         let mut rows: Vec<_> = self.numbers.chunks(self.width).collect();
         rows.sort_unstable_by(|a, b| a.partial_cmp(b).expect("the numbers are finite"));
-        let features = rows.iter().flat_map(|row| &row[1..]).copied().collect();
+        let mut scales: Vec<_> = (1..self.width).map(|column| Scale::of(&rows, column)).collect();
+        if self.method == TrainingMethod::KMeans {
+            // Distances keep their proportions only if all features have the same unit.
+            let unit = scales.iter().map(|scale| scale.unit).fold(0.0, f64::max);
+            scales.iter_mut().for_each(|scale| scale.unit = unit);
+        }
+        let features = rows.iter().flat_map(|row| scales.iter().zip(&row[1..]).map(Scale::standardize));
+        let features = features.map(|number| number.is_finite().then_some(number)).collect::<Option<_>>()?;
         let features = DenseMatrix::new(rows.len(), self.width - 1, features, false).ok()?;
+        // Converts a model of the standardized features to one of the features as given.
         let model = |intercept: &f64, weights: &DenseMatrix<f64>| {
-            [intercept].into_iter().chain(weights.iterator(0)).copied().collect()
+            let weights = weights.iterator(0).zip(&scales).map(|(weight, scale)| scale.per_unit(*weight));
+            let weights: Vec<_> = weights.collect();
+            let shift: f64 = weights.iter().zip(&scales).map(|(weight, scale)| weight * scale.center).sum();
+            let model = [vec![intercept - shift], weights].concat();
+            model.iter().all(|number| number.is_finite()).then_some(model)
         };
         match self.method {
             TrainingMethod::KMeans => kmeans_centers(&rows, &features),
@@ -177,14 +189,43 @@ impl TrainingAccumulator {
             TrainingMethod::Linear => {
                 let targets: Vec<_> = rows.iter().map(|row| row[0]).collect();
                 let fitted = LinearRegression::fit(&features, &targets, Default::default()).ok()?;
-                Some(model(fitted.intercept(), fitted.coefficients()))
+                model(fitted.intercept(), fitted.coefficients())
             }
             TrainingMethod::Logistic => {
                 let classes: Vec<_> = rows.iter().map(|row| row[0] as i32).collect();
                 let fitted = LogisticRegression::fit(&features, &classes, Default::default()).ok()?;
-                Some(model(fitted.intercept().get((0, 0)), fitted.coefficients()))
+                model(fitted.intercept().get((0, 0)), fitted.coefficients())
             }
         }
+    }
+}
+
+/// The location and spread of a feature. The solvers have absolute tolerances, so they ignore a feature whose spread is small beside its
+/// size or beside another feature's, such as a time since 1970. They get standardized features instead.
+struct Scale {
+    center: f64,
+    /// A power of two near the mean absolute deviation, so that dividing by it loses no digits. Zero for a constant feature.
+    unit: f64,
+}
+
+impl Scale {
+    fn of(rows: &[&[f64]], column: usize) -> Self {
+        let first = rows.first().map_or(0.0, |row| row[column]);
+        // Averaging differences makes the center of a constant feature exact, and its spread zero.
+        let mean = |term: &dyn Fn(f64) -> f64| {
+            rows.iter().map(|row| term(row[column]) / rows.len() as f64).sum::<f64>()
+        };
+        let center = first + mean(&|number| number - first);
+        let spread = mean(&|number| (number - center).abs());
+        Self { center, unit: if spread.is_normal() { spread.log2().floor().exp2() } else { 0.0 } }
+    }
+
+    fn standardize((scale, number): (&Self, &f64)) -> f64 {
+        scale.per_unit(number - scale.center)
+    }
+
+    fn per_unit(&self, number: f64) -> f64 {
+        if self.unit == 0.0 { 0.0 } else { number / self.unit }
     }
 }
 
