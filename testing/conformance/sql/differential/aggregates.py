@@ -33,8 +33,8 @@ GROUPED_ONLY = {
 }
 EXTREMA = "6 min({same}) ; max({same})"
 ORDERED_SET = """
-0.6 percentile_disc(0.5) WITHIN GROUP (ORDER BY {same}) ; percentile_disc(0.25) WITHIN GROUP (ORDER BY {same} DESC)
-0.4 mode() WITHIN GROUP (ORDER BY {same})
+0.3 percentile_disc(0.5) WITHIN GROUP (ORDER BY {same}) ; percentile_disc(0.25) WITHIN GROUP (ORDER BY {same} DESC)
+0.2 mode() WITHIN GROUP (ORDER BY {same})
 """
 HAS_EXTREMA = [type for type in SORTABLE if type != Type.BOOL]
 WINDOW_FORMS = {

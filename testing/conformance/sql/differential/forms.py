@@ -95,7 +95,7 @@ FORMS = {
 0.5 {text} LIKE {text!} || '%' ; {text} LIKE '%!%' ESCAPE '!' ; starts_with({text}, {needle})
 1 {text} {not}SIMILAR TO {similar}
 2 {text} ~ {regex} ; {text} ~* {regex} ; {text} !~ {regex} ; {text} !~* {regex}
-2 {stamp} - {moment} {compare} {interval} ; {date} - {date} {compare} {int}
+4 {stamp!} - {moment!} {compare} {interval!} ; {stamp} - {stamp} {compare} {interval} ; {date} - {date} {compare} {int}
 0.6 {int}::int::boolean ; {bool_text}::boolean ; {bool}::text::boolean
 0.6 {int} = ANY ({ints}) ; {int} {compare} ALL ({ints}) ; {text} = ANY ({texts}) ; {ints} @> {ints} ; {ints} && {ints} ; {ints} = {ints}
 0.1 ({moment!}, {moment!}) OVERLAPS ({moment!}, {moment!})

@@ -54,6 +54,17 @@ def top_per_group(relations: Relations) -> Node:
     return syntax(template, table.columns[0], make.key(scope), listed(terms), table.node)
 
 
+def named_window(relations: Relations) -> Node:
+    """Several functions share a window, and one of them adds a frame to it."""
+    make, table = relations.make, relations.table()
+    scope = Scope(table.columns)
+    calls = ["row_number() OVER w", "sum({int!}) OVER w", "lag({sortable!}) OVER w", "count({sortable!}) OVER (w ROWS {small} PRECEDING)"]
+    items = [syntax(f"{{}} AS c{number}", make.fill(Type.SYNTAX, call, scope, 0)) for number, call in enumerate(calls)]
+    template = f"SELECT {{}}, {{}} FROM {{}} WINDOW w AS (PARTITION BY {{}} ORDER BY {{}}{make.direction()}, {{}})"
+    key = table.columns[0]
+    return syntax(template, key, droppable(make.rng.sample(items, 2)), table.node, make.key(scope), make.key(scope), key)
+
+
 def unmatched(relations: Relations) -> Node:
     """An outer join with a condition on its nullable side, which may or may not turn it into an inner or an anti join."""
     make, left, right = relations.make, relations.table(), relations.table()
@@ -78,5 +89,5 @@ IDIOMS: dict[str, list[Callable[[Relations], Node]]] = {
     "subquery": [counted_matches],
     "cte": [volatile_twice],
     "aggregate": [extremes],
-    "window": [top_per_group],
+    "window": [top_per_group, top_per_group, named_window],
 }

@@ -17,7 +17,7 @@ from .values import SORTABLE, comparable
 from .windows import window
 
 KINDS = {"expression": 28, "join": 13, "subquery": 18, "set": 7, "cte": 6, "aggregate": 15, "window": 13}
-IDIOM_SHARES = {"expression": 0.03, "join": 0.12, "subquery": 0.08, "cte": 0.05, "aggregate": 0.2, "window": 0.1}
+IDIOM_SHARES = {"expression": 0.03, "join": 0.12, "subquery": 0.08, "cte": 0.05, "aggregate": 0.2, "window": 0.15}
 SET_OPERATORS = ["UNION", "UNION ALL", "UNION ALL", "INTERSECT", "INTERSECT ALL", "EXCEPT", "EXCEPT ALL"]
 
 

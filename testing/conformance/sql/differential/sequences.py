@@ -2,7 +2,7 @@
 
 import itertools
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from .lockstep import Role, Step
 from .queries import Shape
@@ -19,17 +19,18 @@ type Steps = Iterator[Step]
 CATALOG = """
 SELECT c.relname::text, c.relkind::text, a.attname::text, format_type(a.atttypid, a.atttypmod), coalesce(a.attnum = ANY (p.conkey), false)
 FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid LEFT JOIN pg_constraint p ON p.conrelid = c.oid AND p.contype = 'p'
-WHERE c.relname ~ '^{prefix}' AND c.relkind IN ('r', 'v') AND a.attnum > 0 AND NOT a.attisdropped ORDER BY c.relname, a.attnum
+WHERE c.relname ~ '^{prefix}' AND c.relkind IN ('r', 'v') AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
+ORDER BY c.relname, a.attnum
 """
 SPELLINGS = {"integer": "int", "character varying": "varchar", " without time zone": "", " with time zone": "tz"}
 TYPES = {name: type for type, name in SQL_NAMES.items()} | {"smallint": Type.INT, "varchar": Type.TEXT}
 DML = {"insert": 6, "insert select": 3, "update": 6, "delete": 3.5, "truncate": 0.5, "narrowing": 0.7, "query": 2}
-DDL = {"create": 0.7, "create as": 1.2, "view": 1.5, "add column": 1.2, "rename": 0.8, "rename column": 0.3, "drop": 0.8, "misuse": 0.6}
+DDL = {"create": 0.7, "create as": 1.2, "view": 1.5, "add column": 1.2, "rename": 0.8, "rename column": 0.3, "drop": 0.8, "misuse": 1}
 BEGINS = {"BEGIN": 10, "START TRANSACTION": 1, "BEGIN READ ONLY": 1, "BEGIN ISOLATION LEVEL REPEATABLE READ": 0.5}
 
 
 def read_catalog(postgres: Session, prefix: str) -> tuple[list[Table], list[Table]]:
-    """The tables and the views."""
+    """The tables and the views, without generated columns."""
     rows = [[str(value and value.content) for value in row] for row in postgres.must(CATALOG.format(prefix=prefix)).rows]
     found: dict[str, list[Table]] = {"r": [], "v": []}
     for (name, kind), group in itertools.groupby(rows, lambda row: (row[0], row[1])):
@@ -188,7 +189,7 @@ class Sequence:
                 case "error":
                     yield Step(Role.READ, syntax(f"SELECT * FROM {self.prefix}missing"))
                 case _:
-                    yield replace(check(only or rng.choice(committed), is_on_second_connection=True), role=Role.READ)
+                    yield Step(Role.READ, syntax(f"SELECT * FROM {only or rng.choice(committed)}"), is_on_second_connection=True)
         ending = rng.weighted({"COMMIT": 5, "ROLLBACK": 3, "": 1})
         yield control(ending) if ending else Step(Role.DISCONNECT, syntax(""))
         self.refresh()

@@ -40,6 +40,7 @@ class Writes:
         _, *columns = random_columns(rng, rng.randint(1, 4))
         key = rng.weighted({"id int PRIMARY KEY": 6, "id int": 3, "id int NOT NULL": 1, "composite": 1})
         definitions = ["id int" if key == "composite" else key, *(self.definition(each, 0.25) for each in columns)]
+        definitions += ["g bigint GENERATED ALWAYS AS (k::bigint * 2) STORED"] * rng.chance(0.02)
         definitions += ["PRIMARY KEY (id, k)"] * (key == "composite")
         definitions += ["CHECK (k < 4)"] * rng.chance(0.02)
         return syntax(f"CREATE TABLE {rng.one_of('', '', '', 'IF NOT EXISTS ')}{name} ({', '.join(definitions)})")
@@ -103,6 +104,9 @@ class Writes:
         if target.type in EXACT and target.name != "k" and rng.chance(0.1):
             return literal(Type.DECIMAL, rng.one_of("0.5", "1.5", "2.5", "-2.5", "1.005", "2.675"))
         text = rng.choice(target.pool())
+        if self.may_bind and target.type == Type.TIMESTAMP and rng.chance(0.5):
+            # As JDBC sends a timestamp: text without a type, whose offset PostgreSQL ignores.
+            return Node(Type.SYNTAX, (), parameter=f"{text}+02")
         if self.may_bind and rng.chance(0.8):
             return parameter(target.type, text)
         return Node(Type.SYNTAX, (target.literal(text),))
