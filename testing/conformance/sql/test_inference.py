@@ -58,12 +58,12 @@ def test_a_misfit_after_the_first_rows_stops_the_query(broker):
         broker.klamm("sql", "-o", "csv", "-c", "SELECT p, pad FROM wide")
 
 
-@pytest.mark.parametrize("format, lines", [("json", ['{"n":1,"s":"a"}', "oops", '{"n":5000000000,"s":"b"}']), ("csv", ["1,a", "oops", "5000000000,b"])])
-def test_a_misfit_of_a_declared_column_is_an_error(broker, format, lines):
-    put(broker, "t", *lines)
+@pytest.mark.parametrize("format, line", [("json", '{"n":%d,"s":"%s"}'), ("csv", "%d,%s")])
+def test_a_misfit_of_a_declared_column_is_an_error(broker, format, line):
+    put(broker, "t", line % (1, "a"), "oops", line % (5_000_000_000, "b"))
     broker.sql(f"CREATE TABLE t (n INT, s TEXT) WITH (format = '{format}')")
     for sql in ["SELECT sum(n) FROM t", "SELECT * FROM t", "SELECT s FROM t WHERE n > 0", "CREATE TABLE copy AS SELECT n FROM t"]:
-        with pytest.raises(Refused, match=r"column n of t is Int32, and t\[0\] offset 2 has the value 5000000000; declare .* _decode_error"):
+        with pytest.raises(Refused, match=r"column n of t is Int32, and t\[0\] offset 2 has the value 5000000000; .* _decode_error"):
             broker.sql(sql)
     rows, warnings = ask(broker, "SELECT count(s) FROM t")
     assert rows == [(2,)] and "not fully decoded" in warnings

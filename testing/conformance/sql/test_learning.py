@@ -2,7 +2,8 @@
 
 import pytest
 
-FEATURES = ["n", "1767225600e0 + n * 600", "1767225600e3 + n * 600e3", "1767225600e9 + n * 600e9", "n * 1e-12", "-1e6 + n * 1e-3", "n * 1e150"]
+EPOCH_TIMES = [f"1767225600e{digits}::double + n * 600e{digits}::double" for digits in [0, 3, 9]]
+FEATURES = ["n", *EPOCH_TIMES, "n * 1e-12", "-1e6 + n * 1e-3", "n * '1e150'::double"]
 
 
 def with_data(feature):
