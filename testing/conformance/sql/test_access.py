@@ -73,7 +73,8 @@ STATEMENTS = [
     ("PAUSE m", "alter:m"),
     ("RESUME m", "alter:m"),
     ("DELETE FROM t", "read:t write:t"),
-    ("DROP TABLE t", "delete:t"),
+    ("ALTER TABLE t RENAME TO u", "alter:t read:t delete:t create:u describe:u"),
+    ("DROP TABLE u CASCADE", "delete:u delete:v"),
 ]
 
 
@@ -110,7 +111,8 @@ def test_each_statement_needs_its_rights(by_token, way, holder, other):
     with pytest.raises((Refused, psycopg.Error), match="lacks the right Read for files"):
         ask("SELECT onnx_predict('files/a.csv', 1.0)")
     audited = [line.split("change=")[1].split()[0] for line in broker.log().splitlines() if "SQL catalog changed" in line and "User:bob" in line]
-    assert audited == ["created", "replaced", "altered", "altered", "created", "created", "paused", "resumed", "dropped"]
+    assert audited == ["created", "replaced", "altered", "altered", "created", "created", "paused", "resumed", "renamed", "created",
+                       "dropped", "dropped"]
 
 
 @pytest.fixture

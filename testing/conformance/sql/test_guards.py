@@ -43,12 +43,19 @@ def test_only_its_own_kind_of_statement_drops_or_replaces_an_object(broker, kind
 def test_read_only_refuses_writes_until_it_ends(broker, login, begin, end):
     broker.sql("CREATE OR REPLACE TABLE stock AS SELECT * FROM (VALUES (1), (2), (3)) AS v(id)")
     with broker.connect(**login) as connection:
-        connection.execute(begin)
+
+        def begin_again():
+            connection.execute("ROLLBACK")
+            connection.execute(begin)
+
         for write in WRITES:
+            begin_again()
             with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
                 connection.execute(write)
+        begin_again()
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction), connection.cursor().copy("COPY stock FROM STDIN") as copy:
             copy.write("5\n")
+        begin_again()
         assert connection.execute("SELECT count(*) FROM stock").fetchall() == [(3,)]
         connection.execute(end)
         assert connection.execute("DELETE FROM stock").rowcount == 3

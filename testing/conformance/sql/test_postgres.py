@@ -37,8 +37,8 @@ def test_psycopg(broker, binary):
             ask("INSERT INTO t (a) VALUES (%s)", 1)
         connection.rollback()
         assert ask("UPDATE t SET b = %s WHERE a = %s", None, 1).rowcount == 1
-        with pytest.raises(psycopg.errors.FeatureNotSupported, match="nothing was rolled back"):
-            connection.rollback()
+        connection.rollback()
+        assert ask("SELECT * FROM t").fetchall() == [row]
 
 
 def test_parameters_get_the_types_of_their_columns(broker):

@@ -16,7 +16,7 @@ use std::{
 use clap::Args;
 use futures_util::FutureExt as _;
 use klamm::sql::{DatabaseEngine, DbConfig};
-use klamm_sql::{Error, Limits, Renderer, ResultFormat, Session, Statement, terminal};
+use klamm_sql::{Error, Limits, Renderer, ResultFormat, Session, Statement, TransactionStatus, terminal};
 use tokio::{io::AsyncReadExt as _, time::timeout};
 
 use self::{screen::TerminalWriter, server::Server};
@@ -86,7 +86,7 @@ async fn run_statements(args: SqlArgs, remote: &ConnectionArgs) -> Result<(), Cl
             let database =
                 DatabaseEngine::with_registry(config, args.registry.external_client(remote).await?)
                     .map_err(failed)?;
-            Engine::InProcess { session: database.session(), _database: database }
+            Engine::InProcess { session: database.session(), database }
         }
     };
     let mut runner = StatementRunner { engine, format: args.output, signals: Signals::new()? };
@@ -94,7 +94,7 @@ async fn run_statements(args: SqlArgs, remote: &ConnectionArgs) -> Result<(), Cl
         for command in &args.commands {
             runner.execute(command.trim_start_matches('\u{feff}')).await?;
         }
-        return Ok(());
+        return runner.check_is_committed();
     }
     if std::io::stdin().is_terminal() {
         return shell::run(runner).await;
@@ -103,7 +103,8 @@ async fn run_statements(args: SqlArgs, remote: &ConnectionArgs) -> Result<(), Cl
     let read = tokio::io::stdin().read_to_end(&mut bytes).await;
     read.map_err(|error| CliError::failed(format!("can't read standard input: {error}")))?;
     let unreadable = |reason| CliError::failed(format!("standard input {reason}; save the script as UTF-8"));
-    runner.execute(&super::text::decode(&bytes).map_err(unreadable)?).await
+    runner.execute(&super::text::decode(&bytes).map_err(unreadable)?).await?;
+    runner.check_is_committed()
 }
 
 fn failed(error: impl Into<Error>) -> CliError {
@@ -112,7 +113,7 @@ fn failed(error: impl Into<Error>) -> CliError {
 
 /// The engine that runs statements: in this process, or in a broker (`--server`).
 enum Engine {
-    InProcess { session: Session, _database: DatabaseEngine },
+    InProcess { session: Session, database: DatabaseEngine },
     Server(Box<Server>),
 }
 
@@ -186,11 +187,28 @@ impl StatementRunner {
         Ok(())
     }
 
-    /// Runs a statement, and returns the first column of its rows. Errors are ignored.
+    /// Fails if the statements have left a transaction open, which the exit rolls back.
+    fn check_is_committed(&self) -> Result<(), CliError> {
+        match &self.engine {
+            Engine::InProcess { session, .. } if session.transaction_status() != TransactionStatus::Idle => {
+                Err(CliError::failed("the transaction has no COMMIT, and was rolled back"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs a statement outside the user's transaction, and returns the first column of its rows. Errors are ignored.
     async fn first_column(&self, text: &str) -> Vec<String> {
         let mut lines = Vec::new();
         if let Ok(statement) = Statement::one(text) {
-            let _ = self.engine.run(statement, ResultFormat::Csv, &mut lines).await;
+            let apart = match &self.engine {
+                Engine::InProcess { database, .. } => {
+                    Some(Engine::InProcess { session: database.session(), database: database.clone() })
+                }
+                Engine::Server(_) => None,
+            };
+            let _ =
+                apart.as_ref().unwrap_or(&self.engine).run(statement, ResultFormat::Csv, &mut lines).await;
         }
         String::from_utf8_lossy(&lines)
             .lines()

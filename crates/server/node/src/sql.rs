@@ -37,7 +37,9 @@ use klamm_registry_client::RegistryClient;
 use klamm_sql::{
     Access, Caller, ClientHost, Database, FileAccess, Host, OpenStore, Settings, json_rows, quoted,
 };
-pub use klamm_sql::{Answer, ColumnSchema, Error, ErrorKind, Limits, Session, Statement, TableSchema, arrow};
+pub use klamm_sql::{
+    Answer, ColumnSchema, Error, ErrorKind, Limits, Session, Statement, TableSchema, TransactionStatus, arrow,
+};
 use serde_json::Value;
 
 use self::arrow::{
@@ -136,12 +138,13 @@ impl DatabaseEngine {
         )?)))
     }
 
-    /// Opens a session, for statements with parameters and for results that don't fit in memory.
+    /// Opens a session, for statements with parameters, for transactions that span calls, and for results that don't fit in memory.
     pub fn session(&self) -> Session {
-        self.0.session(Caller::PROGRAM, None)
+        self.0.session(Caller::PROGRAM, None).with_transactions()
     }
 
-    /// Runs statements in order, and stops at the first that fails. Returns the rows of the last one. Warnings go to the log.
+    /// Runs statements in order, and stops at the first that fails. Returns the rows of the last one. Warnings go to the log. Each
+    /// statement commits by itself, unless it stands between `BEGIN` and `COMMIT`.
     pub async fn execute_sql(&self, sql: &str) -> Result<Rows, Error> {
         let (rows, warnings) = self.execute_sql_with_warnings(sql).await?;
         for warning in warnings {
@@ -161,6 +164,10 @@ impl DatabaseEngine {
                 rows.batches.push(batch);
             }
             warnings.extend_from_slice(result.warnings());
+        }
+        if session.transaction_status() != TransactionStatus::Idle {
+            let message = "the transaction has no COMMIT, and was rolled back; a session() keeps one open between calls";
+            return Err(Error { kind: ErrorKind::Invalid, message: message.to_owned() });
         }
         Ok((rows, warnings))
     }

@@ -1,52 +1,61 @@
-//! Whether a connection's statements may write: `READ ONLY`, and the settings that stand for it. No I/O.
+//! The modes of a connection's transactions: `READ ONLY`, the isolation level, and the settings that stand for them. No I/O.
 
 use std::collections::BTreeMap;
 
+use klamm_sql::TransactionModes;
 use pgwire::error::PgWireResult;
 
 use crate::wire::user_error;
 
 const SESSION_SETTING: &str = "default_transaction_read_only";
 const TRANSACTION_SETTING: &str = "transaction_read_only";
+const SESSION_ISOLATION: &str = "default_transaction_isolation";
+const TRANSACTION_ISOLATION: &str = "transaction_isolation";
 
-/// A statement's change of the mode. True means read-only.
+/// A statement's change of the modes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ModeChange {
     /// For the open transaction.
-    Transaction(bool),
-    /// For later transactions. `None` returns to the mode of the login.
-    Session(Option<bool>),
+    Transaction(TransactionModes),
+    /// For later transactions.
+    Session(TransactionModes),
+    /// Returns these modes of the session to those of the login.
+    Reset { access: bool, isolation: bool },
 }
 
 impl ModeChange {
-    /// Recognizes a `SET` or a `RESET` of the mode. `words` are those of the statement `text`.
+    /// Recognizes a `SET` or a `RESET` of a mode. `words` are those of the statement `text`.
     pub(crate) fn parse(words: &[&str], text: &str) -> PgWireResult<Option<Self>> {
-        let value = || parse_flag(text.rsplit([' ', '\t', '\n', '=']).next().unwrap_or_default());
-        let words = Vec::from_iter(words.iter().copied().filter(|word| *word != "session"));
-        Ok(match &words[..] {
-            ["set", "characteristics", modes @ ..] => {
-                declared_mode(modes).map(|mode| Self::Session(Some(mode)))
+        let access = || read_only_mode(text.rsplit([' ', '\t', '\n', '=']).next().unwrap_or_default());
+        let declared = |words: &[&str]| {
+            TransactionModes::parse(words)
+                .ok_or_else(|| user_error("0A000", format!("{text} is not supported")))
+        };
+        let words = Vec::from_iter(words.iter().copied().filter(|word| !["session", "local"].contains(word)));
+        Ok(Some(match &words[..] {
+            ["set", "characteristics", "as", "transaction", modes @ ..] => Self::Session(declared(modes)?),
+            ["set", "transaction", modes @ ..] => Self::Transaction(declared(modes)?),
+            ["reset", name @ (SESSION_SETTING | SESSION_ISOLATION)]
+            | ["set", name @ (SESSION_SETTING | SESSION_ISOLATION), .., "default"] => {
+                Self::Reset { access: *name == SESSION_SETTING, isolation: *name == SESSION_ISOLATION }
             }
-            ["set", "transaction", modes @ ..] | ["set", "local", "transaction", modes @ ..] => {
-                declared_mode(modes).map(Self::Transaction)
-            }
-            ["reset", SESSION_SETTING] | ["set", SESSION_SETTING, .., "default"] => Some(Self::Session(None)),
-            ["set", SESSION_SETTING, ..] => Some(Self::Session(Some(value()?))),
-            ["set", TRANSACTION_SETTING, ..] | ["set", "local", TRANSACTION_SETTING, ..] => {
-                Some(Self::Transaction(value()?))
-            }
-            _ => None,
-        })
+            ["set", SESSION_SETTING, ..] => Self::Session(access()?),
+            ["set", TRANSACTION_SETTING, ..] => Self::Transaction(access()?),
+            ["set", SESSION_ISOLATION, ..] => Self::Session(isolation_mode(text)),
+            ["set", TRANSACTION_ISOLATION, ..] => Self::Transaction(isolation_mode(text)),
+            _ => return Ok(None),
+        }))
     }
 }
 
-/// Returns whether the last `READ ONLY` or `READ WRITE` among these words is the former.
-pub(crate) fn declared_mode(words: &[&str]) -> Option<bool> {
-    words.windows(2).rev().find_map(|pair| match pair {
-        ["read", "only"] => Some(true),
-        ["read", "write"] => Some(false),
-        _ => None,
-    })
+fn read_only_mode(value: &str) -> PgWireResult<TransactionModes> {
+    Ok(TransactionModes { is_read_only: Some(parse_flag(value)?), is_serializable: None })
+}
+
+fn isolation_mode(text: &str) -> TransactionModes {
+    let is_serializable =
+        ["serializable", "repeatable"].iter().any(|level| text.to_lowercase().contains(level));
+    TransactionModes { is_read_only: None, is_serializable: Some(is_serializable) }
 }
 
 fn parse_flag(value: &str) -> PgWireResult<bool> {
@@ -57,13 +66,13 @@ fn parse_flag(value: &str) -> PgWireResult<bool> {
     }
 }
 
-/// The modes of a connection. True means read-only.
+/// The modes of a connection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AccessMode {
-    login: bool,
-    session: bool,
+    login: TransactionModes,
+    session: TransactionModes,
     /// `None` outside a transaction block.
-    transaction: Option<bool>,
+    transaction: Option<TransactionModes>,
 }
 
 impl AccessMode {
@@ -72,20 +81,25 @@ impl AccessMode {
         let options = parameters.get("options").into_iter().flat_map(|options| options.split_whitespace());
         let options = options
             .filter_map(|option| option.trim_start_matches("-c").trim_start_matches("--").split_once('='));
-        let mut settings =
-            options.chain(parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-        let setting =
-            settings.rfind(|(name, _)| name.replace('-', "_").eq_ignore_ascii_case(SESSION_SETTING));
-        let login = setting.map_or(Ok(false), |(_, value)| parse_flag(value))?;
+        let mut login = TransactionModes { is_read_only: Some(false), is_serializable: Some(false) };
+        for (name, value) in
+            options.chain(parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())))
+        {
+            match &*name.replace('-', "_").to_lowercase() {
+                SESSION_SETTING => login = read_only_mode(value)?.or(login),
+                SESSION_ISOLATION => login = isolation_mode(value).or(login),
+                _ => {}
+            }
+        }
         Ok(Self { login, session: login, transaction: None })
     }
 
-    pub(crate) fn is_read_only(self) -> bool {
+    pub(crate) fn current(self) -> TransactionModes {
         self.transaction.unwrap_or(self.session)
     }
 
-    pub(crate) fn begin(&mut self, declared: Option<bool>) {
-        self.transaction = Some(declared.unwrap_or(self.is_read_only()));
+    pub(crate) fn begin(&mut self, declared: TransactionModes) {
+        self.transaction = Some(declared.or(self.current()));
     }
 
     pub(crate) fn end(&mut self) {
@@ -94,8 +108,15 @@ impl AccessMode {
 
     pub(crate) fn change(&mut self, change: ModeChange) {
         match change {
-            ModeChange::Transaction(mode) => self.transaction = self.transaction.and(Some(mode)),
-            ModeChange::Session(mode) => self.session = mode.unwrap_or(self.login),
+            ModeChange::Transaction(modes) => self.transaction = self.transaction.map(|old| modes.or(old)),
+            ModeChange::Session(modes) => self.session = modes.or(self.session),
+            ModeChange::Reset { access, isolation } => {
+                let reset = TransactionModes {
+                    is_read_only: self.login.is_read_only.filter(|_| access),
+                    is_serializable: self.login.is_serializable.filter(|_| isolation),
+                };
+                self.session = reset.or(self.session);
+            }
         }
     }
 }

@@ -1,7 +1,9 @@
 //! The simple and extended query protocols. `pgwire`'s own handlers buffer a whole result in memory, so they are not used.
 //!
-//! Contract: each statement autocommits. `BEGIN` and `COMMIT` are accepted because drivers send them. A `ROLLBACK` after a write fails.
+//! Contract: as in PostgreSQL, the statements of one Query, and those up to a Sync, form an implicit transaction, and any error fails the
+//! transaction. A write that is alone in it runs as its own transaction, which the session runs again after a conflict.
 
+mod batch;
 mod execute;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -10,7 +12,7 @@ use datafusion::{
     arrow::datatypes::{Schema, SchemaRef},
     common::ScalarValue,
 };
-use klamm_sql::{Answer, Description, Session, Statement};
+use klamm_sql::{Answer, Description, Session, Statement, TransactionControl};
 use pgwire::{
     api::Type,
     error::{PgWireError, PgWireResult},
@@ -25,6 +27,7 @@ use pgwire::{
 };
 use tokio::sync::Notify;
 
+use self::batch::InsertBatch;
 use crate::{
     access_mode::AccessMode,
     cursor::Cursor,
@@ -47,8 +50,7 @@ pub(crate) struct QueryHandler {
     session: Session,
     statements: BTreeMap<Option<String>, Arc<PreparedStatement>>,
     portals: BTreeMap<Option<String>, Portal>,
-    /// `None` outside a transaction block. After a `BEGIN`, true once a statement has written something.
-    transaction_has_writes: Option<bool>,
+    batch: Option<InsertBatch>,
     mode: AccessMode,
     /// A `COPY … FROM STDIN` that is waiting for its rows.
     upload: Option<CopyUpload>,
@@ -58,6 +60,8 @@ struct PreparedStatement {
     command: Command,
     description: Description,
     parameters: Vec<Type>,
+    /// The parameter types as the client has declared them.
+    type_oids: Vec<u32>,
     bytes: usize,
 }
 
@@ -69,16 +73,18 @@ struct Portal {
     /// The result columns that were described to the client. `None` for a simple query, which sends the description with its rows.
     columns: Option<SchemaRef>,
     cursor: Option<Cursor>,
+    /// `None` for a simple query.
+    prepared: Option<Arc<PreparedStatement>>,
 }
 
 impl QueryHandler {
     pub(crate) fn new(mut session: Session, mode: AccessMode) -> Self {
-        session.set_read_only(mode.is_read_only());
+        session.set_modes(mode.current());
         Self {
-            session,
+            session: session.with_transactions(),
             statements: BTreeMap::new(),
             portals: BTreeMap::new(),
-            transaction_has_writes: None,
+            batch: None,
             mode,
             upload: None,
         }
@@ -94,7 +100,7 @@ impl QueryHandler {
         loop {
             let message = match input.next().await {
                 Ok(FrontendMessage::Terminate(_)) => return Ok(()),
-                Ok(FrontendMessage::Sync(_)) => {
+                Ok(FrontendMessage::Sync(_)) if skips_to_sync => {
                     skips_to_sync = false;
                     self.send_ready_for_query(output).await?;
                     continue;
@@ -109,38 +115,67 @@ impl QueryHandler {
                 Ok(message) => message,
                 Err(error) => return output.send_error("FATAL", error).await,
             };
-            let is_simple = matches!(message, FrontendMessage::Query(_));
+            let is_last = matches!(message, FrontendMessage::Query(_) | FrontendMessage::Sync(_));
             let outcome = tokio::select! { biased;
                 () = cancel.notified() => Err(user_error("57014", "the statement was cancelled")),
-                outcome = self.handle_message_or_copy_data(message, input, output) => outcome,
+                outcome = Box::pin(self.handle_message_or_copy_data(message, is_last, input, output)) => outcome,
             };
             (self.upload, input.bytes_max) = (None, MESSAGE_BYTES_MAX);
             match outcome {
                 Err(disconnected @ PgWireError::IoError(_)) => return Err(disconnected),
                 Err(error) => {
-                    skips_to_sync = !is_simple;
+                    (skips_to_sync, self.batch) = (!is_last, None);
+                    self.session.fail_transaction().await;
                     output.send_error("ERROR", error).await?;
                 }
                 Ok(()) => {}
             }
-            if is_simple {
+            if is_last {
                 self.send_ready_for_query(output).await?;
             }
         }
     }
 
-    /// Handles one message. If it starts a `COPY … FROM STDIN`, also receives and inserts the rows that follow.
+    /// Handles one message, and the rows that follow a `COPY … FROM STDIN`. `is_last` is true if the message ends an implicit transaction.
     async fn handle_message_or_copy_data(
         &mut self,
         message: FrontendMessage,
+        is_last: bool,
         input: &mut MessageReader,
         output: &mut MessageWriter,
     ) -> PgWireResult<()> {
+        let is_sync = matches!(message, FrontendMessage::Sync(_));
+        let writes = matches!(&message, FrontendMessage::Execute(execute)
+            if self.portals.get(&execute.name).is_some_and(Portal::writes_at_once));
+        let is_followed = writes && !input.is_sync_next().await?;
+        let handled = async {
+            if !self.batch_goes_on(&message, output) {
+                self.run_batch(is_sync, output).await?;
+            }
+            if is_followed {
+                self.session.begin_implicit().await;
+            }
+            self.handle_message(message, output).await
+        };
         tokio::select! { biased;
-            outcome = self.handle_message(message, output) => outcome?,
+            outcome = handled => outcome?,
             disconnected = input.closed() => return Err(disconnected.into()),
         }
-        let Some(mut upload) = self.upload.take() else { return Ok(()) };
+        if let Some(upload) = self.upload.take() {
+            self.receive_copy_data(upload, input, output).await?;
+        }
+        if is_last && self.session.transaction_status() == klamm_sql::TransactionStatus::Implicit {
+            self.session.control(TransactionControl::Commit).await.map_err(sql_to_wire_error)?;
+        }
+        Ok(())
+    }
+
+    async fn receive_copy_data(
+        &mut self,
+        mut upload: CopyUpload,
+        input: &mut MessageReader,
+        output: &mut MessageWriter,
+    ) -> PgWireResult<()> {
         input.bytes_max = UPLOAD_BYTES_MAX;
         loop {
             match input.next().await? {
@@ -165,13 +200,13 @@ impl QueryHandler {
     }
 
     async fn send_ready_for_query(&mut self, output: &mut MessageWriter) -> PgWireResult<()> {
-        if self.transaction_has_writes.is_none() {
-            self.portals.clear();
-        }
-        let status = if self.transaction_has_writes.is_some() {
-            TransactionStatus::Transaction
-        } else {
-            TransactionStatus::Idle
+        let status = match self.session.transaction_status() {
+            klamm_sql::TransactionStatus::Open => TransactionStatus::Transaction,
+            klamm_sql::TransactionStatus::Failed => TransactionStatus::Error,
+            klamm_sql::TransactionStatus::Idle | klamm_sql::TransactionStatus::Implicit => {
+                self.portals.clear();
+                TransactionStatus::Idle
+            }
         };
         output.send(BackendMessage::ReadyForQuery(ReadyForQuery::new(status))).await
     }
@@ -196,13 +231,20 @@ impl QueryHandler {
                         "COPY … FROM STDIN has to be the last statement of a query",
                     ));
                 }
-                for command in commands {
+                let count = commands.len();
+                for (number, command) in (1..).zip(commands) {
+                    if number < count
+                        && matches!(&command, Command::Sql(statement) if !is_plain_query(statement))
+                    {
+                        self.session.begin_implicit().await;
+                    }
                     let mut portal = Portal {
                         command,
                         values: Vec::new(),
                         formats: Vec::new(),
                         columns: None,
                         cursor: None,
+                        prepared: None,
                     };
                     self.execute(&mut portal, usize::MAX, output).await?;
                 }
@@ -225,11 +267,10 @@ impl QueryHandler {
             }
             FrontendMessage::Describe(describe) => {
                 let portal = self.portals.get_mut(&describe.name).ok_or_else(no_portal)?;
-                // Inferred columns are final only once the query has started, so start it now. `EXPLAIN` is exempt: its columns are fixed,
-                // and running it may write.
+                // Inferred columns are final only once the query has started, so start it now. A write is exempt: its columns are fixed.
                 if let (Command::Sql(statement), Some(_), None) =
                     (&portal.command, &portal.columns, &portal.cursor)
-                    && !statement.words().starts_with(&["explain"])
+                    && portal.prepared.as_ref().is_some_and(|prepared| !prepared.description.writes)
                 {
                     let result = self
                         .session
@@ -246,6 +287,9 @@ impl QueryHandler {
             }
             FrontendMessage::Execute(execute) => {
                 let mut portal = self.portals.remove(&execute.name).ok_or_else(no_portal)?;
+                if portal.inserted_rows().is_some() {
+                    return self.add_to_batch(portal, output).await;
+                }
                 self.execute(
                     &mut portal,
                     if execute.max_rows > 0 { execute.max_rows as usize } else { usize::MAX },
@@ -265,6 +309,7 @@ impl QueryHandler {
                 BackendMessage::CloseComplete(CloseComplete::new())
             }
             FrontendMessage::Flush(_) => return output.flush().await,
+            FrontendMessage::Sync(_) => return Ok(()),
             _ => return Err(user_error("08P01", "this message was not expected")),
         };
         output.enqueue(response).await
@@ -279,6 +324,11 @@ impl QueryHandler {
 
     async fn prepare(&mut self, parse: Parse) -> PgWireResult<()> {
         self.statements.remove(&parse.name);
+        // Some drivers parse the unnamed statement again for each row of a batch.
+        if let Some(same) = self.batch.as_ref().and_then(|batch| batch.prepared_as(&parse)) {
+            self.statements.insert(None, same);
+            return Ok(());
+        }
         let Ok([command]) = <[_; 1]>::try_from(parse_commands(&parse.query)?) else {
             return Err(user_error("42601", "only one statement can be prepared at a time"));
         };
@@ -318,8 +368,16 @@ impl QueryHandler {
         {
             return Err(user_error("54000", "the connection has too many prepared statements; close some"));
         }
-        self.statements
-            .insert(parse.name, Arc::new(PreparedStatement { command, description, parameters, bytes }));
+        self.statements.insert(
+            parse.name,
+            Arc::new(PreparedStatement {
+                command,
+                description,
+                parameters,
+                type_oids: parse.type_oids,
+                bytes,
+            }),
+        );
         Ok(())
     }
 
@@ -328,8 +386,8 @@ impl QueryHandler {
         if self.portals.len() == PORTALS_MAX {
             return Err(user_error("54000", "the connection has too many open results; close some"));
         }
-        let PreparedStatement { command, description, parameters, .. } =
-            &*self.prepared_statement(&bind.statement_name)?;
+        let prepared = self.prepared_statement(&bind.statement_name)?;
+        let PreparedStatement { command, description, parameters, .. } = &*prepared;
         let values = decode::decode_parameters(&bind, parameters)?;
         self.portals.insert(
             bind.portal_name,
@@ -339,6 +397,7 @@ impl QueryHandler {
                 formats: bind.result_column_format_codes,
                 columns: description.columns.clone(),
                 cursor: None,
+                prepared: Some(Arc::clone(&prepared)),
             },
         );
         Ok(())
@@ -346,6 +405,17 @@ impl QueryHandler {
 }
 
 impl Portal {
+    /// Returns the number of rows that the statement inserts, if it can join a batch.
+    fn inserted_rows(&self) -> Option<u64> {
+        self.prepared.as_ref()?.description.inserted_rows
+    }
+
+    /// Returns true if an Execute of the portal writes, and not as part of a batch.
+    fn writes_at_once(&self) -> bool {
+        let writes = self.prepared.as_ref().is_some_and(|prepared| prepared.description.writes);
+        writes && self.cursor.is_none() && self.inserted_rows().is_none()
+    }
+
     /// Fails if the columns of the result differ from those that were described to the client.
     fn check_columns(&self, result: &Answer) -> PgWireResult<()> {
         let wire_columns = |schema: &Schema| -> Vec<_> {
@@ -362,6 +432,10 @@ impl Portal {
             _ => Ok(()),
         }
     }
+}
+
+fn is_plain_query(statement: &Statement) -> bool {
+    matches!(statement.words()[..], ["select" | "show" | "values" | "describe", ..])
 }
 
 fn parse_commands(text: &str) -> PgWireResult<Vec<Command>> {

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, mem::take};
 
 use bytes::{Bytes, BytesMut};
 use datafusion::arrow::{array::RecordBatch, datatypes::SchemaRef};
-use klamm_sql::Answer;
+use klamm_sql::{Answer, Statement};
 use pgwire::{
     error::PgWireResult,
     messages::{
@@ -18,6 +18,7 @@ use pgwire::{
 use crate::{
     copy::{BINARY_TRAILER, CopyFormat, CopyLayout},
     encode::{self, ColumnEncoder},
+    local::command_tag,
     types,
     wire::{MessageWriter, sql_to_wire_error},
 };
@@ -25,13 +26,15 @@ use crate::{
 pub(crate) struct Cursor {
     result: Answer,
     unsent_rows: Option<RecordBatch>,
+    /// The statement, if it is a write with `RETURNING`.
+    pub(crate) write: Option<Statement>,
     /// The names of the columns in which a value was truncated to microseconds.
     truncated_columns: BTreeSet<String>,
 }
 
 impl Cursor {
     pub(crate) fn new(result: Answer) -> Self {
-        Self { result, unsent_rows: None, truncated_columns: BTreeSet::new() }
+        Self { result, unsent_rows: None, write: None, truncated_columns: BTreeSet::new() }
     }
 
     pub(crate) fn schema(&self) -> &SchemaRef {
@@ -53,7 +56,11 @@ impl Cursor {
         };
         while sent < rows_max {
             let Some(rows) = self.next_rows(rows_max - sent, formats.clone(), encode_row).await? else {
-                return self.finish(&format!("SELECT {sent}"), output).await;
+                let tag = self
+                    .write
+                    .as_ref()
+                    .map_or_else(|| format!("SELECT {sent}"), |write| command_tag(write, sent as u64));
+                return self.finish(&tag, output).await;
             };
             sent += rows.len();
             for row in rows {

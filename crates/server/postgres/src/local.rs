@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use klamm_sql::{Statement, quoted};
+use klamm_sql::{Statement, TransactionControl, quoted};
 use pgwire::error::PgWireResult;
 
 use crate::{
-    access_mode::{ModeChange, declared_mode},
+    access_mode::ModeChange,
     copy::CopyStatement,
     settings::{REPORTED_SETTINGS, unapplied_warning},
     wire::{sql_to_wire_error, user_error},
@@ -19,12 +19,7 @@ pub(crate) enum Command {
     Sql(Statement),
     Copy(Box<CopyStatement>),
     Empty,
-    /// Holds whether the transaction is declared read-only.
-    Begin(Option<bool>),
-    Commit,
-    Rollback {
-        to_savepoint: bool,
-    },
+    Control(TransactionControl),
     /// Sets `statement_timeout`. `None` removes the limit.
     SetTimeout(Option<Duration>),
     SetMode(ModeChange),
@@ -38,7 +33,7 @@ pub(crate) enum Command {
     Close(Option<String>),
     /// A `SET` that would change results in PostgreSQL but has no effect here. Holds the warning for the client.
     UnappliedSet(String),
-    /// Any other `SET`, or a savepoint, which succeeds without effect. Holds the command tag. Drivers send many of these, and could not
+    /// Any other `SET`, which succeeds without effect. Holds the command tag. Drivers send many of these, and could not
     /// connect if they failed.
     Ignored(String),
 }
@@ -48,6 +43,9 @@ impl Command {
         if let Some(copy) = CopyStatement::parse(&statement)? {
             return Ok(Self::Copy(Box::new(copy)));
         }
+        if let Some(control) = TransactionControl::parse(&statement).map_err(sql_to_wire_error)? {
+            return Ok(Self::Control(control));
+        }
         if let ["set" | "reset", ..] = statement.words()[..]
             && let Some(change) = ModeChange::parse(&statement.words(), &statement.to_string())?
         {
@@ -56,9 +54,6 @@ impl Command {
         let setting =
             |name: &str| REPORTED_SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         Ok(match &statement.words()[..] {
-            ["begin", modes @ ..] | ["start", "transaction", modes @ ..] => Self::Begin(declared_mode(modes)),
-            ["commit" | "end", ..] => Self::Commit,
-            ["rollback" | "abort", rest @ ..] => Self::Rollback { to_savepoint: rest.contains(&"to") },
             ["set", "statement_timeout", ..] | ["set", "session", "statement_timeout", ..] => {
                 Self::SetTimeout(parse_timeout(&statement.to_string())?)
             }
@@ -74,9 +69,7 @@ impl Command {
             ["set", ..] if let Some(warning) = unapplied_set_warning(&statement.to_string()) => {
                 Self::UnappliedSet(warning)
             }
-            ["set" | "reset" | "savepoint" | "release" | "unlisten", ..] => {
-                Self::Ignored(command_tag(&statement, 0))
-            }
+            ["set" | "reset" | "unlisten", ..] => Self::Ignored(command_tag(&statement, 0)),
             ["show", words @ ..]
                 if let Some((name, value)) = setting(words.join("_").trim_end_matches("_level")) =>
             {
@@ -133,16 +126,22 @@ fn parse_timeout(statement: &str) -> PgWireResult<Option<Duration>> {
     Ok((number > 0).then(|| Duration::from_millis(number.saturating_mul(unit_ms))))
 }
 
-/// Returns PostgreSQL's command tag, such as `INSERT 0 3`, for a statement that is not a query.
+/// Returns PostgreSQL's command tag, such as `INSERT 0 3`, for a statement that changes something.
 pub(crate) fn command_tag(statement: &Statement, count: u64) -> String {
     let words = statement.words();
-    match words.first().copied().unwrap_or_default() {
-        "insert" | "replace" | "with" => format!("INSERT 0 {count}"),
+    let is_write = |word: &&str| ["insert", "update", "delete"].contains(word);
+    let verb = match words[..] {
+        ["with", ..] => words.iter().copied().find(is_write),
+        _ => words.first().copied(),
+    };
+    match verb.unwrap_or_default() {
+        "insert" | "replace" => format!("INSERT 0 {count}"),
+        "truncate" => "truncate table".to_owned(),
         verb @ ("update" | "delete" | "copy") => format!("{verb} {count}"),
         verb @ ("create" | "drop" | "alter") => {
             format!(
                 "{verb} {}",
-                words.iter().find(|word| ["table", "view", "index"].contains(word)).unwrap_or(&"")
+                words.iter().find(|word| ["table", "view", "index", "schema"].contains(word)).unwrap_or(&"")
             )
         }
         verb => verb.to_owned(),

@@ -12,7 +12,7 @@ use pgwire::{
     error::{ErrorInfo, PgWireError, PgWireResult},
     messages::{
         DecodeContext, PgWireBackendMessage as BackendMessage, PgWireFrontendMessage as FrontendMessage,
-        ProtocolVersion, response::CommandComplete,
+        ProtocolVersion, extendedquery::MESSAGE_TYPE_BYTE_SYNC, response::CommandComplete,
     },
 };
 use tokio::{
@@ -45,6 +45,8 @@ pub(crate) struct MessageReader {
 pub(crate) struct MessageWriter {
     stream: WriteHalf<Box<dyn Connection>>,
     bytes: BytesMut,
+    /// Responses that may still be withdrawn.
+    held: Option<BytesMut>,
 }
 
 impl ClientConnection {
@@ -58,7 +60,7 @@ impl ClientConnection {
                 decode_context,
                 bytes_max: LOGIN_MESSAGE_BYTES_MAX,
             },
-            output: MessageWriter { stream: writing, bytes: BytesMut::new() },
+            output: MessageWriter { stream: writing, bytes: BytesMut::new(), held: None },
         }
     }
 
@@ -84,6 +86,14 @@ impl MessageReader {
             .ok_or_else(|| user_error("08P01", "a message is malformed"))
     }
 
+    /// Returns true if the next message is Sync. A client must send Sync or Flush before it waits for a response, so one will come.
+    pub(crate) async fn is_sync_next(&mut self) -> io::Result<bool> {
+        while self.bytes.is_empty() {
+            self.read().await?;
+        }
+        Ok(self.bytes[0] == MESSAGE_TYPE_BYTE_SYNC)
+    }
+
     /// Waits until the client disconnects. Data that it sends in the meantime is buffered for later reads.
     pub(crate) async fn closed(&mut self) -> io::Error {
         while self.bytes.len() <= self.bytes_max {
@@ -104,7 +114,23 @@ impl MessageReader {
 }
 
 impl MessageWriter {
+    /// Holds back the following responses until [`Self::release`]. An error withdraws them.
+    pub(crate) fn hold(&mut self) {
+        self.held.get_or_insert_default();
+    }
+
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.held.as_ref().map_or(0, BytesMut::len)
+    }
+
+    pub(crate) fn release(&mut self) {
+        self.bytes.extend_from_slice(&self.held.take().unwrap_or_default());
+    }
+
     pub(crate) async fn enqueue(&mut self, message: BackendMessage) -> PgWireResult<()> {
+        if let Some(held) = &mut self.held {
+            return message.encode(held);
+        }
         message.encode(&mut self.bytes)?;
         if self.bytes.len() >= FLUSH_THRESHOLD_BYTES { self.flush().await } else { Ok(()) }
     }
@@ -137,6 +163,7 @@ impl MessageWriter {
 
     /// Sends an ErrorResponse. `severity` is `ERROR`, or `FATAL` if the connection will be closed.
     pub(crate) async fn send_error(&mut self, severity: &str, error: PgWireError) -> PgWireResult<()> {
+        self.held = None;
         let mut info = ErrorInfo::from(error);
         (info.severity, info.message) = (severity.to_owned(), info.message.replace('\0', "\\0"));
         self.send(BackendMessage::ErrorResponse(info.into())).await
@@ -166,6 +193,15 @@ pub(crate) fn sql_to_wire_error(error: impl Into<klamm_sql::Error>) -> PgWireErr
         ErrorKind::ReadOnly => "25006",
         ErrorKind::Exists => "42P07",
         ErrorKind::DuplicateKey => "23505",
+        ErrorKind::NullValue => "23502",
+        ErrorKind::TooLong => "22001",
+        ErrorKind::RowChangedTwice => "21000",
+        ErrorKind::HasDependents => "2BP01",
+        ErrorKind::Conflict => "40001",
+        ErrorKind::NotTransactional => "25001",
+        ErrorKind::NoTransaction => "25P01",
+        ErrorKind::FailedTransaction => "25P02",
+        ErrorKind::NoSavepoint => "3B001",
         ErrorKind::OutOfMemory => "53200",
         ErrorKind::TimedOut => "57014",
         ErrorKind::Unavailable => "58000",

@@ -1,9 +1,9 @@
 //! `ALTER TABLE … ADD COLUMN`.
 //!
 //! Contract: a table receives all new columns, their defaults and their values in one commit. Its rows are rewritten only if a new column
-//! has a default or is `NOT NULL`. A topic's declared columns are changed under the lock of its catalog entry.
+//! has a default or is `NOT NULL`. A topic's declared columns are part of its catalog entry.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use datafusion::{
     arrow::datatypes::{Field, Schema},
@@ -16,16 +16,14 @@ use datafusion::{
         helpers::stmt_create_table::CreateTableBuilder,
     },
 };
-use deltalake_core::DeltaTable;
-use futures_util::FutureExt as _;
 
 use crate::{
-    Access, ErrorKind,
-    delta::{self, TableProperties},
+    Access, ErrorKind, delta,
     entry::{CatalogEntry, TopicLayout, ValueFormat},
-    lock::with_lock,
+    new_table::ColumnClauses,
     scope::Scope,
-    syntax::{column_defaults, unqualified_table_name},
+    syntax::unqualified_table_name,
+    table::StoredTable,
     topic::hidden,
 };
 
@@ -36,8 +34,7 @@ pub(crate) struct NewColumns {
     if_exists: bool,
     /// Each new column, with a flag that is true if it has `IF NOT EXISTS`.
     columns: Vec<(Arc<Field>, bool)>,
-    /// The SQL text of each default value, keyed by column name.
-    defaults: BTreeMap<String, String>,
+    clauses: ColumnClauses,
 }
 
 impl NewColumns {
@@ -69,7 +66,7 @@ impl Scope {
                 operation
             else {
                 return plan_err!(
-                    "ALTER TABLE can only ADD COLUMN at the end, and not {operation}; CREATE OR REPLACE TABLE … AS SELECT makes any change"
+                    "ALTER TABLE can only ADD COLUMN at the end or RENAME, and not {operation}; CREATE OR REPLACE TABLE … AS SELECT makes any change"
                 );
             };
             let mut options = column_def.options.iter().map(|one| &one.option);
@@ -81,14 +78,14 @@ impl Scope {
             columns.push(column_def.clone());
             if_not_exists_flags.push(*if_not_exists);
         }
-        let defaults = column_defaults(&columns);
+        let clauses = ColumnClauses::of(&columns)?;
         let table = CreateTableBuilder::new(Ident::new("new table").into()).columns(columns).build();
         let fields = self.plan_table_without_options(table).await?.input.schema().fields().clone();
         Ok(NewColumns {
             table: unqualified_table_name(&statement.name)?,
             if_exists: statement.if_exists,
             columns: fields.iter().cloned().zip(if_not_exists_flags).collect(),
-            defaults,
+            clauses,
         })
     }
 
@@ -101,34 +98,34 @@ impl Scope {
             None => return Err(self.table_not_found_error(name).await),
         };
         self.check_access(Access::Alter, name)?;
-        match &entry {
+        let kind = entry.kind();
+        match entry {
             CatalogEntry::Table(definition) => {
-                let (delta, state) =
-                    (self.shared.store()?.table(&definition.id), Arc::new(self.context.state()));
-                delta.write(&state, |table| self.add_to_table(table, &new).boxed()).await?;
+                self.lock_for_rewrite(&definition.id).await?;
+                let table = Box::pin(StoredTable::open(self, name, definition)).await?;
+                Box::pin(self.add_to_table(&table, &new)).await?;
             }
-            CatalogEntry::Topic { topic, .. } => Box::pin(self.add_to_topic(topic, new.clone())).await?,
-            other => return plan_err!("{name} is a {}: create it again with the new column", other.kind()),
+            CatalogEntry::Topic { .. } => Box::pin(self.add_to_topic(entry, &new)).await?,
+            _ => return plan_err!("{name} is a {kind}: create it again with the new column"),
         }
-        self.shared.host.audit(&self.caller, "altered", entry.kind(), name);
+        self.transaction.lock().changes.audit.push(("altered", kind, name.clone()));
         Ok(())
     }
 
-    async fn add_to_table(&self, table: DeltaTable, new: &NewColumns) -> Result<()> {
-        let (old, mut properties) =
-            (table.snapshot()?.snapshot().arrow_schema(), TableProperties::of(&table)?);
+    async fn add_to_table(&self, table: &StoredTable, new: &NewColumns) -> Result<()> {
+        new.clauses.check_for_table()?;
+        let (old, mut properties) = (table.stored_schema()?, table.properties.clone());
         let added = new.missing_from(old.fields().iter().map(|field| &**field.name()))?;
         if added.is_empty() {
             return Ok(());
         }
-        let rows =
-            self.context.read_table(delta::table_provider(&table, &Arc::new(self.context.state())).await?)?;
+        let rows = table.rows(self)?;
         let mut fields = old.fields().to_vec();
         let mut values: Vec<_> = fields.iter().map(|field| ident(field.name())).collect();
         let mut has_values = false;
         for field in added {
             let (column, data_type) = (field.name(), delta::stored_type(&field)?);
-            let default = new.defaults.get(column);
+            let default = new.clauses.defaults.get(column);
             let value = default.map_or(Ok(lit(ScalarValue::Null)), |sql| self.default_value(sql))?;
             let value = cast(value, data_type.clone()).alias(column);
             if self.evaluates_to_null(&value).await? && !field.is_nullable() && has_rows(rows.clone()).await?
@@ -140,11 +137,21 @@ impl Scope {
             }
             has_values |= default.is_some() || !field.is_nullable();
             properties.defaults.extend(default.map(|sql| (column.clone(), sql.clone())));
+            properties
+                .lengths
+                .extend(new.clauses.lengths.get(column).map(|length| (column.clone(), *length)));
             fields.push(Arc::new(Field::new(column, data_type, field.is_nullable())));
             values.push(value);
         }
         let rows = has_values.then(|| rows.select(values)).transpose()?;
-        Box::pin(delta::redefine_table(&table, Arc::new(Schema::new(fields)), &properties, rows)).await
+        let schema = Arc::new(Schema::new(fields));
+        table
+            .stage(
+                self,
+                Box::pin(delta::redefine_table(&table.delta, schema, &properties, rows)).await?,
+                false,
+            )
+            .await
     }
 
     /// Returns true if the default value evaluates to NULL. Evaluating it also rejects a default that does not fit its column, even if the
@@ -154,48 +161,40 @@ impl Scope {
         Ok(row.iter().any(|row| row.column(0).logical_null_count() > 0))
     }
 
-    async fn add_to_topic(&self, topic: &str, new: NewColumns) -> Result<()> {
-        if !new.defaults.is_empty() || new.columns.iter().any(|(field, _)| !field.is_nullable()) {
-            return plan_err!(
-                "a column of a topic has no DEFAULT and no NOT NULL: it is NULL where a record lacks it"
-            );
-        }
-        let fields = new.columns.iter().map(|(field, _)| Arc::clone(field)).collect();
-        let declared = TopicLayout::declared(self, topic, "json", None, &fields).await?.columns;
-        let (shared, name) = (Arc::clone(&self.shared), new.table.clone());
-        let change = async move {
-            let (store, name) = (shared.store()?, &new.table);
-            let Some(CatalogEntry::Topic { topic, mut layout, mut debezium }) = store.entry(name).await?
-            else {
-                return Err(ErrorKind::NotFound
-                    .with_message(format!("another statement has dropped or replaced {name}")));
-            };
-            let (is_debezium, width) = (debezium.is_some(), layout.columns.len());
-            let columns = match &mut debezium {
-                Some(debezium) if !debezium.columns.is_empty() => &mut debezium.columns,
-                None if matches!(
-                    layout.format,
-                    ValueFormat::Json | ValueFormat::Csv | ValueFormat::Registry(_)
-                ) && layout.inference.is_none()
-                    && !layout.has_reader_schemas() =>
-                {
-                    &mut layout.columns
-                }
-                _ => return reject_undeclared_columns(name),
-            };
-            for field in new.missing_from(columns.iter().map(|(name, _)| &**name).chain(hidden::ALL))? {
-                // A Debezium table keeps the exact declared type, because a timestamp's precision determines the unit of numeric values.
-                match is_debezium {
-                    true => columns.push((field.name().clone(), field.data_type().to_string())),
-                    false => columns.extend(declared.iter().find(|(name, _)| name == field.name()).cloned()),
-                }
-            }
-            if layout.format == ValueFormat::Csv && layout.columns.len() > width {
-                layout.earlier_widths.push(width);
-            }
-            store.replace(name, &CatalogEntry::Topic { topic, layout, debezium }).await
+    async fn add_to_topic(&self, entry: CatalogEntry, new: &NewColumns) -> Result<()> {
+        new.clauses.check_for_topic()?;
+        let name = &new.table;
+        let CatalogEntry::Topic { topic, mut layout, mut debezium } = entry.clone() else {
+            return reject_undeclared_columns(name);
         };
-        with_lock(&self.shared, &name, Box::pin(change)).await
+        let fields = new.columns.iter().map(|(field, _)| Arc::clone(field)).collect();
+        let declared = TopicLayout::declared(self, &topic, "json", None, &fields).await?.columns;
+        let (is_debezium, width) = (debezium.is_some(), layout.columns.len());
+        let columns = match &mut debezium {
+            Some(debezium) if !debezium.columns.is_empty() => &mut debezium.columns,
+            None if matches!(
+                layout.format,
+                ValueFormat::Json | ValueFormat::Csv | ValueFormat::Registry(_)
+            ) && layout.inference.is_none()
+                && !layout.has_reader_schemas() =>
+            {
+                &mut layout.columns
+            }
+            _ => return reject_undeclared_columns(name),
+        };
+        for field in new.missing_from(columns.iter().map(|(name, _)| &**name).chain(hidden::ALL))? {
+            // A Debezium table keeps the exact declared type, because a timestamp's precision determines the unit of numeric values.
+            match is_debezium {
+                true => columns.push((field.name().clone(), field.data_type().to_string())),
+                false => columns.extend(declared.iter().find(|(name, _)| name == field.name()).cloned()),
+            }
+        }
+        if layout.format == ValueFormat::Csv && layout.columns.len() > width {
+            layout.earlier_widths.push(width);
+        }
+        let changed = CatalogEntry::Topic { topic, layout, debezium };
+        self.transaction.lock().changes.set_entry(name, Some(entry), Some(changed));
+        Ok(())
     }
 }
 

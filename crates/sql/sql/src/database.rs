@@ -15,7 +15,7 @@ use tokio::sync::{Notify, Semaphore};
 use crate::{
     Caller, Dialect, Error, FileAccess, Host, OpenStore, Session,
     caches::CachesByType,
-    continuous,
+    commit, continuous,
     file_access::FileStores,
     gc,
     shared::{Limits, Shared},
@@ -84,6 +84,7 @@ impl Database {
             view_threads.handle().spawn(continuous::supervise_views(Arc::clone(&shared), client));
         }
         view_threads.handle().spawn(gc::sweep_periodically(Arc::clone(&shared)));
+        view_threads.handle().spawn(commit::finish_records_when_seen(Arc::clone(&shared)));
         Ok(Self { shared, _threads: [threads, view_threads] })
     }
 

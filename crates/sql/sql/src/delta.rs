@@ -1,12 +1,17 @@
-//! One Delta table, implemented with delta-rs. `properties` stores its index definitions, `index` maps them to Parquet features, and
-//! `rewrite` changes indexes and columns.
+//! One Delta table, implemented with delta-rs.
 //!
-//! Invariant: a write commits only on top of the version that it read, so writes are serializable. A write that conflicts with another
-//! process is retried.
+//! Code map: statements write files with `writer` and `rewrite`, and collect them in a `change`, which `keys` checks, `overlay` reads and
+//! `log` turns into a commit. `properties` stores index definitions, and `index` maps them to Parquet features. Materialized views commit
+//! through [`DeltaTableHandle::write`] instead, because their tables take part in no transaction.
 
+mod change;
 mod index;
+mod keys;
+mod log;
+mod overlay;
 mod properties;
 mod rewrite;
+mod writer;
 
 use std::{num::NonZeroU64, sync::Arc, time::Duration};
 
@@ -22,7 +27,7 @@ use datafusion::{
 use deltalake_core::{
     DeltaTable, DeltaTableError, TableProperty,
     kernel::{
-        DataType as DeltaType, StructType,
+        DataType as DeltaType, LogicalFileView, StructType,
         engine::arrow_conversion::TryIntoKernel as _,
         transaction::{CommitProperties, TransactionError},
     },
@@ -31,17 +36,22 @@ use deltalake_core::{
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
+use self::index::table_writer_properties;
 pub(crate) use self::{
-    index::table_writer_properties,
+    change::{FileChanges, TableChange},
+    keys::{duplicate_key_error, key_text},
+    log::{CommitInfo, TransactionMark, commit_path},
     properties::{Index, TableProperties},
-    rewrite::redefine_table,
+    rewrite::{delete_unused_files, merge_small_files, redefine_table},
+    writer::FileWriter,
 };
 use crate::{ErrorKind, scans::nan::NanSafeTable};
 
 /// The maximum number of retries for a write that conflicts with other processes.
 const WRITE_RETRIES_MAX: u32 = 30;
 /// The number of table versions between compactions, which merge small files and delete those that no version needs.
-const COMMITS_PER_COMPACTION: u64 = 50;
+pub(crate) const COMMITS_PER_COMPACTION: u64 = 50;
+pub(crate) const COMMITS_PER_CHECKPOINT: u64 = 20;
 /// The target size of merged files. Larger files are not merged.
 const MERGED_FILE_BYTES: NonZeroU64 = NonZeroU64::new(16 << 20).unwrap();
 
@@ -50,12 +60,12 @@ pub(crate) struct DeltaTableHandle {
     /// The latest loaded version of the table. Only the log after it has to be read.
     cached: Mutex<DeltaTable>,
     /// Serializes the writers within this process.
-    write_lock: tokio::sync::Mutex<()>,
+    pub(crate) write_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl DeltaTableHandle {
     pub(crate) fn new(table: DeltaTable) -> Self {
-        Self { cached: Mutex::new(table), write_lock: tokio::sync::Mutex::default() }
+        Self { cached: Mutex::new(table), write_lock: Arc::default() }
     }
 
     /// Creates the table by writing its first version. Old versions stay readable for the duration `history`.
@@ -71,7 +81,10 @@ impl DeltaTableHandle {
         create
             .with_columns(columns.fields().cloned())
             .with_partition_columns(partitioned_by)
-            .with_configuration_property(TableProperty::CheckpointInterval, Some("20"))
+            .with_configuration_property(
+                TableProperty::CheckpointInterval,
+                Some(COMMITS_PER_CHECKPOINT.to_string()),
+            )
             .with_configuration_property(TableProperty::DeletedFileRetentionDuration, history.clone())
             .with_configuration_property(TableProperty::LogRetentionDuration, history.clone())
             .await?;
@@ -126,12 +139,8 @@ impl DeltaTableHandle {
         let _guard = self.write_lock.lock().await;
         let compacted = async {
             let (table, _) = self.load().await?.vacuum().with_mode(VacuumMode::Full).await?;
-            let properties = TableProperties::of(&table)?;
-            if !properties.indexes.is_empty() {
-                return Box::pin(rewrite::compact_in_index_order(&table, &properties, state)).await;
-            }
             table.optimize().with_target_size(MERGED_FILE_BYTES).with_session_state(state).await?;
-            Ok(())
+            Result::<()>::Ok(())
         };
         if let Err(error) = compacted.await {
             let table = self.cached.lock().table_url().path().to_owned();
@@ -161,6 +170,17 @@ pub(crate) async fn table_provider(
     state: &Arc<SessionState>,
 ) -> Result<Arc<dyn TableProvider>> {
     Ok(Arc::new(NanSafeTable(table.table_provider().with_session(Arc::clone(state)).await?)))
+}
+
+/// Like [`table_provider`], for only these files of the table.
+pub(crate) async fn files_provider(
+    table: &DeltaTable,
+    state: &Arc<SessionState>,
+    files: &[LogicalFileView],
+) -> Result<Arc<dyn TableProvider>> {
+    let paths: Vec<_> = files.iter().map(|file| file.path().into_owned()).collect();
+    let provider = table.table_provider().with_session(Arc::clone(state)).with_file_paths(paths);
+    Ok(Arc::new(NanSafeTable(provider.await?)))
 }
 
 pub(crate) fn append(table: DeltaTable, rows: DataFrame, commit: CommitProperties) -> WriteBuilder {

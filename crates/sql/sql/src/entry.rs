@@ -14,7 +14,7 @@ pub(crate) use self::{layout::*, view::*};
 pub(crate) const VIEW_RESOURCE_PREFIX: &str = "__sql-";
 
 /// The catalog's definition of one name. This is a persisted format: new fields need defaults.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub(crate) enum CatalogEntry {
     Table(TableDefinition),
@@ -52,7 +52,22 @@ impl ObjectKind {
     }
 }
 
+impl PartialEq for CatalogEntry {
+    fn eq(&self, other: &Self) -> bool {
+        serde_json::json!(self) == serde_json::json!(other)
+    }
+}
+
 impl CatalogEntry {
+    /// Returns the id of the Delta table that the entry owns.
+    pub(crate) fn table_id(&self) -> Option<&str> {
+        match self {
+            Self::Table(table) => Some(&table.id),
+            Self::Materialized(view) => Some(&view.id),
+            Self::Topic { .. } | Self::View { .. } | Self::External { .. } => None,
+        }
+    }
+
     pub(crate) fn object_kind(&self) -> ObjectKind {
         match self {
             Self::Table(_) | Self::Topic { .. } | Self::External { .. } => ObjectKind::Table,

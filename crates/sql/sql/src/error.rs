@@ -22,6 +22,24 @@ pub enum ErrorKind {
     Exists,
     /// Two rows would have the same primary key.
     DuplicateKey,
+    /// A `NOT NULL` column would have NULL.
+    NullValue,
+    /// A text is longer than its `VARCHAR` column allows.
+    TooLong,
+    /// `ON CONFLICT DO UPDATE` would change one row twice.
+    RowChangedTwice,
+    /// A view reads the object that the statement would drop or rename.
+    HasDependents,
+    /// Another transaction has changed the same data. The transaction may succeed if it is run again.
+    Conflict,
+    /// The statement can't be part of the open transaction.
+    NotTransactional,
+    /// The statement needs a transaction, and none is open.
+    NoTransaction,
+    /// An earlier statement of the transaction has failed, so it can only be rolled back.
+    FailedTransaction,
+    /// The transaction has no savepoint of that name.
+    NoSavepoint,
     /// The statement exceeded the memory limit.
     OutOfMemory,
     /// The statement exceeded its time limit.
@@ -45,6 +63,16 @@ pub struct Error {
 impl ErrorKind {
     pub(crate) fn with_message(self, message: impl ToString) -> DataFusionError {
         DataFusionError::External(Box::new(Error { kind: self, message: message.to_string() }))
+    }
+
+    pub(crate) fn conflict_error(name: &str) -> DataFusionError {
+        Self::Conflict.with_message(format!("another transaction has changed {name}; run this one again"))
+    }
+
+    /// Returns true if `error` was created with this kind.
+    pub(crate) fn matches(self, error: &DataFusionError) -> bool {
+        let mut causes = std::iter::successors(Some(error as &dyn std::error::Error), |cause| cause.source());
+        causes.any(|cause| cause.downcast_ref::<Error>().is_some_and(|error| error.kind == self))
     }
 }
 

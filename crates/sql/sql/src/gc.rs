@@ -3,16 +3,23 @@
 //! Invariant: data is deleted only if a marker names it, and the catalog neither refers to it nor ever will. A directory is never deleted
 //! just because the catalog lacks it: a `CREATE` may be writing it, or it may belong to another program.
 //!
-//! Markers are empty objects, named `_gc/STATE/ID.KIND`:
+//! Markers are named `_gc/STATE/ID.KIND`:
 //!
 //! - `staged`: a `CREATE` is writing the data. When it is done, it deletes this marker, then checks for `abandoned`, then writes the
 //!   catalog entry.
 //! - `abandoned`: the sweep has given up on that `CREATE`. The sweep writes this marker, then checks for `staged`, then deletes the data.
 //!   So at least one of the two sides sees the other, regardless of clocks. This marker is never deleted.
 //! - `dropped`: the entry is about to be removed or replaced. The marker outlives the statement, so the sweep also deletes the files that
-//!   concurrent writers added to the directory.
+//!   concurrent writers added to the directory. It holds the entry's name, or is empty if that is the name in the id. A rename deletes it
+//!   first, and the sweep reads it again after the entry, so a renamed table is not taken for a dropped one.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 use datafusion::{error::Result, object_store::path::Path};
 use klamm_client::ErrorCode;
@@ -35,13 +42,14 @@ const MARKER_GRACE_MS: [(&str, i64); 2] = [(DROPPED_MARKER, 600_000), (STAGED_MA
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The data that a catalog entry owns: a directory, and for a materialized view also a state topic and a consumer group.
+#[derive(Clone)]
 pub(crate) struct CatalogEntryData {
     pub(crate) id: String,
     pub(crate) is_view: bool,
 }
 
 impl CatalogEntryData {
-    fn of(entry: &CatalogEntry) -> Option<Self> {
+    pub(crate) fn of(entry: &CatalogEntry) -> Option<Self> {
         match entry {
             CatalogEntry::Table(table) => Some(Self { id: table.id.clone(), is_view: false }),
             CatalogEntry::Materialized(view) => Some(Self { id: view.id.clone(), is_view: true }),
@@ -64,11 +72,14 @@ impl CatalogEntryData {
             .into()
     }
 
-    /// Writes the `dropped` marker for an entry that the caller is about to remove or replace. Returns `None` if the entry owns no data.
-    pub(crate) async fn mark_dropped(shared: &Shared, entry: &CatalogEntry) -> Result<Option<Self>> {
-        let Some(data) = Self::of(entry) else { return Ok(None) };
-        shared.store()?.touch(&data.marker(DROPPED_MARKER)).await?;
-        Ok(Some(data))
+    /// Writes the `dropped` marker. Call this before the entry `name` is removed or replaced.
+    pub(crate) async fn mark_dropped(&self, shared: &Shared, name: &str) -> Result<()> {
+        shared.store()?.write(&self.marker(DROPPED_MARKER), name.to_owned().into()).await
+    }
+
+    /// Deletes the marker of a `DROP` that has not committed. Call this before the table is renamed.
+    pub(crate) async fn unmark_dropped(&self, shared: &Shared) -> Result<()> {
+        shared.store()?.delete(&self.marker(DROPPED_MARKER)).await
     }
 
     /// Deletes the table's files, and a view's state topic and group. It is safe to repeat.
@@ -89,8 +100,13 @@ impl CatalogEntryData {
                 return Ok(());
             }
         }
-        let live = store.entry(self.name()).await?.as_ref().and_then(Self::of);
-        if live.is_none_or(|live| live.id != self.id) {
+        let Some(marker) = store.read(&self.marker(state)).await? else { return Ok(()) };
+        let name = str::from_utf8(&marker).ok().filter(|name| is_valid_name(name)).unwrap_or(self.name());
+        let live = store.committed_entry(&store.apply_records().await?, name).await?;
+        if store.read(&self.marker(state)).await?.as_ref() != Some(&marker) {
+            return Ok(());
+        }
+        if live.is_none_or(|live| live.table_id() != Some(&self.id)) {
             self.delete(shared).await?;
         }
         store.delete(&self.marker(state)).await
@@ -123,38 +139,43 @@ async fn delete_view_state(shared: &Shared, id: &str) -> Result<()> {
     Ok(())
 }
 
-/// A guard for data that the catalog does not refer to yet. Dropping it deletes the data, as when the statement fails or is canceled.
+/// A guard for data that the catalog does not refer to. Dropping it deletes the data, as when the transaction is rolled back.
 pub(crate) struct StagedDataGuard {
     shared: Arc<Shared>,
-    data: Option<CatalogEntryData>,
+    data: CatalogEntryData,
+    is_kept: AtomicBool,
 }
 
 impl StagedDataGuard {
     /// Writes the `staged` marker. Call this before writing any of the data.
     pub(crate) async fn start(shared: &Arc<Shared>, data: CatalogEntryData) -> Result<Self> {
         shared.store()?.touch(&data.marker(STAGED_MARKER)).await?;
-        Ok(Self { shared: Arc::clone(shared), data: Some(data) })
+        Ok(Self { shared: Arc::clone(shared), data, is_kept: AtomicBool::new(false) })
     }
 
-    /// Disarms the guard. Call this right before writing the catalog entry. The data is then kept even if that write fails, since the write
-    /// may still take effect.
-    pub(crate) async fn commit(mut self) -> Result<()> {
-        if let Some(data) = &self.data {
-            let store = self.shared.store()?;
-            store.delete(&data.marker(STAGED_MARKER)).await?;
-            if store.exists(&data.marker(ABANDONED_MARKER)).await? {
-                let message = "CREATE took more than a day, and its files were deleted; create the table, then INSERT in parts";
-                return Err(ErrorKind::TimedOut.with_message(message));
-            }
+    /// Takes the data from the sweep. Call this shortly before the commit.
+    pub(crate) async fn unmark(&self) -> Result<()> {
+        let store = self.shared.store()?;
+        store.delete(&self.data.marker(STAGED_MARKER)).await?;
+        if store.exists(&self.data.marker(ABANDONED_MARKER)).await? {
+            let message = "CREATE took more than a day, and its files were deleted; create the table, then INSERT in parts";
+            return Err(ErrorKind::TimedOut.with_message(message));
         }
-        self.data = None;
         Ok(())
+    }
+
+    /// Sets whether the data outlives the guard. It must from the start of the write that commits: even a failed write may take effect.
+    pub(crate) fn set_kept(&self, is_kept: bool) {
+        self.is_kept.store(is_kept, SeqCst);
     }
 }
 
 impl Drop for StagedDataGuard {
     fn drop(&mut self) {
-        let Some(data) = self.data.take() else { return };
+        if *self.is_kept.get_mut() {
+            return;
+        }
+        let data = self.data.clone();
         let shared = Arc::clone(&self.shared);
         // If a step fails, a marker remains, and the sweep finishes the cleanup.
         self.shared.threads.spawn(async move {

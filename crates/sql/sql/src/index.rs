@@ -16,17 +16,15 @@ use datafusion::{
     physical_plan::stream::RecordBatchStreamAdapter,
     sql::sqlparser::ast::{CreateIndex, Expr, Ident, IndexColumn, IndexType},
 };
-use deltalake_core::DeltaTable;
-use futures_util::{FutureExt as _, StreamExt as _, stream};
-use klamm_sql_core::{normalized_name, quoted};
+use futures_util::{StreamExt as _, stream};
 use serde_json::{Value, json};
 
 use crate::{
     Access, ErrorKind,
     delta::{self, Index, TableProperties},
-    entry::CatalogEntry,
+    entry::{CatalogEntry, TableDefinition},
     scope::Scope,
-    syntax::unqualified_table_name,
+    syntax::{find_column, unqualified_table_name},
     table::StoredTable,
 };
 
@@ -101,18 +99,8 @@ impl NewIndex {
         Ok(Some(Index { name, columns }))
     }
 
-    /// Resolves a column name. As in queries, an unquoted name also matches a column that differs only in case, if there is exactly one.
     fn column(&self, schema: &Schema, name: &Ident) -> Result<String> {
-        let spelling = normalized_name(name);
-        let alike = schema.fields().iter().filter(|field| field.name().to_lowercase() == spelling);
-        let field = match (schema.fields().find(&spelling), &alike.collect::<Vec<_>>()[..]) {
-            (Some((_, field)), _) => field,
-            (None, [only]) if name.quote_style.is_none() => only,
-            _ => {
-                let all: Vec<_> = schema.fields().iter().map(|field| quoted(field.name())).collect();
-                return plan_err!("{} has no column {name}; it has {}", self.table, all.join(", "));
-            }
-        };
+        let field = schema.field(find_column(&self.table, schema, name)?);
         match field.data_type().is_nested() {
             true => plan_err!("the column {name} has lists or objects, and only plain values can be indexed"),
             false => Ok(field.name().clone()),
@@ -123,8 +111,8 @@ impl NewIndex {
 impl Scope {
     pub(crate) async fn create_index(&self, new: &NewIndex) -> Result<()> {
         let table = &new.table;
-        let id = match self.entry(table).await? {
-            Some(CatalogEntry::Table(definition)) => definition.id,
+        let definition = match self.entry(table).await? {
+            Some(CatalogEntry::Table(definition)) => definition,
             None if !self.has_topic(table).await? => return Err(self.table_not_found_error(table).await),
             None | Some(CatalogEntry::Topic { debezium: None, .. }) => {
                 return plan_err!(
@@ -138,7 +126,7 @@ impl Scope {
                 );
             }
         };
-        self.change_indexes(table, &id, |schema, indexes| {
+        self.change_indexes(table, definition, |schema, indexes| {
             indexes.extend(new.resolve(schema, indexes)?);
             Ok(())
         })
@@ -172,8 +160,8 @@ impl Scope {
                 }
             }
         }
-        for IndexedTable { name, id, .. } in found {
-            self.change_indexes(name, id, |_, indexes| {
+        for IndexedTable { name, definition, .. } in found {
+            self.change_indexes(name, definition.clone(), |_, indexes| {
                 indexes.retain(|index| !names.contains(&index.name));
                 Ok(())
             })
@@ -185,33 +173,30 @@ impl Scope {
     async fn change_indexes(
         &self,
         name: &str,
-        id: &str,
-        change: impl Fn(&Schema, &mut Vec<Index>) -> Result<()> + Sync,
+        definition: TableDefinition,
+        change: impl FnOnce(&Schema, &mut Vec<Index>) -> Result<()>,
     ) -> Result<()> {
         self.check_access(Access::Alter, name)?;
-        let (state, change) = (&Arc::new(self.context.state()), &change);
-        let attempt = |table: DeltaTable| async move {
-            let (schema, old) = (table.snapshot()?.snapshot().arrow_schema(), TableProperties::of(&table)?);
-            let mut new = old.clone();
-            change(&schema, &mut new.indexes)?;
-            if new.indexes == old.indexes {
-                return Ok(());
-            }
-            let rows = match new.indexes.is_empty() || new.sort_order() == old.sort_order() {
-                true => None,
-                false => Some(self.context.read_table(delta::table_provider(&table, state).await?)?),
-            };
-            Box::pin(delta::redefine_table(&table, Arc::clone(&schema), &new, rows)).await?;
-            for unused in new.indexes.iter().filter(|index| new.describe_index(index, &schema).is_none()) {
-                self.progress.warnings.note(&format!(
-                    "the index {} is not used: its type has no Bloom filter, and the newest index decides the sort order; create it last",
-                    unused.name
-                ));
-            }
-            self.shared.host.audit(&self.caller, "altered", "table", name);
-            Ok(())
-        };
-        self.shared.store()?.table(id).write(state, |table| attempt(table).boxed()).await
+        self.lock_for_rewrite(&definition.id).await?;
+        let table = Box::pin(StoredTable::open(self, name, definition)).await?;
+        let (schema, old) = (table.stored_schema()?, &table.properties);
+        let mut new = old.clone();
+        change(&schema, &mut new.indexes)?;
+        if new.indexes == old.indexes {
+            return Ok(());
+        }
+        let is_sorted = new.indexes.is_empty() || new.sort_order() == old.sort_order();
+        let rows = (!is_sorted).then(|| table.rows(self)).transpose()?;
+        let files = Box::pin(delta::redefine_table(&table.delta, Arc::clone(&schema), &new, rows)).await?;
+        table.stage(self, files, false).await?;
+        for unused in new.indexes.iter().filter(|index| new.describe_index(index, &schema).is_none()) {
+            self.progress.warnings.note(&format!(
+                "the index {} is not used: its type has no Bloom filter, and the newest index decides the sort order; create it last",
+                unused.name
+            ));
+        }
+        self.transaction.lock().changes.audit.push(("altered", "table", name.to_owned()));
+        Ok(())
     }
 
     /// Returns the tables with indexes that the caller may describe. An unreadable table is skipped with a warning.
@@ -219,14 +204,10 @@ impl Scope {
         let mut all = Vec::new();
         for (name, entry) in self.entries().await? {
             let CatalogEntry::Table(definition) = entry else { continue };
-            let loaded = self.shared.store()?.table(&definition.id).load().await;
-            match loaded.and_then(|table| {
-                Ok((TableProperties::of(&table)?, table.snapshot()?.snapshot().arrow_schema()))
-            }) {
+            let opened = Box::pin(StoredTable::open(self, &name, definition.clone())).await;
+            match opened.and_then(|table| Ok((table.properties.clone(), table.stored_schema()?))) {
                 Ok((properties, _)) if properties.indexes.is_empty() => {}
-                Ok((properties, schema)) => {
-                    all.push(IndexedTable { name, id: definition.id, schema, properties })
-                }
+                Ok((properties, schema)) => all.push(IndexedTable { name, definition, schema, properties }),
                 Err(error) => self
                     .progress
                     .warnings
@@ -264,7 +245,7 @@ impl Scope {
 /// A table that has indexes.
 struct IndexedTable {
     name: String,
-    id: String,
+    definition: TableDefinition,
     schema: Arc<Schema>,
     properties: TableProperties,
 }

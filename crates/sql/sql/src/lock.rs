@@ -1,10 +1,10 @@
-//! Serializes the changes to one catalog entry across processes. The lock is a lease, because a local directory has no compare-and-swap.
+//! Serializes the changes to catalog entries across processes. The lock is a lease, because a local directory has no compare-and-swap.
 //!
-//! A contender writes a ticket with a unique name, then lists the tickets. It holds the lock if there is no other ticket for the same
-//! entry; otherwise it deletes its ticket and retries. Tickets expire by the store's clock. If a holder is suspended for longer than its
+//! A contender writes a unique ticket for each name, then lists the tickets. It holds the locks if there is no other ticket for these
+//! names; otherwise it deletes its tickets and retries. Tickets expire by the store's clock. If a holder is suspended for longer than its
 //! lease, the later write wins. The decision to delete a table's directory never depends on this lock.
 
-use std::{sync::Arc, time::Duration};
+use std::{mem::take, sync::Arc, time::Duration};
 
 use datafusion::{
     error::Result,
@@ -23,26 +23,33 @@ const LOCK_HOLD_TIMEOUT: Duration = Duration::from_secs(40);
 /// The backoff between attempts to acquire the lock. A contender waits for a random time below the current delay.
 const CONTENTION_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(20), Duration::from_secs(1));
 
-/// A claim on the lock of one name, stored as an empty object. Dropping the ticket deletes that object in the background.
+/// A claim on the locks of some names, stored as empty objects. Dropping it deletes them in the background.
 struct LockLease {
     shared: Arc<Shared>,
-    path: Option<Path>,
+    paths: Vec<Path>,
 }
 
 impl LockLease {
-    /// Tries once to acquire the lock. Returns `None` if another statement holds it or is contending for it.
-    async fn try_acquire(shared: &Arc<Shared>, name: &str) -> Result<Option<Self>> {
-        let (store, prefix) = (shared.store()?, format!("{LOCKS_DIRECTORY}/{name}@"));
-        let path = Path::from(format!("{prefix}{:016x}", shared.env.entropy.u64()));
-        let ticket = Self { shared: Arc::clone(shared), path: Some(path.clone()) };
-        store.touch(&path).await?;
+    /// Tries once to acquire the locks. Returns `None` if another statement holds one or is contending for it.
+    async fn try_acquire(shared: &Arc<Shared>, names: &[String]) -> Result<Option<Self>> {
+        let (store, id) = (shared.store()?, shared.env.entropy.u64());
+        let prefixes: Vec<_> = names.iter().map(|name| format!("{LOCKS_DIRECTORY}/{name}@")).collect();
+        let paths = prefixes.iter().map(|prefix| Path::from(format!("{prefix}{id:016x}"))).collect();
+        let ticket = Self { shared: Arc::clone(shared), paths };
+        if names.is_empty() {
+            return Ok(Some(ticket));
+        }
+        for path in &ticket.paths {
+            store.touch(path).await?;
+        }
+        let all = store.list(LOCKS_DIRECTORY).await?;
         let (own, others): (Vec<ObjectMeta>, Vec<ObjectMeta>) =
-            store.list(LOCKS_DIRECTORY).await?.into_iter().partition(|object| object.location == path);
-        let mut is_free = !own.is_empty();
+            all.into_iter().partition(|object| ticket.paths.contains(&object.location));
+        let mut is_free = own.len() == names.len();
         for other in others {
             if own.iter().any(|own| (own.last_modified - other.last_modified).num_seconds() > LEASE_SECONDS) {
                 store.delete(&other.location).await?;
-            } else if other.location.as_ref().starts_with(&prefix) {
+            } else if prefixes.iter().any(|prefix| other.location.as_ref().starts_with(prefix)) {
                 is_free = false;
             }
         }
@@ -54,40 +61,39 @@ impl LockLease {
     }
 
     async fn release(mut self) {
-        if let Some(path) = self.path.take() {
-            delete_lease(Arc::clone(&self.shared), path).await;
-        }
+        delete_tickets(Arc::clone(&self.shared), take(&mut self.paths)).await;
     }
 }
 
 impl Drop for LockLease {
     fn drop(&mut self) {
-        if let Some(path) = self.path.take() {
-            self.shared.threads.spawn(delete_lease(Arc::clone(&self.shared), path));
+        if !self.paths.is_empty() {
+            self.shared.threads.spawn(delete_tickets(Arc::clone(&self.shared), take(&mut self.paths)));
         }
     }
 }
 
-async fn delete_lease(shared: Arc<Shared>, path: Path) {
-    if let Some(store) = &shared.store
-        && let Err(error) = store.delete(&path).await
-    {
-        tracing::warn!(%path, %error, "can't release a lock of the SQL catalog; it expires within a minute");
+async fn delete_tickets(shared: Arc<Shared>, paths: Vec<Path>) {
+    let Some(store) = &shared.store else { return };
+    for path in paths {
+        if let Err(error) = store.delete(&path).await {
+            tracing::warn!(%path, %error, "can't release a lock of the SQL catalog; it expires within a minute");
+        }
     }
 }
 
-/// Runs `change` while holding the lock of `name`. Once started, `change` continues even if the statement is canceled, so that no write is
+/// Runs `change` while holding the locks of `names`, which must be distinct. Once started, `change` continues even if the statement is canceled, so that no write is
 /// in flight when the lock is released.
-pub(crate) async fn with_lock<T: Send + 'static>(
+pub(crate) async fn with_locks<T: Send + 'static>(
     shared: &Arc<Shared>,
-    name: &str,
+    names: &[String],
     change: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
     let failed = |error: tokio::task::JoinError| ErrorKind::Internal.with_message(error);
     let mut failures = 0;
     let ticket = loop {
-        let (owner, name) = (Arc::clone(shared), name.to_owned());
-        let attempt = shared.threads.spawn(async move { LockLease::try_acquire(&owner, &name).await });
+        let (owner, names) = (Arc::clone(shared), names.to_vec());
+        let attempt = shared.threads.spawn(async move { LockLease::try_acquire(&owner, &names).await });
         if let Some(ticket) = attempt.await.map_err(failed)?? {
             break ticket;
         }
@@ -102,6 +108,6 @@ pub(crate) async fn with_lock<T: Send + 'static>(
     });
     changing.await.map_err(failed)?.map_err(|_| {
         ErrorKind::Unavailable
-            .with_message(format!("the store timed out; SHOW TABLES tells whether {name} has changed"))
+            .with_message("the store timed out, so the change may or may not have been made")
     })?
 }

@@ -25,54 +25,83 @@ use klamm_sql_core::{
     number::{Number, parse_non_finite},
 };
 
-use crate::{
-    Description,
-    plan::{PlannedStatement, is_query},
-};
+use crate::{Description, plan::PlannedStatement};
 
 impl PlannedStatement {
-    /// Binds `values` to the parameters `$1`, `$2`, … of the statement.
-    pub(crate) fn bind(self, mut values: Vec<ScalarValue>) -> Result<Self> {
+    fn plans_mut(&mut self) -> Vec<&mut LogicalPlan> {
         match self {
-            action if values.is_empty() => Ok(action),
-            Self::Run(plan) => {
-                let types = parameter_types(&plan)?;
-                for (number, value) in (1..).zip(&mut values) {
-                    if let Some(Some(list @ DataType::List(_))) = types.get(&format!("${number}"))
-                        && let Some(Some(text)) = value.try_as_str()
-                    {
-                        *value = parse_list_parameter(number, text, list)?;
-                    }
-                }
-                reject_truncating_assignments(&plan, &values)?;
-                let mut plan = substitute_parameters(*plan, values)?;
-                // Bound values keep their own types, so cast the inserted rows to the target's column types.
-                if let LogicalPlan::Dml(DmlStatement { op: WriteOp::Insert(_), target, input, .. }) =
-                    &mut plan
-                {
-                    let schema = target.schema();
-                    let columns = schema.fields().iter().map(|field| {
-                        cast(ident(field.name()), field.data_type().clone()).alias(field.name())
-                    });
-                    *input = Arc::new(LogicalPlanBuilder::from(Arc::clone(input)).project(columns)?.build()?);
-                }
-                Ok(Self::Run(Box::new(plan)))
-            }
-            _ => plan_err!("only SELECT, INSERT, UPDATE and DELETE take parameters"),
+            Self::Run(plan) => vec![plan],
+            Self::Write(write) => write.plans_mut(),
+            _ => Vec::new(),
         }
     }
 
+    /// Binds `values` to the parameters `$1`, `$2`, … of the statement.
+    pub(crate) fn bind(mut self, values: &[ScalarValue]) -> Result<Self> {
+        if values.is_empty() {
+            return Ok(self);
+        }
+        if !matches!(self, Self::Run(_) | Self::Write(_)) {
+            return plan_err!("only SELECT, INSERT, UPDATE and DELETE take parameters");
+        }
+        for plan in self.plans_mut() {
+            let values = checked_values(plan, &parameter_types(plan)?, values)?;
+            *plan = substitute_parameters(std::mem::take(plan), values)?;
+            cast_inserted_rows(plan)?;
+        }
+        Ok(self)
+    }
+
+    /// Returns the plan of an `INSERT … VALUES` whose executions can be joined into one, and its rows.
+    fn joinable_insert(&mut self) -> Option<(&mut LogicalPlan, Vec<Vec<Expr>>)> {
+        if matches!(self, Self::Write(write) if !write.only_appends()) {
+            return None;
+        }
+        let plan = self.plans_mut().pop()?;
+        // A subquery would not see the rows of the earlier executions.
+        let has_subquery = |expr: &Expr| {
+            let is_subquery = |expr: &Expr| {
+                Ok(matches!(
+                    expr,
+                    Expr::Exists(_) | Expr::InSubquery(_) | Expr::ScalarSubquery(_) | Expr::SetComparison(_)
+                ))
+            };
+            expr.exists(is_subquery).unwrap_or(true)
+        };
+        let is_parameter = |expr: &Expr| Ok(matches!(expr, Expr::Placeholder(_)));
+        let LogicalPlan::Dml(DmlStatement { op: WriteOp::Insert(_), input, .. }) = &*plan else {
+            return None;
+        };
+        let mut node = &**input;
+        while let LogicalPlan::Projection(projection) = node {
+            if projection
+                .expr
+                .iter()
+                .any(|expr| has_subquery(expr) || expr.exists(is_parameter).unwrap_or(true))
+            {
+                return None;
+            }
+            node = &projection.input;
+        }
+        let LogicalPlan::Values(values) = node else { return None };
+        let rows = values.values.clone();
+        (!rows.iter().flatten().any(has_subquery)).then_some((plan, rows))
+    }
+
     pub(crate) fn describe(
-        self,
+        mut self,
         state: &SessionState,
         mut parameters: Vec<Option<DataType>>,
     ) -> Result<Description> {
-        let plan = match self {
-            Self::Run(plan) => *plan,
-            Self::Show(show) => return Ok(Description { parameters, columns: Some(show.schema()) }),
-            _ => return Ok(Description::default()),
-        };
-        for (name, inferred) in parameter_types(&plan)? {
+        let (writes, is_query) = (self.writes(), self.is_query());
+        let inserted_rows = self.joinable_insert().map(|(_, rows)| rows.len() as u64);
+        let mut columns = if let Self::Show(show) = self { Some(show.schema()) } else { None };
+        let plans: Vec<_> = self.plans_mut().into_iter().map(std::mem::take).collect();
+        if plans.is_empty() && !is_query {
+            parameters.clear();
+        }
+        let types = plans.iter().map(parameter_types).collect::<Result<Vec<_>>>()?;
+        for (name, inferred) in types.into_iter().flatten() {
             let Some(number @ 1..) =
                 name.strip_prefix('$').and_then(|digits| digits.parse::<u16>().ok()).map(usize::from)
             else {
@@ -84,10 +113,80 @@ impl PlannedStatement {
         // Bind a typed NULL to each parameter, because the types of result columns may depend on the parameters' types.
         let nulls =
             parameters.iter().map(|known| ScalarValue::try_from(known.as_ref().unwrap_or(&DataType::Utf8)));
-        let plan = substitute_parameters(plan, nulls.collect::<Result<Vec<_>>>()?)?;
-        let plan = klamm_sql_core::exact::analyze(state, plan)?;
-        Ok(Description { parameters, columns: is_query(&plan).then(|| Arc::clone(plan.schema().inner())) })
+        let nulls = nulls.collect::<Result<Vec<_>>>()?;
+        for plan in plans {
+            let plan = klamm_sql_core::exact::analyze(state, substitute_parameters(plan, nulls.clone())?)?;
+            columns = is_query.then(|| Arc::clone(plan.schema().inner()));
+        }
+        Ok(Description { parameters, columns, writes, inserted_rows })
     }
+}
+
+/// Joins the executions of an `INSERT … VALUES` into one `INSERT` of all their rows.
+pub(crate) fn bind_repeatedly(
+    mut statement: PlannedStatement,
+    executions: &[Vec<ScalarValue>],
+) -> Result<PlannedStatement> {
+    let Some((plan, template)) = statement.joinable_insert() else {
+        return plan_err!("only a plain INSERT … VALUES takes several sets of parameters");
+    };
+    let (types, mut rows) = (parameter_types(plan)?, Vec::new());
+    for values in executions {
+        let values = checked_values(plan, &types, values)?;
+        let bind = |expr: Expr| match (bound_value(&expr, &values), &expr) {
+            (Some(value), _) => Ok(Transformed::yes(Expr::Literal(value.clone(), None))),
+            (None, Expr::Placeholder(parameter)) => plan_err!("the parameter {} has no value", parameter.id),
+            (None, _) => Ok(Transformed::no(expr)),
+        };
+        for row in &template {
+            rows.push(
+                row.iter().map(|cell| Ok(cell.clone().transform_up(bind)?.data)).collect::<Result<_>>()?,
+            );
+        }
+    }
+    let replace_rows = |mut node: LogicalPlan| {
+        if let LogicalPlan::Values(values) = &mut node {
+            let typed = |row: Vec<Expr>| {
+                let cells = row.into_iter().zip(values.schema.fields());
+                cells.map(|(cell, field)| cell.cast_to(field.data_type(), &DFSchema::empty())).collect()
+            };
+            values.values = rows.drain(..).map(typed).collect::<Result<_>>()?;
+        }
+        Ok(Transformed::yes(node))
+    };
+    *plan = std::mem::take(plan).transform_up(replace_rows)?.data;
+    cast_inserted_rows(plan)?;
+    Ok(statement)
+}
+
+/// Returns the values as the plan takes them, or fails if it would change one.
+fn checked_values(
+    plan: &LogicalPlan,
+    types: &BTreeMap<String, Option<DataType>>,
+    values: &[ScalarValue],
+) -> Result<Vec<ScalarValue>> {
+    let mut values = values.to_vec();
+    for (number, value) in (1..).zip(&mut values) {
+        if let Some(Some(list @ DataType::List(_))) = types.get(&format!("${number}"))
+            && let Some(Some(text)) = value.try_as_str()
+        {
+            *value = parse_list_parameter(number, text, list)?;
+        }
+    }
+    reject_truncating_assignments(plan, &values).map(|()| values)
+}
+
+/// Casts the rows of an `INSERT` to the target's column types, because bound values keep their own.
+fn cast_inserted_rows(plan: &mut LogicalPlan) -> Result<()> {
+    if let LogicalPlan::Dml(DmlStatement { op: WriteOp::Insert(_), target, input, .. }) = plan {
+        let schema = target.schema();
+        let columns = schema
+            .fields()
+            .iter()
+            .map(|field| cast(ident(field.name()), field.data_type().clone()).alias(field.name()));
+        *input = Arc::new(LogicalPlanBuilder::from(Arc::clone(input)).project(columns)?.build()?);
+    }
+    Ok(())
 }
 
 /// Returns the type of each parameter by name, taken from the first use that implies a type.

@@ -1,38 +1,54 @@
 //! Turns the text of a statement into a `PlannedStatement`. Planning has no side effects on tables, topics or the catalog.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use datafusion::{
-    arrow::{array::RecordBatch, datatypes::Schema},
+    arrow::{
+        array::RecordBatch,
+        datatypes::{Field, Fields, Schema},
+    },
     common::plan_err,
     datasource::MemTable,
     error::Result,
     logical_expr::{CreateMemoryTable, DdlStatement, LogicalPlan},
+    prelude::DataFrame,
     sql::{
         parser::Statement as Parsed,
-        sqlparser::ast::{self, ObjectName, ObjectType, Statement as Ansi},
+        sqlparser::ast::{
+            self, AlterTableOperation, ObjectName, ObjectType, RenameTableNameKind, SchemaName,
+            Statement as Ansi,
+        },
     },
 };
 use klamm_sql_core::{json, quoted, windows::WindowAssigner};
 use serde_json::Value;
 
 use crate::{
-    Statement,
+    ErrorKind, Statement,
     alter::NewColumns,
     continuous,
+    delta::cast_to_delta_types,
     entry::{CatalogEntry, ObjectKind},
     index::NewIndex,
+    new_table::{ColumnClauses, check_constraints},
     options::Options,
+    rename::Rename,
     scope::Scope,
     show::Show,
-    syntax::{column_defaults, unqualified_table_name},
+    syntax::unqualified_table_name,
     topic::TopicTable,
+    write::TableWrite,
 };
 
 /// A planned statement that is ready to execute.
 pub(crate) enum PlannedStatement {
-    /// A query, or a statement that writes rows.
+    /// A query, or a statement that writes to a topic or a file.
     Run(Box<LogicalPlan>),
+    Write(Box<TableWrite>),
+    Truncate(Vec<TableWrite>),
+    /// A statement whose effect is already there.
+    Nothing,
+    Rename(Rename),
     Show(Show),
     Create {
         name: String,
@@ -43,6 +59,7 @@ pub(crate) enum PlannedStatement {
         kind: ObjectKind,
         names: Vec<String>,
         if_exists: bool,
+        cascade: bool,
     },
     AddColumns(NewColumns),
     CreateIndex(NewIndex),
@@ -68,10 +85,13 @@ pub(crate) enum IfExists {
 pub(crate) enum NewCatalogObject {
     Table {
         plan: CreateMemoryTable,
-        defaults: BTreeMap<String, String>,
+        clauses: ColumnClauses,
+        is_temporary: bool,
     },
     Topic {
-        columns: Arc<LogicalPlan>,
+        columns: Fields,
+        /// The query of `AS SELECT`.
+        rows: Option<Arc<LogicalPlan>>,
         options: Options,
     },
     Materialized {
@@ -100,6 +120,16 @@ impl Scope {
             | [verb @ ("pause" | "resume"), "materialized", "view", name] => {
                 return Ok(PlannedStatement::Pause { name: name.to_owned(), is_paused: verb == "pause" });
             }
+            // The parser knows `RENAME` only for tables, and PostgreSQL's `ALTER TABLE` renames views too.
+            ["alter", "view", ref rest @ ..] if rest.contains(&"rename") => {
+                let mut text = statement.to_string();
+                let at = text.to_ascii_lowercase().find("view").unwrap_or_default();
+                text.replace_range(at..at + "view".len(), "TABLE");
+                if let PlannedStatement::Rename(rename) = Box::pin(self.plan(&Statement::one(&text)?)).await?
+                {
+                    return Ok(PlannedStatement::Rename(Rename { is_view: true, ..rename }));
+                }
+            }
             _ => {}
         }
         let parsed = match self.dialect.as_ref().and_then(|dialect| dialect.parse(statement)) {
@@ -121,6 +151,25 @@ impl Scope {
             Parsed::Statement(ansi) => match &**ansi {
                 Ansi::CreateTable(table) => return Box::pin(self.plan_table(table)).await,
                 Ansi::CreateView(view) => return Box::pin(self.plan_view(view)).await,
+                Ansi::AlterTable(table) if let Some(rename) = as_rename(table)? => {
+                    return Ok(PlannedStatement::Rename(rename));
+                }
+                Ansi::Truncate(truncate) => return Box::pin(self.plan_truncate(truncate)).await,
+                Ansi::CreateSchema { schema_name, if_not_exists, .. } => {
+                    return match schema_name {
+                        SchemaName::Simple(name)
+                            if unqualified_table_name(name).is_ok_and(|name| name == "public") =>
+                        {
+                            match if_not_exists {
+                                true => Ok(PlannedStatement::Nothing),
+                                false => {
+                                    Err(ErrorKind::Exists.with_message("there is a schema public already"))
+                                }
+                            }
+                        }
+                        _ => plan_err!("there is only the schema public, and no other can be created"),
+                    };
+                }
                 Ansi::AlterTable(table) => {
                     return Box::pin(self.plan_alter(table)).await.map(PlannedStatement::AddColumns);
                 }
@@ -136,6 +185,7 @@ impl Scope {
                     object_type: kind @ (ObjectType::Table | ObjectType::View | ObjectType::MaterializedView),
                     names,
                     if_exists,
+                    cascade,
                     ..
                 } => {
                     return Ok(PlannedStatement::Drop {
@@ -146,9 +196,14 @@ impl Scope {
                         },
                         names: names.iter().map(unqualified_table_name).collect::<Result<_>>()?,
                         if_exists: *if_exists,
+                        cascade: *cascade,
                     });
                 }
-                _ => {}
+                other => {
+                    if let Some(write) = Box::pin(self.plan_table_write(other)).await? {
+                        return Ok(PlannedStatement::Write(Box::new(write)));
+                    }
+                }
             },
             _ => {}
         }
@@ -163,16 +218,59 @@ impl Scope {
         )?;
         // Plan under a placeholder name, so that an existing object with the real name, which may be broken, is not opened.
         plain.name = ast::Ident::new("new table").into();
-        let (plan, defaults) =
-            (self.plan_table_without_options(plain).await?, column_defaults(&table.columns));
+        let is_temporary = std::mem::take(&mut plain.temporary);
+        plain.global.take_if(|_| is_temporary);
+        plain.on_commit.take_if(|on_commit| is_temporary && *on_commit == ast::OnCommit::PreserveRows);
+        let clauses = ColumnClauses::of(&table.columns)?;
+        check_constraints(&table.constraints)?;
+        let plan = self.plan_table_without_options(plain).await?;
         let object = if options.is_empty() {
-            NewCatalogObject::Table { plan, defaults }
-        } else if table.query.is_none() && defaults.is_empty() && plan.constraints.is_empty() {
-            NewCatalogObject::Topic { columns: plan.input, options }
+            clauses.check_for_table()?;
+            NewCatalogObject::Table { plan, clauses, is_temporary }
+        } else if is_temporary || !plan.constraints.is_empty() {
+            return plan_err!("a table over a topic is not temporary, and has no primary key");
+        } else if table.query.is_none() {
+            clauses.check_for_topic()?;
+            NewCatalogObject::Topic { columns: plan.input.schema().fields().clone(), options, rows: None }
         } else {
-            return plan_err!("a table over a topic has no AS SELECT, no defaults and no primary key");
+            clauses.check_for_topic()?;
+            if !matches!(options.text("format"), None | Some("json" | "csv"))
+                || options.text("schema").is_some()
+            {
+                return plan_err!(
+                    "AS SELECT fills a topic of the format json or csv; otherwise create the topic, then INSERT"
+                );
+            }
+            let state = self.context.state();
+            let analyzed = klamm_sql_core::exact::analyze(&state, LogicalPlan::clone(&plan.input))?;
+            let stored = cast_to_delta_types(DataFrame::new(state, analyzed))?;
+            let nullable = |field: &Arc<Field>| Field::new(field.name(), field.data_type().clone(), true);
+            let columns = stored.schema().fields().iter().map(nullable).collect();
+            NewCatalogObject::Topic { columns, options, rows: Some(plan.input) }
         };
         create_action(&table.name, table.or_replace, table.if_not_exists, object)
+    }
+
+    async fn plan_truncate(&self, truncate: &ast::Truncate) -> Result<PlannedStatement> {
+        if truncate.partitions.is_some() || truncate.on_cluster.is_some() || truncate.if_exists {
+            return plan_err!("expected TRUNCATE and the names of tables");
+        }
+        // `CASCADE` and `RESTART IDENTITY` have nothing to do, because there are no foreign keys and no sequences.
+        let mut writes = Vec::new();
+        for target in &truncate.table_names {
+            let name = unqualified_table_name(&target.name)?;
+            match self.open_for_write(&name, false).await? {
+                Some(table) => writes.push(TableWrite::truncate(table)),
+                None if self.find(&name).await?.is_none() => {
+                    return Err(self.table_not_found_error(&name).await);
+                }
+                None if self.has_topic(&name).await? => {
+                    return plan_err!("{name} is a topic, which takes INSERT only");
+                }
+                None => return plan_err!("{name} can only be read"),
+            }
+        }
+        Ok(PlannedStatement::Truncate(writes))
     }
 
     /// Plans a `CREATE TABLE` without options.
@@ -190,7 +288,16 @@ impl Scope {
     async fn plan_view(&self, view: &ast::CreateView) -> Result<PlannedStatement> {
         let (query, options) =
             (view.query.to_string(), Options::take(&mut view.options.clone(), continuous::VIEW_OPTIONS)?);
-        if !view.columns.is_empty() || view.temporary || !view.materialized && !options.is_empty() {
+        let has_other_clauses = view.or_alter
+            || view.secure
+            || view.temporary
+            || view.with_no_schema_binding
+            || view.copy_grants
+            || view.comment.is_some()
+            || view.to.is_some()
+            || view.params.is_some()
+            || !view.cluster_by.is_empty();
+        if !view.columns.is_empty() || has_other_clauses || !view.materialized && !options.is_empty() {
             return plan_err!(
                 "expected CREATE VIEW name AS SELECT …, or CREATE MATERIALIZED VIEW name WITH (…) AS SELECT …"
             );
@@ -234,8 +341,24 @@ impl Scope {
         self.bind_table("new rows", Arc::new(MemTable::try_new(schema, vec![rows])?));
         let insert =
             format!("INSERT INTO {} ({}) SELECT * FROM \"new rows\"", quoted(name), columns.join(", "));
-        Ok(PlannedStatement::Run(Box::new(self.plan_text(&insert).await?)))
+        Box::pin(self.plan(&Statement::one(&insert)?)).await
     }
+}
+
+fn as_rename(statement: &ast::AlterTable) -> Result<Option<Rename>> {
+    let (column, to) = match &statement.operations[..] {
+        [AlterTableOperation::RenameColumn { old_column_name, new_column_name }] => {
+            (Some(old_column_name.clone()), new_column_name.clone())
+        }
+        [
+            AlterTableOperation::RenameTable {
+                table_name: RenameTableNameKind::To(name) | RenameTableNameKind::As(name),
+            },
+        ] => (None, ast::Ident::with_quote('"', unqualified_table_name(name)?)),
+        _ => return Ok(None),
+    };
+    let name = unqualified_table_name(&statement.name)?;
+    Ok(Some(Rename { name, if_exists: statement.if_exists, is_view: false, column, to }))
 }
 
 fn create_action(
@@ -264,7 +387,7 @@ impl PlannedStatement {
     /// Returns true if the action changes anything. That includes `EXPLAIN ANALYZE` of a write, which is a query but executes its
     /// statement.
     pub(crate) fn writes(&self) -> bool {
-        let Self::Run(plan) = self else { return !self.is_query() };
+        let Self::Run(plan) = self else { return !matches!(self, Self::Show(_)) };
         let mut executed = &**plan;
         while let LogicalPlan::Analyze(analyze) = executed {
             executed = &analyze.input;
@@ -273,6 +396,10 @@ impl PlannedStatement {
     }
 
     pub(crate) fn is_query(&self) -> bool {
-        matches!(self, Self::Show(_)) || matches!(self, Self::Run(plan) if is_query(plan))
+        match self {
+            Self::Run(plan) => is_query(plan),
+            Self::Write(write) => write.returns_rows(),
+            other => matches!(other, Self::Show(_)),
+        }
     }
 }

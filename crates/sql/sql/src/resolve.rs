@@ -17,6 +17,7 @@ const VIEW_DEPTH_MAX: usize = 16;
 impl Scope {
     /// Resolves every table, for a statement that queries the catalog itself. Tables that can't be read are skipped.
     pub(crate) async fn resolve_all_tables(&self) -> Result<()> {
+        self.resolved.lock().has_all_tables = true;
         for name in self.names().await? {
             let _ = self.find(&name).await;
         }
@@ -26,6 +27,9 @@ impl Scope {
     /// Resolves a name to a table, and makes that table visible to the planner for the current statement.
     pub(crate) fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Arc<dyn TableProvider>>>> {
         async move {
+            if self.resolved.lock().depth > 0 && self.is_temporary(name) {
+                return plan_err!("a view reads {name}, which a temporary table hides; drop that table");
+            }
             if let Some(known) = self.resolved_table(name) {
                 return Ok(Some(known));
             }
@@ -45,6 +49,7 @@ impl Scope {
 
     async fn look_up(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
         let entry = self.entry(name).await?;
+        self.resolved.lock().entries.extend(entry.clone().map(|entry| (name.to_owned(), entry)));
         // Tables and topics check the `Read` permission only when they are scanned, because a caller that only inserts also needs their
         // columns.
         if matches!(
@@ -55,7 +60,7 @@ impl Scope {
         }
         Ok(Some(match entry {
             Some(CatalogEntry::Table(definition)) => {
-                Arc::new(StoredTable::open(self, name, definition).await?)
+                Arc::new(Box::pin(StoredTable::open(self, name, definition)).await?)
             }
             Some(CatalogEntry::Topic { topic, layout, debezium: Some(debezium) }) => {
                 Arc::new(Box::pin(DebeziumTable::open(self, name, &topic, layout, &debezium)).await?)

@@ -1,4 +1,4 @@
-//! The context of one caller: its identity, its DataFusion session, and the tables that `resolve` has found for the current statement.
+//! The context of one caller: its identity, its DataFusion session, its transaction, and the tables that `resolve` has found for the current statement.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,8 +19,13 @@ use klamm_registry_client::RegistryClient;
 use parking_lot::Mutex;
 
 use crate::{
-    Access, Caller, Dialect, ErrorKind, Progress, entry::CatalogEntry, error::broker_error,
-    framed::DecodeContext, shared::Shared, store::is_valid_name,
+    Access, Caller, Dialect, ErrorKind, Progress,
+    entry::CatalogEntry,
+    error::broker_error,
+    framed::DecodeContext,
+    shared::Shared,
+    store::{PendingEntries, is_valid_name},
+    transaction::Transaction,
 };
 
 /// The name of the only database.
@@ -37,6 +42,7 @@ pub(crate) struct Scope {
     /// The caller's own registry client, so that its cache holds only schemas that this caller may see.
     registry: Option<RegistryClient>,
     pub(crate) resolved: Arc<Mutex<ResolvedTables>>,
+    pub(crate) transaction: Arc<Mutex<Transaction>>,
 }
 
 /// The tables that the current statement has resolved, and the current nesting depth of view resolution.
@@ -44,6 +50,12 @@ pub(crate) struct Scope {
 pub(crate) struct ResolvedTables {
     pub(crate) tables: BTreeMap<String, Arc<dyn TableProvider>>,
     pub(crate) depth: usize,
+    /// The catalog entries from which `tables` were opened.
+    pub(crate) entries: BTreeMap<String, CatalogEntry>,
+    /// True if the statement queries the catalog itself.
+    pub(crate) has_all_tables: bool,
+    /// The result of `Store::apply_records`, which a statement calls before it first reads the catalog.
+    pub(crate) pending: Option<Arc<PendingEntries>>,
 }
 
 impl Scope {
@@ -53,6 +65,17 @@ impl Scope {
         runtime: &Arc<RuntimeEnv>,
         dialect: Option<Arc<dyn Dialect>>,
         progress: Arc<Progress>,
+    ) -> Result<Arc<Self>> {
+        Self::with_transaction(shared, caller, runtime, dialect, progress, Arc::default())
+    }
+
+    pub(crate) fn with_transaction(
+        shared: &Arc<Shared>,
+        caller: &Caller,
+        runtime: &Arc<RuntimeEnv>,
+        dialect: Option<Arc<dyn Dialect>>,
+        progress: Arc<Progress>,
+        transaction: Arc<Mutex<Transaction>>,
     ) -> Result<Arc<Self>> {
         let config = SessionConfig::new()
             .with_default_catalog_and_schema(CATALOG, SCHEMA)
@@ -102,6 +125,7 @@ impl Scope {
             client,
             registry,
             resolved,
+            transaction,
         }))
     }
 
@@ -133,23 +157,59 @@ impl Scope {
         }
     }
 
-    /// Returns the catalog entry of a name. An entry that the caller may not describe is reported as absent.
+    /// Returns the entry of a name as the transaction sees it. An entry that the caller may not describe is reported as absent.
     pub(crate) async fn entry(&self, name: &str) -> Result<Option<CatalogEntry>> {
-        match &self.shared.store {
-            Some(store) if is_valid_name(name) && self.is_allowed(Access::Describe, name) => {
-                store.entry(name).await
-            }
-            _ => Ok(None),
+        if self.shared.store.is_none() || !is_valid_name(name) || !self.is_allowed(Access::Describe, name) {
+            return Ok(None);
         }
+        let temporary = self.transaction.lock().changes.temporary.get(name).map(|(table, _)| table.clone());
+        match temporary {
+            Some(table) => Ok(Some(CatalogEntry::Table(table))),
+            None => self.lasting_entry(name).await,
+        }
+    }
+
+    pub(crate) fn is_temporary(&self, name: &str) -> bool {
+        self.transaction.lock().changes.temporary.contains_key(name)
+    }
+
+    /// Like [`Self::entry`], without temporary tables, and whatever the caller's rights.
+    pub(crate) async fn lasting_entry(&self, name: &str) -> Result<Option<CatalogEntry>> {
+        let pending = self.pending_entries().await?;
+        let changed = self.transaction.lock().changes.entries.get(name).map(|change| change.after.clone());
+        match changed {
+            Some(entry) => Ok(entry),
+            None => self.shared.store()?.committed_entry(&pending, name).await,
+        }
+    }
+
+    async fn pending_entries(&self) -> Result<Arc<PendingEntries>> {
+        if let Some(known) = self.resolved.lock().pending.clone() {
+            return Ok(known);
+        }
+        let pending = Arc::new(Box::pin(self.shared.store()?.apply_records()).await?);
+        self.resolved.lock().pending = Some(Arc::clone(&pending));
+        Ok(pending)
+    }
+
+    /// Returns all entries as for [`Self::lasting_entry`].
+    pub(crate) async fn lasting_entries(&self) -> Result<BTreeMap<String, CatalogEntry>> {
+        let Some(store) = &self.shared.store else { return Ok(BTreeMap::new()) };
+        let mut entries = store.committed_entries(&*self.pending_entries().await?).await?;
+        for (name, change) in &self.transaction.lock().changes.entries {
+            entries.remove(name);
+            entries.extend(change.after.clone().map(|entry| (name.clone(), entry)));
+        }
+        Ok(entries)
     }
 
     /// Returns all catalog entries that the caller may describe.
     pub(crate) async fn entries(&self) -> Result<BTreeMap<String, CatalogEntry>> {
-        let mut entries = BTreeMap::new();
-        let Some(store) = &self.shared.store else { return Ok(entries) };
-        for name in store.names().await? {
-            entries.extend(self.entry(&name).await?.map(|entry| (name, entry)));
+        let mut entries = self.lasting_entries().await?;
+        for (name, (table, _)) in &self.transaction.lock().changes.temporary {
+            entries.insert(name.clone(), CatalogEntry::Table(table.clone()));
         }
+        entries.retain(|name, _| self.is_allowed(Access::Describe, name));
         Ok(entries)
     }
 

@@ -1,19 +1,20 @@
 //! Runs the statements of one caller, within the database's limits.
 //!
 //! Contract: a statement is canceled when it reaches its time limit, or when the caller drops its future or its [`Answer`]. A slow reader
-//! applies backpressure, so a large result needs little memory.
+//! applies backpressure, so a large result needs little memory. Dropping the session rolls back its transaction.
 
 use std::{sync::Arc, time::Duration};
 
 use datafusion::{
     arrow::{
         array::{AsArray as _, RecordBatch},
-        datatypes::{DataType, SchemaRef, UInt64Type},
+        datatypes::{DataType, Schema, SchemaRef, UInt64Type},
     },
     common::{ScalarValue, runtime::JoinSet},
     error::Result,
 };
 use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _, future::BoxFuture};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::{
     runtime::Handle,
@@ -22,8 +23,8 @@ use tokio::{
 };
 
 use crate::{
-    Caller, Dialect, Error, ErrorKind, Progress, Statement, scope::Scope, shared::Shared,
-    start::SessionRequest,
+    Caller, Dialect, Error, ErrorKind, Progress, Statement, TransactionControl, TransactionModes,
+    TransactionStatus, scope::Scope, shared::Shared, start::SessionRequest, transaction::Transaction,
 };
 
 /// If the caller reads no rows for this long, its statement releases its run permit so that another statement can run.
@@ -34,7 +35,8 @@ const STALLED_READER_TIMEOUT: Duration = Duration::from_millis(200);
 pub struct Session {
     inner: Arc<SessionInner>,
     time_max: Duration,
-    is_read_only: bool,
+    modes: TransactionModes,
+    allows_transactions: bool,
 }
 
 /// The part of a session that its tasks share. The first statement creates the `Scope`, on the database's threads.
@@ -44,6 +46,9 @@ struct SessionInner {
     dialect: Option<Arc<dyn Dialect>>,
     progress: Arc<Progress>,
     scope: OnceCell<Arc<Scope>>,
+    transaction: Arc<Mutex<Transaction>>,
+    /// Held while a task may change the transaction. A canceled task still runs until its next await point.
+    turn: tokio::sync::Mutex<()>,
 }
 
 /// The parameter types and result columns of a statement.
@@ -53,6 +58,10 @@ pub struct Description {
     pub parameters: Vec<Option<DataType>>,
     /// The result columns of a query. `None` for a statement that is not a query.
     pub columns: Option<SchemaRef>,
+    /// Whether the statement changes anything.
+    pub writes: bool,
+    /// The rows that each execution inserts, if [`Session::run_repeatedly`] takes the statement.
+    pub inserted_rows: Option<u64>,
 }
 
 /// The result of a statement, as a stream of record batches. A statement that writes rows returns the column `count`, and a DDL statement
@@ -92,9 +101,12 @@ impl Session {
                 dialect,
                 progress: Arc::default(),
                 scope: OnceCell::new(),
+                transaction: Arc::default(),
+                turn: tokio::sync::Mutex::default(),
             }),
             time_max,
-            is_read_only: false,
+            modes: TransactionModes::default(),
+            allows_transactions: false,
         }
     }
 
@@ -105,7 +117,109 @@ impl Session {
 
     /// Sets whether later statements that would write fail with [`ErrorKind::ReadOnly`].
     pub fn set_read_only(&mut self, is_read_only: bool) {
-        self.is_read_only = is_read_only;
+        self.modes.is_read_only = Some(is_read_only);
+    }
+
+    /// Sets modes for later statements, in addition to those that `BEGIN` declares.
+    pub fn set_modes(&mut self, modes: TransactionModes) {
+        self.modes = modes;
+    }
+
+    /// Lets the session accept `BEGIN`. That suits only a session which outlasts its statement.
+    #[must_use]
+    pub fn with_transactions(self) -> Self {
+        Self { allows_transactions: true, ..self }
+    }
+
+    /// Returns whether the session is in a transaction.
+    pub fn transaction_status(&self) -> TransactionStatus {
+        self.inner.transaction.lock().status
+    }
+
+    /// Opens a transaction unless one is open. Unlike one from `BEGIN`, it has no savepoints, and an error ends it.
+    pub fn begin_implicit(&self) -> BoxFuture<'_, ()> {
+        self.change_transaction(|transaction| {
+            if transaction.status == TransactionStatus::Idle {
+                transaction.status = TransactionStatus::Implicit;
+            }
+        })
+    }
+
+    /// Fails the transaction, as an error of a statement does.
+    pub fn fail_transaction(&self) -> BoxFuture<'_, ()> {
+        self.change_transaction(Transaction::fail)
+    }
+
+    fn change_transaction<'a, T>(
+        &'a self,
+        change: impl FnOnce(&mut Transaction) -> T + Send + 'a,
+    ) -> BoxFuture<'a, T> {
+        async move {
+            let _turn = self.inner.turn.lock().await;
+            change(&mut self.inner.transaction.lock())
+        }
+        .boxed()
+    }
+
+    /// Begins or ends a transaction, or works on its savepoints. Returns PostgreSQL's warning if the statement has nothing to do.
+    ///
+    /// # Errors
+    /// If the statement does not fit the transaction's status, or a commit fails. The transaction ends with its commit even then.
+    pub fn control(&self, control: TransactionControl) -> BoxFuture<'_, Result<Option<String>, Error>> {
+        use TransactionStatus::{Failed, Idle, Implicit, Open};
+        async move {
+            if !self.allows_transactions {
+                return Err(ErrorKind::NotTransactional.with_message(
+                    "over HTTP each statement commits by itself; for a transaction, use PostgreSQL's protocol or `klamm sql --db`",
+                ).into());
+            }
+            let status = self.change_transaction(|transaction| transaction.status).await;
+            let warning = match (&control, status) {
+                (TransactionControl::Begin(_), Open) => Some("there is a transaction already"),
+                (TransactionControl::Commit | TransactionControl::Rollback, Idle) => Some("there is no transaction"),
+                (TransactionControl::Commit, Failed) => Some("the transaction has failed, and was rolled back"),
+                _ => None,
+            };
+            if control == TransactionControl::Commit && matches!(status, Open | Implicit) {
+                return self.commit().await.map(|()| None);
+            }
+            let change = move |transaction: &mut Transaction| {
+                let outcome = match control {
+                    TransactionControl::Begin(modes) => transaction.check_not_failed().map(|()| {
+                        transaction.status = Open;
+                        transaction.is_read_only |= modes.is_read_only == Some(true);
+                        transaction.is_serializable |= modes.is_serializable == Some(true);
+                    }),
+                    TransactionControl::Commit | TransactionControl::Rollback => {
+                        transaction.end();
+                        Ok(())
+                    }
+                    TransactionControl::Savepoint(name) => transaction.add_savepoint(name),
+                    TransactionControl::Release(name) => transaction.release_savepoint(&name),
+                    TransactionControl::RollbackTo(name) => transaction.roll_back_to(&name),
+                };
+                outcome.inspect_err(|_| transaction.fail())
+            };
+            self.change_transaction(change).await?;
+            Ok(warning.map(str::to_owned))
+        }
+        .boxed()
+    }
+
+    async fn commit(&self) -> Result<(), Error> {
+        if !self.inner.transaction.lock().has_written() {
+            self.change_transaction(Transaction::end).await;
+            return Ok(());
+        }
+        let inner = Arc::clone(&self.inner);
+        let mut task = self.spawn(async move |scope, _permit| {
+            let _turn = inner.turn.lock().await;
+            Box::pin(scope.commit()).await
+        });
+        let outcome = task.outcome().await;
+        // The time limit may have passed before the commit started.
+        self.change_transaction(Transaction::end).await;
+        outcome
     }
 
     /// Returns how far the current statement has read its topics.
@@ -122,7 +236,10 @@ impl Session {
         statement: Statement,
         given: Vec<Option<DataType>>,
     ) -> BoxFuture<'_, Result<Description, Error>> {
+        let inner = Arc::clone(&self.inner);
         let mut task = self.spawn(async move |scope, _permit| {
+            let _turn = inner.turn.lock().await;
+            scope.transaction.lock().check_not_failed()?;
             scope
                 .run_with_retries(|| {
                     async { scope.plan(&statement).await?.describe(&scope.context.state(), given.clone()) }
@@ -142,7 +259,37 @@ impl Session {
         statement: Statement,
         parameters: Vec<ScalarValue>,
     ) -> BoxFuture<'_, Result<Answer, Error>> {
-        self.submit(SessionRequest::Statement(statement, parameters)).boxed()
+        async move {
+            let control = match TransactionControl::parse(&statement) {
+                Ok(Some(control)) => control,
+                Ok(None) => return self.submit(SessionRequest::Statement(statement, parameters)).await,
+                Err(error) => {
+                    self.fail_transaction().await;
+                    return Err(error);
+                }
+            };
+            Ok(Answer {
+                warnings: Vec::from_iter(self.control(control).await?),
+                schema: Arc::new(Schema::empty()),
+                is_query: false,
+                rows: mpsc::channel(1).1,
+                task: StatementTask(JoinSet::new()),
+                threads: self.inner.shared.threads.clone(),
+            })
+        }
+        .boxed()
+    }
+
+    /// Runs an `INSERT … VALUES` once for each set of parameters, as one write. [`Description::inserted_rows`] tells whether it can.
+    ///
+    /// # Errors
+    /// As for [`Self::run`].
+    pub fn run_repeatedly(
+        &self,
+        statement: Statement,
+        executions: Vec<Vec<ScalarValue>>,
+    ) -> BoxFuture<'_, Result<Answer, Error>> {
+        self.submit(SessionRequest::Repeated(statement, executions)).boxed()
     }
 
     /// Inserts JSON objects into a table or a topic, and returns the number of rows written.
@@ -168,10 +315,11 @@ impl Session {
 
     async fn submit(&self, request: SessionRequest) -> Result<Answer, Error> {
         let ((started, schema), (sender, rows)) = (oneshot::channel(), mpsc::channel(1));
-        let is_read_only = self.is_read_only;
+        let (inner, modes) = (Arc::clone(&self.inner), self.modes);
         let mut task = self.spawn(async move |scope, mut permit| {
-            let (is_query, mut batches) =
-                scope.run_with_retries(|| scope.start(&request, is_read_only).boxed()).await?;
+            let turn = inner.turn.lock().await;
+            let (is_query, mut batches) = scope.start(&request, modes).boxed().await?;
+            drop(turn);
             let _ = started.send((batches.schema(), is_query));
             while let Some(batch) = batches.next().await {
                 if timeout(STALLED_READER_TIMEOUT, sender.reserve()).await.is_err()
@@ -180,6 +328,10 @@ impl Session {
                     drop(permit);
                     let _ = sender.reserve().await;
                     permit = acquire_run_permit(&scope.shared).await;
+                }
+                if batch.is_err() {
+                    let _turn = inner.turn.lock().await;
+                    scope.transaction.lock().fail();
                 }
                 if sender.send(batch?).await.is_err() {
                     break;
@@ -209,10 +361,18 @@ impl Session {
     {
         let (inner, time_max) = (Arc::clone(&self.inner), self.time_max);
         let with_permit = async move {
-            let SessionInner { shared, caller, dialect, progress, scope } = &*inner;
+            let SessionInner { shared, caller, dialect, progress, scope, transaction, .. } = &*inner;
             let permit = acquire_run_permit(shared).await;
             let new = || async {
-                Scope::new(shared, caller, &shared.statement_runtime, dialect.clone(), Arc::clone(progress))
+                let (runtime, progress) = (&shared.statement_runtime, Arc::clone(progress));
+                Scope::with_transaction(
+                    shared,
+                    caller,
+                    runtime,
+                    dialect.clone(),
+                    progress,
+                    Arc::clone(transaction),
+                )
             };
             let scope = scope.get_or_try_init(new).await?;
             work(Arc::clone(scope), permit).await

@@ -3,18 +3,21 @@
 //! ```text
 //! _catalog/NAME.json      the definition of the name: an Entry
 //! NAME-ID/                a Delta table
-//! _locks/, _gc/           empty objects of statements in progress: see `crate::lock` and `crate::gc`
+//! _commits/ID.json        a transaction that has changed several objects: see `record`
+//! _locks/, _gc/           markers of statements in progress: see `crate::lock` and `crate::gc`
 //! ```
 //!
 //! Backups also depend on this layout (`crates/tools/backup/src/tables.rs`).
 //!
-//! Contract: any number of processes may share one store. A name is claimed with a put-if-absent.
+//! Contract: any number of processes may share one store. A version of a table is claimed with a put-if-absent.
 
 mod bridge;
 mod files;
+mod record;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use bytes::Bytes;
 use datafusion::{
     error::Result,
     execution::runtime_env::RuntimeEnv,
@@ -29,10 +32,14 @@ use deltalake_core::{
 };
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use url::Url;
 
-pub(crate) use self::bridge::CompatStore;
 pub use self::files::StoreFiles;
+pub(crate) use self::{
+    bridge::CompatStore,
+    record::{CommitRecord, Decision, PendingEntries, TableCommit},
+};
 use crate::{ErrorKind, delta::DeltaTableHandle, entry::CatalogEntry};
 
 /// Opens the bucket that a URL such as `s3://bucket/prefix` names, and returns it with the prefix. The error is shown to the user.
@@ -64,6 +71,8 @@ pub(crate) struct Store {
     root_location: Option<String>,
     is_folder: bool,
     tables: Mutex<BTreeMap<String, Arc<DeltaTableHandle>>>,
+    /// Notified when a commit record is seen, whose writer may have been killed.
+    pub(crate) record_seen: Arc<Notify>,
 }
 
 impl Store {
@@ -98,11 +107,12 @@ impl Store {
             is_folder: folder.is_some() && root_location.is_some(),
             root_location,
             tables: Mutex::default(),
+            record_seen: Arc::default(),
         })
     }
 
     pub(crate) fn files(&self) -> StoreFiles {
-        StoreFiles(Arc::clone(&self.objects))
+        StoreFiles(Arc::clone(&self.objects), Arc::clone(&self.record_seen))
     }
 
     pub(crate) async fn names(&self) -> Result<Vec<String>> {
@@ -115,10 +125,7 @@ impl Store {
     }
 
     pub(crate) async fn entry(&self, name: &str) -> Result<Option<CatalogEntry>> {
-        let bytes = match self.objects.get(&catalog_entry_path(name)).await {
-            Err(Error::NotFound { .. }) => return Ok(None),
-            got => got?.bytes().await?,
-        };
+        let Some(bytes) = self.read(&catalog_entry_path(name)).await? else { return Ok(None) };
         // Such a file system also finds `orders` under the name `ORDERS`, for which a user may have other rights.
         if self.is_folder
             && klamm_env::file_names_may_ignore_case()
@@ -141,20 +148,39 @@ impl Store {
         serde_json::from_slice(&bytes).map_err(unreadable)
     }
 
-    /// Creates a catalog entry. Returns false if the name is already in use.
-    pub(crate) async fn add(&self, name: &str, entry: &CatalogEntry) -> Result<bool> {
-        match self.objects.put_opts(&catalog_entry_path(name), entry.bytes(), PutMode::Create.into()).await {
-            Err(Error::AlreadyExists { .. }) => Ok(false),
-            put => Ok(put.map(|_| true)?),
+    /// Writes or removes a catalog entry. The caller must hold the lock of the name.
+    pub(crate) async fn set_entry(&self, name: &str, entry: Option<&CatalogEntry>) -> Result<()> {
+        match entry {
+            Some(entry) => self.write(&catalog_entry_path(name), entry.bytes()).await,
+            None => self.delete(&catalog_entry_path(name)).await,
         }
     }
 
-    pub(crate) async fn replace(&self, name: &str, entry: &CatalogEntry) -> Result<()> {
-        Ok(self.objects.put(&catalog_entry_path(name), entry.bytes()).await.map(drop)?)
+    /// Returns true if a new entry of this name would overwrite one that differs in case, as it does on some file systems.
+    pub(crate) async fn is_taken_in_another_case(&self, name: &str) -> Result<bool> {
+        Ok(self.is_folder
+            && klamm_env::file_names_may_ignore_case()
+            && self.exists(&catalog_entry_path(name)).await?
+            && is_listed_only_in_another_case(name, &self.names().await?))
     }
 
-    pub(crate) async fn remove(&self, name: &str) -> Result<()> {
-        self.delete(&catalog_entry_path(name)).await
+    pub(crate) async fn read(&self, path: &Path) -> Result<Option<Bytes>> {
+        match async { self.objects.get(path).await?.bytes().await }.await {
+            Err(Error::NotFound { .. }) => Ok(None),
+            read => Ok(Some(read?)),
+        }
+    }
+
+    pub(crate) async fn write(&self, path: &Path, bytes: PutPayload) -> Result<()> {
+        Ok(self.objects.put(path, bytes).await.map(drop)?)
+    }
+
+    /// Writes an object unless it exists, and returns whether it did.
+    pub(crate) async fn create(&self, path: &Path, bytes: Bytes) -> Result<bool> {
+        match self.objects.put_opts(path, bytes.into(), PutMode::Create.into()).await {
+            Err(Error::AlreadyExists { .. }) => Ok(false),
+            put => Ok(put.map(|_| true)?),
+        }
     }
 
     pub(crate) async fn list(&self, folder: &str) -> Result<Vec<ObjectMeta>> {
@@ -163,7 +189,7 @@ impl Store {
 
     /// Writes an empty object.
     pub(crate) async fn touch(&self, path: &Path) -> Result<()> {
-        Ok(self.objects.put(path, PutPayload::new()).await.map(drop)?)
+        self.write(path, PutPayload::new()).await
     }
 
     pub(crate) async fn exists(&self, path: &Path) -> Result<bool> {

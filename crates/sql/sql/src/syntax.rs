@@ -1,15 +1,15 @@
-//! Extracts names and column defaults from a parsed statement, without any catalog lookup.
-
-use std::collections::BTreeMap;
+//! Extracts names from a parsed statement, without any catalog lookup.
 
 use datafusion::{
+    arrow::datatypes::Schema,
+    common::plan_err,
     error::Result,
     sql::{
         planner::object_name_to_table_reference,
-        sqlparser::ast::{ColumnDef, ColumnOption, ObjectName},
+        sqlparser::ast::{Ident, ObjectName},
     },
 };
-use klamm_sql_core::normalized_name;
+use klamm_sql_core::{normalized_name, quoted};
 
 use crate::scope::unqualified_name;
 
@@ -17,13 +17,17 @@ pub(crate) fn unqualified_table_name(name: &ObjectName) -> Result<String> {
     unqualified_name(&object_name_to_table_reference(name.clone(), true)?).map(str::to_owned)
 }
 
-/// Returns the SQL text of each `DEFAULT`, by column name.
-pub(crate) fn column_defaults(columns: &[ColumnDef]) -> BTreeMap<String, String> {
-    let default = |column: &ColumnDef| {
-        column.options.iter().find_map(|one| match &one.option {
-            ColumnOption::Default(value) => Some((normalized_name(&column.name), value.to_string())),
-            _ => None,
-        })
-    };
-    columns.iter().filter_map(default).collect()
+/// Returns the index of a column. As in queries, an unquoted name also matches a column that differs only in case, if there is exactly one.
+pub(crate) fn find_column(table: &str, schema: &Schema, name: &Ident) -> Result<usize> {
+    let spelling = normalized_name(name);
+    let alike =
+        (0..schema.fields().len()).filter(|index| schema.field(*index).name().to_lowercase() == spelling);
+    match (schema.fields().find(&spelling), &alike.collect::<Vec<_>>()[..]) {
+        (Some((index, _)), _) => Ok(index),
+        (None, [only]) if name.quote_style.is_none() => Ok(*only),
+        _ => {
+            let all: Vec<_> = schema.fields().iter().map(|field| quoted(field.name())).collect();
+            plan_err!("{table} has no column {name}; it has {}", all.join(", "))
+        }
+    }
 }

@@ -2,6 +2,10 @@
 //!
 //! A Delta table's files are immutable. The backup of a table at a version is therefore its transaction log up to that version, plus the
 //! data files in a later listing. Data files of later versions are harmless.
+//!
+//! Invariant: the pinned versions have each SQL transaction entirely or not at all (`docs/adr/0106`).
+
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use klamm_backup_api::{File, ListFiles, PAYLOAD_BYTES_MAX, ReadFile};
@@ -11,6 +15,10 @@ use crate::{Error, Result, cluster::ClusterClient, concurrently, manifest::SqlCa
 
 const CATALOG_FOLDER: &str = "_catalog";
 const DELTA_LOG_FOLDER: &str = "_delta_log";
+const COMMIT_RECORDS_FOLDER: &str = "_commits";
+/// The time for a broker to finish the commit record of a killed process, whose locks last a minute.
+const COMMIT_RECORD_TIMEOUT: Duration = Duration::from_secs(90);
+const COMMIT_RECORD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A Delta table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +50,7 @@ pub(crate) async fn read_file_chunk(cluster: &ClusterClient, file: &File, positi
 
 /// Reads the entries of the SQL catalog, sorted by path.
 pub(crate) async fn read_catalog_entries(cluster: &ClusterClient) -> Result<Vec<SqlCatalogEntry>> {
+    wait_for_commit_records(cluster).await?;
     let files = list_files(cluster, CATALOG_FOLDER).await?;
     let files = files.iter().filter(|file| file.path.ends_with(".json"));
     let mut entries = concurrently(files.map(|file| read_catalog_entry(cluster, file))).await?;
@@ -87,6 +96,68 @@ pub(crate) async fn newest_version(cluster: &ClusterClient, folder: &str) -> Res
         .filter(|(_, suffix)| *suffix == ".json");
     let newest = commits.filter_map(|(version, _)| version).max();
     newest.ok_or_else(|| Error::Changed(format!("the SQL table in {folder} has no log")))
+}
+
+/// Pins a version of each table that is no materialized view.
+pub(crate) async fn pin_versions(cluster: &ClusterClient, tables: &mut [DeltaTable]) -> Result<()> {
+    let folders =
+        Vec::from_iter(tables.iter().filter(|table| !table.is_view).map(|table| table.folder.clone()));
+    let newest_versions = || concurrently(folders.iter().map(|folder| named_newest_version(cluster, folder)));
+    let mut checked = BTreeMap::from_iter(newest_versions().await?);
+    // The transactions up to those versions are now complete in all their tables, so only later commits need to be read.
+    wait_for_commit_records(cluster).await?;
+    let mut pinned = BTreeMap::from_iter(newest_versions().await?);
+    while let Some((folder, first)) = checked.iter().find(|(folder, version)| **version < pinned[*folder]) {
+        let (folder, first) = (folder.clone(), first + 1);
+        let last = pinned[&folder];
+        wait_for_commit_records(cluster).await?;
+        for file in list_files(cluster, &format!("{folder}/{DELTA_LOG_FOLDER}")).await? {
+            if let Some((Some(version), ".json")) = parse_log_file_name(&folder, &file)
+                && (first..=last).contains(&version)
+            {
+                for (other, version) in versions_of_transaction(&read_file_chunk(cluster, &file, 0).await?) {
+                    pinned.entry(other).and_modify(|pinned| *pinned = version.max(*pinned));
+                }
+            }
+        }
+        checked.insert(folder, last);
+    }
+    for table in tables {
+        table.version = pinned.get(&table.folder).copied().or(table.version);
+    }
+    Ok(())
+}
+
+async fn named_newest_version(cluster: &ClusterClient, folder: &str) -> Result<(String, u64)> {
+    Ok((folder.to_owned(), newest_version(cluster, folder).await?))
+}
+
+/// Returns the version that the transaction of a Delta commit has written in each table (`crates/sql/sql/src/delta/log.rs`).
+fn versions_of_transaction(log_entry: &[u8]) -> BTreeMap<String, u64> {
+    let first_line = log_entry.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let info: Value = serde_json::from_slice(first_line).unwrap_or_default();
+    serde_json::from_value(info["commitInfo"]["klammTransaction"]["applies"]["versions"].clone())
+        .unwrap_or_default()
+}
+
+/// Waits until the changes of all transactions that have committed so far are in place.
+async fn wait_for_commit_records(cluster: &ClusterClient) -> Result<()> {
+    let (clock, mut records) = (&cluster.env().clock, list_files(cluster, COMMIT_RECORDS_FOLDER).await?);
+    let started_at = clock.monotonic();
+    // An empty record belongs to an aborted transaction.
+    records.retain(|record| record.bytes > 0);
+    while let Some(record) = records.first() {
+        if clock.monotonic() - started_at > COMMIT_RECORD_TIMEOUT {
+            return Err(Error::Changed(format!(
+                "the SQL transaction in {} is not in place yet",
+                record.path
+            )));
+        }
+        tokio::time::sleep(COMMIT_RECORD_POLL_INTERVAL).await;
+        let left = list_files(cluster, COMMIT_RECORDS_FOLDER).await?;
+        records.retain(|record| left.iter().any(|file| file.path == record.path && file.bytes > 0));
+    }
+    Ok(())
 }
 
 /// Lists the files of a table at its pinned version, or else at its newest version.

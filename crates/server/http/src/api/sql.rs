@@ -83,10 +83,20 @@ pub(super) async fn run(
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let status = match error.kind {
-            ErrorKind::Syntax | ErrorKind::Invalid => StatusCode::BAD_REQUEST,
+            ErrorKind::Syntax
+            | ErrorKind::Invalid
+            | ErrorKind::NullValue
+            | ErrorKind::TooLong
+            | ErrorKind::RowChangedTwice
+            | ErrorKind::NotTransactional
+            | ErrorKind::NoTransaction
+            | ErrorKind::FailedTransaction
+            | ErrorKind::NoSavepoint => StatusCode::BAD_REQUEST,
             ErrorKind::NotFound => StatusCode::NOT_FOUND,
             ErrorKind::Denied | ErrorKind::ReadOnly => StatusCode::FORBIDDEN,
-            ErrorKind::Exists | ErrorKind::DuplicateKey => StatusCode::CONFLICT,
+            ErrorKind::Exists | ErrorKind::DuplicateKey | ErrorKind::HasDependents | ErrorKind::Conflict => {
+                StatusCode::CONFLICT
+            }
             ErrorKind::OutOfMemory | ErrorKind::TimedOut => StatusCode::UNPROCESSABLE_ENTITY,
             ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,

@@ -3,7 +3,7 @@
 //! Contract: a portal that has a cursor resumes from it, and does not run its statement again.
 
 use datafusion::arrow::{array::AsArray as _, datatypes::UInt64Type};
-use klamm_sql::Answer;
+use klamm_sql::{Answer, Statement, TransactionControl, TransactionModes, TransactionStatus};
 use pgwire::{
     error::PgWireResult,
     messages::{PgWireBackendMessage as BackendMessage, copy::CopyInResponse, response::EmptyQueryResponse},
@@ -26,6 +26,14 @@ impl QueryHandler {
         rows_max: usize,
         output: &mut MessageWriter,
     ) -> PgWireResult<()> {
+        if self.session.transaction_status() == TransactionStatus::Failed
+            && !matches!(portal.command, Command::Control(_) | Command::Empty)
+        {
+            return Err(user_error(
+                "25P02",
+                "the transaction has failed, and ignores statements until ROLLBACK",
+            ));
+        }
         if let Some(cursor) = &mut portal.cursor {
             return cursor.send(&portal.formats, rows_max, output).await;
         }
@@ -43,11 +51,9 @@ impl QueryHandler {
                 if portal.columns.is_none() {
                     output.enqueue(describe_rows(Some(result.schema()), &portal.formats)?).await?;
                 }
-                return portal
-                    .cursor
-                    .insert(Cursor::new(result))
-                    .send(&portal.formats, rows_max, output)
-                    .await;
+                let cursor = portal.cursor.insert(Cursor::new(result));
+                cursor.write = Some(statement.clone()).filter(has_returning);
+                return cursor.send(&portal.formats, rows_max, output).await;
             }
             Command::Copy(copy) => return self.start_copy(copy, output).await,
             Command::Close(name) => {
@@ -61,34 +67,7 @@ impl QueryHandler {
             Command::Empty => {
                 return output.enqueue(BackendMessage::EmptyQueryResponse(EmptyQueryResponse::new())).await;
             }
-            Command::Begin(declared) => {
-                self.change_mode(|mode| mode.begin(*declared));
-                self.transaction_has_writes.get_or_insert(false);
-                "BEGIN"
-            }
-            Command::Commit => {
-                self.change_mode(AccessMode::end);
-                self.transaction_has_writes = None;
-                "COMMIT"
-            }
-            Command::Rollback { to_savepoint } => {
-                if !to_savepoint {
-                    self.change_mode(AccessMode::end);
-                }
-                match if *to_savepoint {
-                    self.transaction_has_writes
-                } else {
-                    self.transaction_has_writes.take()
-                } {
-                    Some(true) => {
-                        return Err(user_error(
-                            "0A000",
-                            "nothing was rolled back: each statement commits by itself",
-                        ));
-                    }
-                    _ => "ROLLBACK",
-                }
-            }
+            Command::Control(control) => self.control(control, output).await?,
             Command::SetTimeout(time_max) => {
                 self.session.limit_time(*time_max);
                 "SET"
@@ -99,7 +78,7 @@ impl QueryHandler {
             }
             Command::Reset { discards } => {
                 self.session.limit_time(None);
-                self.change_mode(|mode| mode.change(ModeChange::Session(None)));
+                self.change_mode(|mode| mode.change(ModeChange::Reset { access: true, isolation: true }));
                 self.statements.retain(|_, _| !discards);
                 if *discards { "DISCARD ALL" } else { "RESET" }
             }
@@ -112,9 +91,39 @@ impl QueryHandler {
         output.complete_command(tag, &[]).await
     }
 
+    /// Returns the command tag.
+    async fn control(
+        &mut self,
+        control: &TransactionControl,
+        output: &mut MessageWriter,
+    ) -> PgWireResult<&'static str> {
+        use TransactionControl::{Begin, Commit, Release, Rollback, RollbackTo, Savepoint};
+        let has_failed = self.session.transaction_status() == TransactionStatus::Failed;
+        let (tag, control) = match control {
+            Begin(declared) => {
+                self.change_mode(|mode| mode.begin(*declared));
+                // `AccessMode` has the modes, because `SET` can still change them.
+                ("BEGIN", Begin(TransactionModes::default()))
+            }
+            Commit if !has_failed => ("COMMIT", Commit),
+            Commit | Rollback => ("ROLLBACK", Rollback),
+            Savepoint(_) => ("SAVEPOINT", control.clone()),
+            Release(_) => ("RELEASE", control.clone()),
+            RollbackTo(_) => ("ROLLBACK", control.clone()),
+        };
+        if matches!(control, Commit | Rollback) {
+            self.change_mode(AccessMode::end);
+            self.portals.clear();
+        }
+        if let Some(warning) = self.session.control(control).await.map_err(sql_to_wire_error)? {
+            output.warn(&warning).await?;
+        }
+        Ok(tag)
+    }
+
     fn change_mode(&mut self, change: impl FnOnce(&mut AccessMode)) {
         change(&mut self.mode);
-        self.session.set_read_only(self.mode.is_read_only());
+        self.session.set_modes(self.mode.current());
     }
 
     /// Runs a statement that is not a query to completion, and sends its command tag. `format_tag` receives the number of rows written.
@@ -124,7 +133,6 @@ impl QueryHandler {
         format_tag: impl FnOnce(u64) -> String,
         output: &mut MessageWriter,
     ) -> PgWireResult<()> {
-        self.transaction_has_writes = self.transaction_has_writes.and(Some(true));
         let mut count = 0;
         while let Some(rows) = result.next().await.map_err(sql_to_wire_error)? {
             let counts =
@@ -156,4 +164,9 @@ impl QueryHandler {
             )))
             .await
     }
+}
+
+fn has_returning(statement: &Statement) -> bool {
+    let words = statement.words();
+    matches!(words[..], ["insert" | "update" | "delete" | "with", ..]) && words.contains(&"returning")
 }

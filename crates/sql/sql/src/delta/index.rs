@@ -108,7 +108,7 @@ impl TableProperties {
 }
 
 /// Returns the Parquet writer properties for new files of a table.
-pub(crate) fn table_writer_properties(table: &DeltaTable) -> Result<WriterProperties> {
+pub(super) fn table_writer_properties(table: &DeltaTable) -> Result<WriterProperties> {
     Ok(TableProperties::of(table)?.writer_properties(&table.snapshot()?.snapshot().arrow_schema()))
 }
 

@@ -1,4 +1,4 @@
-//! The persisted format of the indexes and defaults that Klamm stores in a Delta table property. It changes in the same commit as the rows.
+//! The persisted format of the indexes, defaults and lengths that Klamm stores in a Delta table property. It changes in the same commit as the rows.
 //!
 //! Other engines and earlier releases ignore the property. The files that they write are not indexed, but are still read correctly.
 
@@ -23,6 +23,9 @@ pub(crate) struct TableProperties {
     pub(crate) indexes: Vec<Index>,
     /// The SQL text of each `DEFAULT`, by column name. It covers only columns that `ALTER TABLE` added; the catalog has the other defaults.
     pub(crate) defaults: BTreeMap<String, String>,
+    /// The `n` of each `VARCHAR(n)`, by column name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) lengths: BTreeMap<String, u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -24,7 +24,7 @@ use datafusion::{
         FileGroup, FileScanConfig, FileScanConfigBuilder, FileSource as _, ParquetSource,
     },
     error::Result,
-    functions::math::{expr_fn, nanvl},
+    functions::math::nanvl,
     logical_expr::{
         Expr, ExprSchemable as _, TableProviderFilterPushDown, TableType, expr_rewriter::unnormalize_col,
     },
@@ -149,15 +149,6 @@ fn is_float_column_or_field(expr: &Expr, schema: &DFSchema) -> bool {
         other => matches!(other, Expr::Column(_)),
     };
     is_stored && expr.get_type(schema).is_ok_and(|data_type| data_type.is_floating())
-}
-
-/// Wraps each float column of the expression in `nanvl(x, x)`, so that delta-rs can't skip files by that column's statistics.
-pub(crate) fn hide_floats_from_pruning(expr: Expr, schema: &DFSchema) -> Result<Expr> {
-    let hidden = expr.transform_up(|expr| match is_float_column_or_field(&expr, schema) {
-        true => Ok(Transformed::yes(expr_fn::nanvl(expr.clone(), expr))),
-        false => Ok(Transformed::no(expr)),
-    });
-    Ok(hidden?.data)
 }
 
 /// Wraps a Delta table so that filters on floats never skip files by the statistics in the Delta log. Those filters still reach the Parquet

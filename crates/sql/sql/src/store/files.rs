@@ -8,9 +8,12 @@ use datafusion::object_store::{
     Error, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutPayload, Result, path::Path,
 };
 use futures_util::TryStreamExt as _;
+use tokio::sync::Notify;
+
+use super::record::RECORDS_FOLDER;
 
 /// File-level access to a database's catalog and tables. Each method returns the object store's error unchanged.
-pub struct StoreFiles(pub(crate) Arc<dyn ObjectStore>);
+pub struct StoreFiles(pub(super) Arc<dyn ObjectStore>, pub(super) Arc<Notify>);
 
 fn chunk_path(path: &str, chunk: u32) -> Result<Path> {
     Ok(Path::parse(format!("_restore/{path}/{chunk}"))?)
@@ -19,6 +22,10 @@ fn chunk_path(path: &str, chunk: u32) -> Result<Path> {
 impl StoreFiles {
     /// Lists the files below a directory, sorted by path, as tuples of path, size in bytes, and modification time in Unix milliseconds.
     pub async fn list(&self, folder: &str) -> Result<Vec<(String, u64, i64)>> {
+        if folder == RECORDS_FOLDER {
+            // A backup waits until the records are gone.
+            self.1.notify_one();
+        }
         let folder = Path::parse(folder)?;
         let all: Vec<ObjectMeta> = self.0.list(Some(&folder)).try_collect().await?;
         let row =
@@ -94,7 +101,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_file_appears_with_its_last_chunk() {
-        let files = StoreFiles(Arc::new(InMemory::new()));
+        let files = StoreFiles(Arc::new(InMemory::new()), Arc::default());
         files.write("t-1/a", 0, 2, Bytes::from_static(b"ab")).await.unwrap();
         assert_eq!(files.read("t-1/a", 0..3).await.unwrap(), None);
         for _ in 0..2 {

@@ -3,7 +3,7 @@
 //! Contract: a row's fields are encoded as a value in the topic's format, or as a tombstone if all are NULL. If `_value` is given, it is
 //! used instead. `_key`, `_headers`, `_partition` and `_timestamp` set those parts of the record. Either every row is written once, or the
 //! statement fails, in which case some rows may have been written. A topic with schemas in a registry accepts only values that have a
-//! schema id.
+//! schema id. In a transaction, the records go to its `RecordCollector`.
 
 use std::{fmt, sync::Arc};
 
@@ -32,8 +32,10 @@ use super::{
     registry::{Encoder, framed},
 };
 use crate::{
+    ErrorKind,
     entry::{TopicLayout, ValueFormat},
     error::broker_error,
+    transaction::{HELD_BYTES_MAX, RecordCollector},
 };
 
 pub(super) struct TopicSink {
@@ -88,7 +90,14 @@ impl DataSink for TopicSink {
         &self.schema
     }
 
-    async fn write_all(&self, mut rows: SendableRecordBatchStream, _: &Arc<TaskContext>) -> Result<u64> {
+    async fn write_all(
+        &self,
+        mut rows: SendableRecordBatchStream,
+        context: &Arc<TaskContext>,
+    ) -> Result<u64> {
+        if let Some(collector) = context.session_config().get_extension::<RecordCollector>() {
+            return self.hold_all(rows, &collector).await;
+        }
         let (mut producer, failed) = producer(self.client.apart(), ProducerOptions::default()).await?;
         let mut encoder = None;
         while let Some(batch) = rows.next().await {
@@ -118,6 +127,36 @@ fn with_bytes_as_text(rows: RecordBatch) -> Result<RecordBatch> {
 }
 
 impl TopicSink {
+    async fn hold_all(
+        &self,
+        mut rows: SendableRecordBatchStream,
+        collector: &RecordCollector,
+    ) -> Result<u64> {
+        let mut encoder = None;
+        while let Some(batch) = rows.next().await {
+            let batch = batch?;
+            let records = self.records(&batch, &mut encoder).await?;
+            let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
+            let size = |record: &Record| {
+                let headers = record
+                    .headers
+                    .iter()
+                    .map(|header| size_of_val(header) + header.0.len() + length(&header.1));
+                size_of_val(record) + length(&record.key) + length(&record.value) + headers.sum::<usize>()
+            };
+            let (bytes, mut held) = (records.iter().map(size).sum::<usize>(), collector.held.lock());
+            if held.memory.size() + bytes > collector.bytes_max {
+                return Err(ErrorKind::OutOfMemory.with_message(format!(
+                    "a transaction holds up to {} MiB for a topic; commit in parts, or turn on autocommit",
+                    HELD_BYTES_MAX >> 20
+                )));
+            }
+            held.memory.try_grow(bytes)?;
+            held.records.extend(batch[hidden::PARTITION].as_primitive::<Int32Type>().iter().zip(records));
+        }
+        Ok(collector.held.lock().records.len() as u64)
+    }
+
     /// Encodes rows as records. `encoder` is created only when a row has fields to encode, so that copying `_value` works without a
     /// registry subject.
     async fn records(&self, rows: &RecordBatch, encoder: &mut Option<Encoder>) -> Result<Vec<Record>> {

@@ -62,8 +62,11 @@ pub(super) async fn take_consistent_cut(
         cut.catalog.omitted.push("SQL tables, and the topics that were not chosen".to_owned());
     } else if !status.has_table_store {
         cut.catalog.omitted.push("SQL tables, as the cluster has no store for them".to_owned());
-    } else if tables::read_catalog_entries(cluster).await? != entries {
-        return Err(Error::Changed("SQL's catalog changed during the cut".to_owned()));
+    } else {
+        Box::pin(tables::pin_versions(cluster, &mut cut.tables)).await?;
+        if tables::read_catalog_entries(cluster).await? != entries {
+            return Err(Error::Changed("SQL's catalog changed during the cut".to_owned()));
+        }
     }
     cut.notes = share_groups::clamp_to_cut(&mut cut.groups, &cut.catalog.topics, &cut.ends);
     cut.notes.extend(clamp_committed_offsets(&mut cut.groups, &cut.catalog.topics, &cut.ends));
@@ -96,7 +99,7 @@ async fn hold_and_read(
     Ok((held, ConsistentCut { tables, ..cut }))
 }
 
-/// Pins the current version of a materialized view's table. Other tables take part in no transaction, so their versions need not be read
+/// Pins the current version of a materialized view's table. Other tables take part in no Kafka transaction, so their versions need not be read
 /// while commits are held back.
 async fn pin_materialized_view(cluster: &ClusterClient, mut table: DeltaTable) -> Result<DeltaTable> {
     if table.is_view {

@@ -1,0 +1,108 @@
+//! Commits a transaction (`docs/adr/0106`).
+//!
+//! Contract: one write to the store makes all changes take effect: a Delta commit, a catalog entry, or a commit record for several objects.
+//! A transaction's records for a topic are sent instead, like those of one `INSERT`.
+//!
+//! Code map: `publish` makes one attempt, `catalog` checks and prepares its entries, and `recovery` deals with the commits of killed
+//! processes. `upkeep` follows a commit with checkpoints and merges.
+
+mod catalog;
+mod publish;
+mod recovery;
+mod upkeep;
+
+use std::sync::Arc;
+
+use datafusion::error::Result;
+use klamm_client::{Origin, ProducerOptions};
+
+use self::publish::Publication;
+pub(crate) use self::recovery::finish_records_when_seen;
+use crate::{
+    ErrorKind,
+    delta::TableChange,
+    error::broker_error,
+    gc,
+    scope::Scope,
+    topic::producer,
+    transaction::{Changes, HeldRecords, Transaction},
+};
+
+impl Scope {
+    /// Commits the session's transaction, which ends even if that fails.
+    pub(crate) async fn commit(&self) -> Result<()> {
+        let ended = self.transaction.lock().end();
+        ended.check_age(self.shared.env.clock.wall_ms())?;
+        let Transaction { changes, pinned, table_lock, .. } = ended;
+        let changes_store = changes.changes_store();
+        let (temporary, lasting): (Vec<_>, Vec<_>) =
+            changes.tables.values().cloned().partition(|table| changes.is_temporary(&table.id));
+        let Changes { entries, staged, records, audit, temporary: temporary_tables, .. } = changes;
+        let (new, mut tables): (Vec<_>, Vec<_>) =
+            lasting.into_iter().partition(|table| staged.contains_key(&table.id));
+        // No other session can see a new table yet, so its rows need not wait for the commit.
+        for table in new {
+            Box::pin(Publication::of_table(table).commit(&self.shared, &self.context, None)).await?;
+        }
+        let (mut dropped, mut committed) = (Vec::new(), Vec::new());
+        if changes_store {
+            for table in &tables {
+                // The entries that the transaction changes are checked under their locks.
+                if !entries.contains_key(&table.name) {
+                    self.check_is_not_dropped(table).await?;
+                }
+            }
+            let pinned_versions = pinned.iter().map(|(id, table)| (id.clone(), table.version())).collect();
+            let only_read: Vec<_> =
+                pinned.into_values().filter(|read| tables.iter().all(|table| table.id != read.id)).collect();
+            tables.extend(only_read);
+            let publication = Publication { entries, tables, staged, pinned_versions };
+            (dropped, committed) =
+                Box::pin(publication.commit(&self.shared, &self.context, table_lock)).await?;
+        } else {
+            drop(table_lock);
+        }
+        if let Some((topic, held)) = records {
+            Box::pin(self.send_records(&topic, &held)).await?;
+        }
+        self.transaction.lock().set_temporary(temporary_tables);
+        for table in temporary {
+            let publication = Publication::of_table(table);
+            committed.extend(Box::pin(publication.commit(&self.shared, &self.context, None)).await?.1);
+        }
+        for (change, kind, name) in &audit {
+            self.shared.host.audit(&self.caller, change, kind, name);
+            self.shared.views_changed.notify_one();
+        }
+        for table in committed {
+            Box::pin(upkeep::after_commit(&self.shared, &self.context, table)).await;
+        }
+        for data in &dropped {
+            if let Err(error) = data.delete(&self.shared).await {
+                tracing::warn!(table = data.id, %error, "can't delete the files of a dropped SQL table; trying again later");
+            }
+        }
+        if !dropped.is_empty() {
+            // A process may exit before its periodic sweep.
+            Box::pin(gc::sweep(&self.shared)).await;
+        }
+        Ok(())
+    }
+
+    async fn check_is_not_dropped(&self, table: &TableChange) -> Result<()> {
+        let store = self.shared.store()?;
+        match store.committed_entry(&store.apply_records().await?, &table.name).await? {
+            Some(entry) if entry.table_id() == Some(&table.id) => Ok(()),
+            _ => Err(ErrorKind::conflict_error(&table.name)),
+        }
+    }
+
+    async fn send_records(&self, topic: &str, held: &[Arc<HeldRecords>]) -> Result<()> {
+        let (mut producer, failed) = producer(self.client()?.apart(), ProducerOptions::default()).await?;
+        for (partition, record) in held.iter().flat_map(|held| &held.records) {
+            producer.send(topic, *partition, record, Origin::default()).await.map_err(broker_error)?;
+        }
+        producer.finish().await.map_err(broker_error)?;
+        failed.check()
+    }
+}

@@ -1,0 +1,119 @@
+//! Finds the names that a view reads, and makes its text follow a rename. A view stores its query as text. No I/O.
+
+use std::{collections::BTreeSet, ops::ControlFlow};
+
+use datafusion::{
+    error::Result,
+    sql::{
+        resolve::resolve_table_references,
+        sqlparser::ast::{Expr, Ident, ObjectName, TableAlias, TableFactor, VisitorMut},
+    },
+};
+use klamm_sql_core::{
+    normalized_name, visit,
+    windows::{self, WindowAssigner},
+};
+
+use crate::{
+    ErrorKind, Statement, entry::CatalogEntry, scope::unqualified_name, syntax::unqualified_table_name,
+};
+
+/// Returns the names that a view resolves whenever it runs. A materialized view is not affected by the definitions of its input topics.
+pub(crate) fn names_read_by(entry: &CatalogEntry) -> BTreeSet<String> {
+    match entry {
+        CatalogEntry::View { query } => names_in(query).0,
+        CatalogEntry::Materialized(view) => {
+            let mut names = names_in(&view.query).0;
+            names.retain(|name| {
+                [&view.source].into_iter().chain(&view.joined).all(|input| input.table != *name)
+            });
+            names
+        }
+        CatalogEntry::Table(_) | CatalogEntry::Topic { .. } | CatalogEntry::External { .. } => {
+            BTreeSet::new()
+        }
+    }
+}
+
+/// Returns the names of the tables that a query reads, and of its common table expressions. A query that can't be parsed reads nothing.
+pub(crate) fn names_in(query: &str) -> (BTreeSet<String>, BTreeSet<String>) {
+    let references = || {
+        let mut parsed = Statement::one(query)?.parse()?;
+        // An invalid window leaves the query as it is.
+        let _ = windows::expand_windows(&mut parsed, WindowAssigner::Query);
+        resolve_table_references(&parsed, true)
+    };
+    let (tables, expressions) = references().unwrap_or_default();
+    let names =
+        |all: Vec<_>| all.iter().filter_map(|name| unqualified_name(name).ok()).map(str::to_owned).collect();
+    (names(tables), names(expressions))
+}
+
+/// Returns the view `name` as it must be after `old` is renamed to `new`.
+pub(crate) fn following_rename(
+    name: &str,
+    view: &CatalogEntry,
+    old: &str,
+    new: &str,
+) -> Result<CatalogEntry> {
+    if !names_read_by(view).contains(old) {
+        return Ok(view.clone());
+    }
+    if let CatalogEntry::View { query } = view {
+        let mut parsed = Statement::one(query)?.parse()?;
+        let _ = visit(&mut parsed, &mut TableRenamer { old, new });
+        let _ = visit(&mut parsed, &mut SchemaRemover(old));
+        let query = parsed.to_string();
+        let (tables, expressions) = names_in(&query);
+        if tables.contains(new)
+            && !tables.contains(old)
+            && !expressions.contains(old)
+            && !expressions.contains(new)
+        {
+            return Ok(CatalogEntry::View { query });
+        }
+    }
+    Err(ErrorKind::HasDependents.with_message(format!(
+        "the {} {name} reads {old}, and can't follow it to another name; drop it first",
+        view.kind()
+    )))
+}
+
+/// Renames a table in `FROM`, and keeps its old name as the alias.
+struct TableRenamer<'a> {
+    old: &'a str,
+    new: &'a str,
+}
+
+impl VisitorMut for TableRenamer<'_> {
+    type Break = ();
+
+    fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<()> {
+        if let TableFactor::Table { name, alias, args: None, .. } = table
+            && unqualified_table_name(name).is_ok_and(|name| name == self.old)
+        {
+            *name = ObjectName::from(Ident::with_quote('"', self.new));
+            let name = Ident::with_quote('"', self.old);
+            alias.get_or_insert(TableAlias { explicit: true, name, columns: Vec::new(), at: None });
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Turns `public.t.c` into `t.c` for a table `t` whose name has become an alias.
+pub(crate) struct SchemaRemover<'a>(pub(crate) &'a str);
+
+impl VisitorMut for SchemaRemover<'_> {
+    type Break = ();
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        if let Expr::CompoundIdentifier(parts) = expr {
+            let is_table =
+                |pair: &[Ident]| normalized_name(&pair[0]) == "public" && normalized_name(&pair[1]) == self.0;
+            if let Some(at) = parts.windows(2).take(2).position(is_table).filter(|at| at + 2 < parts.len()) {
+                parts.drain(..=at);
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}
