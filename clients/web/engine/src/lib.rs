@@ -22,8 +22,8 @@ use datafusion::{
 };
 use klamm_sql_core::{
     Renderer, ResultFormat, Statement, TableSchema, Warnings,
-    exact::{self, OverflowRetry},
-    functions, json,
+    exact::OverflowRetry,
+    functions, json, planning,
 };
 use tokio::runtime::{Builder, Runtime};
 use wasm_bindgen::prelude::*;
@@ -104,7 +104,7 @@ impl Engine {
         let state =
             SessionStateBuilder::new_with_default_features().with_config(config).with_runtime_env(limits);
         let context = SessionContext::new_with_state(
-            exact::add_exact_number_rules(state, &warnings, &widening).build(),
+            planning::add_rules(state, &warnings, &widening).build(),
         );
         functions::register(&context, &warnings);
         let runtime = Builder::new_current_thread().build()?;

@@ -14,7 +14,7 @@ use datafusion::{
     prelude::{DataFrame, SQLOptions},
 };
 use klamm_sql_core::{
-    Statement, UpdateOrDelete, exact, names,
+    Statement, UpdateOrDelete, exact, legacy::Rules, planning, postgres,
     windows::{self, WindowAssigner},
     zones,
 };
@@ -26,9 +26,12 @@ impl Engine {
         let mut parsed = Statement::one(text)?.parse()?;
         zones::rewrite_at_time_zone(&mut parsed);
         exact::rewrite_literals(&mut parsed)?;
+        postgres::resolve_joins(&mut parsed, Rules::Postgres, &|name| {
+            Some(self.table(name).ok()?.schema.fields().iter().map(|field| field.name().clone()).collect())
+        })?;
         windows::expand_windows(&mut parsed, WindowAssigner::Query)?;
         let state = self.context.state();
-        let mut plan = names::plan_with_case_correction(&state, parsed, &self.warnings).await?;
+        let mut plan = planning::plan(&state, parsed).await?;
         if matches!(plan, LogicalPlan::Dml(_)) {
             // Don't retry with wider types, because the table's columns could not hold the wider values.
             self.widening.forbid_retry();

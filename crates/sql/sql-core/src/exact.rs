@@ -7,7 +7,8 @@
 //! operands with the rules in `numbers` and `times`. `checks` runs after it, and substitutes the checked versions in `operation`, `convert`
 //! and `sum`, which fail instead of wrapping. `average` is an `avg` that adds exactly, and `overflow` decides how an overflow is handled.
 //! `division` has the rules for quotients and averages of decimals, and `quotient` their arithmetic.
-//! `operand` has the inputs of the coercion rules, and `digits` counts the digits of numbers and types.
+//! `operand` has the inputs of the coercion rules, and `digits` counts the digits of numbers and types. `unconstrained` has
+//! the casts to `NUMERIC` without a precision.
 
 mod average;
 mod checks;
@@ -23,30 +24,34 @@ mod overflow;
 mod quotient;
 mod sum;
 mod times;
+mod unconstrained;
 
 use std::sync::Arc;
 
 use datafusion::{
-    common::{
-        DFSchema,
-        tree_node::{Transformed, TreeNode as _},
-    },
     error::Result,
     execution::{SessionState, SessionStateBuilder},
-    logical_expr::{Expr, LogicalPlan, expr_rewriter::NamePreserver, utils::merge_schema},
+    logical_expr::{Expr, LogicalPlan},
     optimizer::Analyzer,
 };
 
 use self::overflow::PrecisionLossReporter;
+pub(crate) use self::{
+    coercion::COMMON_TYPE_FUNCTIONS,
+    literals::rewrite_literals_of,
+    overflow::overflow,
+    unconstrained::{UNCONSTRAINED, unconstrained_operand, unconstrained_udf},
+};
 pub use self::{
-    literals::{floats_as_reals, plan_constant, rewrite_literals},
+    literals::{floats_as_reals, rewrite_literals},
     overflow::OverflowRetry,
 };
-use crate::{Warnings, windows::SessionRule};
+pub use crate::planning::{add_rules as add_exact_number_rules, plan_constant};
+use crate::{Warnings, rewrite::rewrite_node, windows::SessionRule};
 
 /// Adds the rules for exact numbers and for session windows to a session. The caller must also pass each statement through
 /// [`rewrite_literals`]. Lost digits are reported in `warnings`.
-pub fn add_exact_number_rules(
+pub(crate) fn add_rules(
     mut builder: SessionStateBuilder,
     warnings: &Arc<Warnings>,
     widening: &OverflowRetry,
@@ -67,26 +72,6 @@ pub fn add_exact_number_rules(
 /// If the types in the plan are incompatible.
 pub fn analyze(state: &SessionState, plan: LogicalPlan) -> Result<LogicalPlan> {
     state.analyzer().execute_and_check(plan, state.config_options(), |_, _| {})
-}
-
-/// Rewrites the expressions of one plan node bottom-up, and preserves the names of its output columns.
-fn rewrite_node(
-    node: LogicalPlan,
-    rule: impl Fn(Expr, &DFSchema) -> Result<Transformed<Expr>>,
-) -> Result<Transformed<LogicalPlan>> {
-    let mut schema = merge_schema(&node.inputs());
-    if let LogicalPlan::TableScan(scan) = &node {
-        schema.merge(&DFSchema::try_from_qualified_schema(scan.table_name.clone(), &scan.source.schema())?);
-    }
-    let names = NamePreserver::new(&node);
-    let rewrite_keeping_name = |expr: Expr| {
-        let name = names.save(&expr);
-        Ok(expr.transform_up(|expr| rule(expr, &schema))?.update_data(|expr| name.restore(expr)))
-    };
-    node.map_expressions(|expr| match expr {
-        Expr::GroupingSet(_) => expr.map_children(rewrite_keeping_name),
-        _ => rewrite_keeping_name(expr),
-    })
 }
 
 /// Returns the value of a literal or of a bound parameter.

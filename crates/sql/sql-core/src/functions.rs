@@ -57,6 +57,7 @@ pub fn register(context: &SessionContext, warnings: &Arc<Warnings>) {
         raw,
         sessions,
         named_cast_udf(),
+        crate::exact::unconstrained_udf(),
         quantified::equals_any(),
     ];
     for function in custom
@@ -72,6 +73,7 @@ pub fn register(context: &SessionContext, warnings: &Arc<Warnings>) {
         .into_iter()
         .chain(patterns::pattern_functions(context))
         .for_each(|function| context.register_udf(function));
+    crate::postgres::register_functions(context);
     learning::trainers().into_iter().for_each(|trainer| context.register_udaf(trainer));
 }
 

@@ -1,11 +1,12 @@
 //! The part of the SQL engine that the broker and the browser share. It does no I/O.
 //!
 //! Code map:
+//! - [`planning`] sets up a session's rules and plans statements. [`postgres`] gives them PostgreSQL's meaning, with the helpers in `rewrite`.
 //! - [`functions`] adds functions for geography and machine learning to DataFusion.
 //! - [`infer`] infers types from values. [`json`] and [`cells`] build columns from JSON and CSV, with the rules in `column`, [`number`],
 //!   `time` and [`bytes`]. `json_syntax` has the JSON parser that they share. Data that is lost in conversion is reported in [`Warnings`].
 //! - [`text_files`] reads entire CSV and JSON files.
-//! - [`windows`] translates `TUMBLE`, `HOP` and `SESSION` to plain SQL, and [`names`] resolves unquoted names to columns with upper-case
+//! - [`windows`] translates `TUMBLE`, `HOP` and `SESSION` to plain SQL, and `names` resolves unquoted names to columns with upper-case
 //!   letters.
 //! - [`Statement`] is the text of one statement, [`TableSchema`] is a table definition that a program builds, and [`UpdateOrDelete`] is an `UPDATE`
 //!   or a `DELETE`.
@@ -23,11 +24,14 @@ pub mod infer;
 pub mod json;
 mod json_syntax;
 pub mod legacy;
-pub mod names;
+mod names;
 pub mod number;
 pub mod operators;
+pub mod planning;
+pub mod postgres;
 mod quantified;
 mod render;
+mod rewrite;
 mod schema;
 mod statement;
 pub mod text_files;
@@ -41,5 +45,5 @@ pub use column::{ValueFault, ValueFaultKind};
 pub use quantified::EQUALS_ANY;
 pub use render::{Renderer, ResultFormat, UnknownResultFormat, terminal, unsupported_columns_as_text};
 pub use schema::{ColumnSchema, TableSchema, quoted};
-pub use statement::{Statement, join_constraint, normalized_name, visit};
+pub use statement::{Grammar, Statement, join_constraint, normalized_name, visit};
 pub use warnings::{Warnings, excerpt};

@@ -2,11 +2,9 @@
 //!
 //! Contract: SQL folds an unquoted identifier to lower case, and a statement that can be planned that way keeps its meaning. Only an
 //! identifier that then matches no column is changed, to the name of the one column that differs from it in case alone. Likewise,
-//! `distinct` and `using` change only a statement that DataFusion can't run as it is. `outer_joins` corrects the columns of `USING`.
+//! `distinct` changes only a statement that DataFusion can't run as it is.
 
 mod distinct;
-mod outer_joins;
-mod using;
 
 use std::ops::ControlFlow;
 
@@ -18,48 +16,26 @@ use datafusion::{
     sql::{
         parser::Statement,
         sqlparser::ast::{
-            AccessExpr, AssignmentTarget, ExcludeSelectItem, Expr, Ident, JoinConstraint, ObjectName,
-            ObjectNamePart, Select, SelectItem, Statement as Ansi, VisitorMut,
+            AccessExpr, AssignmentTarget, ExcludeSelectItem, Expr, Ident, ObjectName, ObjectNamePart, Select,
+            SelectItem, Statement as Ansi, VisitorMut,
         },
     },
 };
 
 pub(crate) use self::distinct::named_cast_udf;
-use crate::{Warnings, join_constraint, legacy::has_legacy_rules, normalized_name, visit};
+use crate::{legacy::Rules, normalized_name, visit};
 
 /// Plans a statement. It retries with corrected case if an unquoted identifier matches no column, and with distinct names for expressions
 /// that DataFusion names alike.
-///
-/// # Errors
-/// If the statement is invalid.
-pub async fn plan_with_case_correction(
+pub(crate) async fn plan_with_distinct_names(
     state: &SessionState,
-    mut statement: Statement,
-    warnings: &Warnings,
+    statement: &mut Statement,
 ) -> Result<LogicalPlan> {
-    let mut plan = Box::pin(plan_with_distinct_names(state, &mut statement)).await?;
-    if has_legacy_rules(state.config_options()) {
-        return Ok(plan);
-    }
-    let mut correction = outer_joins::correct_shared_columns(&mut statement);
-    if correction.has_changed {
-        match Box::pin(plan_with_distinct_names(state, &mut statement)).await {
-            Ok(corrected) => plan = corrected,
-            Err(_) => correction.is_incomplete = true,
-        }
-    }
-    if correction.is_incomplete {
-        warnings.note(outer_joins::WARNING);
-    }
-    Ok(plan)
-}
-
-async fn plan_with_distinct_names(state: &SessionState, statement: &mut Statement) -> Result<LogicalPlan> {
     let planned = plan_correcting_case(state, statement).await;
     // The names of a view's keys are part of its records, so the view of an earlier release keeps them.
-    let is_usable = planned
-        .as_ref()
-        .is_ok_and(|plan| has_legacy_rules(state.config_options()) || !distinct::has_keys_named_alike(plan));
+    let is_usable = planned.as_ref().is_ok_and(|plan| {
+        Rules::of(state.config_options()) == Rules::LabelledZones || !distinct::has_keys_named_alike(plan)
+    });
     if is_usable || !distinct::make_names_distinct(statement) {
         return planned;
     }
@@ -69,17 +45,11 @@ async fn plan_with_distinct_names(state: &SessionState, statement: &mut Statemen
 async fn plan_correcting_case(state: &SessionState, statement: &mut Statement) -> Result<LogicalPlan> {
     loop {
         match state.statement_to_plan(statement.clone()).await {
-            // Each iteration quotes or qualifies at least one identifier, so the loop terminates.
-            Err(error) if fix_identifier_case(statement, &error) || fix_ambiguity(statement, &error) => {}
+            // Each iteration quotes at least one identifier, so the loop terminates.
+            Err(error) if fix_identifier_case(statement, &error) => {}
             planned => return planned,
         }
     }
-}
-
-/// Qualifies the column that the error calls ambiguous, if tables are joined by it. Returns false if that would not help.
-fn fix_ambiguity(statement: &mut Statement, error: &DataFusionError) -> bool {
-    let DataFusionError::SchemaError(error, _) = error.find_root() else { return false };
-    matches!(&**error, SchemaError::AmbiguousReference { field } if using::qualify_using_column(statement, &field.name))
 }
 
 /// Quotes the identifiers that the error is about, in the case of their column. Returns false if that would not help.
@@ -196,11 +166,6 @@ impl VisitorMut for CaseFixer<'_> {
                     }
                 }
                 _ => {}
-            }
-        }
-        for join in select.from.iter_mut().flat_map(|from| &mut from.joins) {
-            if let Some(JoinConstraint::Using(names)) = join_constraint(&mut join.join_operator) {
-                self.names(names);
             }
         }
         ControlFlow::Continue(())

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a statement is small enough that walking its syntax tree does not overflow the stack. Splitting uses no recursion.
 
+mod dialect;
+
 use std::{fmt, ops::ControlFlow};
 
 use datafusion::{
@@ -14,7 +16,6 @@ use datafusion::{
                 DollarQuotedString, Expr, Ident, JoinConstraint, JoinOperator, Value, VisitMut as _,
                 VisitorMut,
             },
-            dialect::GenericDialect,
             keywords::Keyword,
             parser::ParserError,
             tokenizer::{Location, Span, Token, Tokenizer},
@@ -22,6 +23,7 @@ use datafusion::{
     },
 };
 
+pub use self::dialect::Grammar;
 use crate::{operators, quoted, windows::WINDOW_KEYWORD_FUNCTIONS};
 
 /// The maximum number of identifiers, keywords and operators in a statement. Each row of `VALUES` is counted separately.
@@ -100,6 +102,23 @@ impl Statement {
     /// # Errors
     /// If the text is not valid SQL.
     pub fn parse(&self) -> Result<parser::Statement> {
+        self.parse_by(Grammar::Postgres)
+    }
+
+    /// Returns the statement that means today what this one meant in [`Grammar::Former`].
+    ///
+    /// # Errors
+    /// If the text is not valid SQL.
+    pub fn migrated(self) -> Result<Self> {
+        let mut former = self.parse_by(Grammar::Former)?;
+        if self.parse().is_ok_and(|current| current == former) {
+            return Ok(self);
+        }
+        let _ = visit(&mut former, &mut Parenthesizer);
+        Self::one(&former.to_string())
+    }
+
+    fn parse_by(&self, grammar: Grammar) -> Result<parser::Statement> {
         let mut text = self.text.clone();
         let declares_columns = self.words.first().is_some_and(|verb| verb == "create")
             && !self.words.iter().any(|word| word == "select");
@@ -134,14 +153,37 @@ impl Statement {
                 text.replace_range(triple[1].0..*at, &kind.value);
             }
         }
-        if text.contains("->") || text.contains("#>") {
-            text = operators::mask_json_operators(&text, &tokens(&text)?);
-        }
-        let parsed = DFParser::parse_sql_with_dialect(&text, &GenericDialect {})?.pop_front();
+        let parsed = DFParser::parse_sql_with_dialect(&text, &grammar)?.pop_front();
         let mut parsed = parsed.ok_or_else(|| plan_datafusion_err!("there is no statement"))?;
         let _ = visit(&mut parsed, &mut operators::JsonOperatorRewriter);
         let _ = visit(&mut parsed, &mut DollarQuoteRewriter);
         Ok(parsed)
+    }
+}
+
+/// Puts each operation in parentheses, so that its text means the same with any precedence.
+struct Parenthesizer;
+
+impl VisitorMut for Parenthesizer {
+    type Break = ();
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        use Expr as E;
+        if matches!(
+            expr,
+            E::BinaryOp { .. }
+                | E::UnaryOp { .. }
+                | E::IsDistinctFrom(..)
+                | E::IsNotDistinctFrom(..)
+                | E::IsNull(_)
+                | E::IsNotNull(_)
+        ) || matches!(
+            expr,
+            E::Like { .. } | E::ILike { .. } | E::Between { .. } | E::InList { .. } | E::AtTimeZone { .. }
+        ) {
+            *expr = E::Nested(Box::new(std::mem::replace(expr, E::value(Value::Null))));
+        }
+        ControlFlow::Continue(())
     }
 }
 
@@ -172,7 +214,7 @@ impl fmt::Display for Statement {
 
 /// Returns the tokens except white space and comments, each with its starting byte offset.
 fn tokens(text: &str) -> Result<Vec<(usize, Token)>> {
-    let all = Tokenizer::new(&GenericDialect {}, text).tokenize_with_location().map_err(ParserError::from)?;
+    let all = Tokenizer::new(&Grammar::Postgres, text).tokenize_with_location().map_err(ParserError::from)?;
     let (mut characters, mut at) = (text.char_indices(), Location::new(1, 1));
     let mut tokens = Vec::new();
     for token in all.into_iter().filter(|token| !matches!(token.token, Token::Whitespace(_))) {

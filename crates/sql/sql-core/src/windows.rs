@@ -21,7 +21,6 @@ use datafusion::{
                 NamedWindowDefinition, NamedWindowExpr, Select, SelectItem, TableFactor, Visit, VisitorMut,
                 visit_expressions,
             },
-            dialect::GenericDialect,
             parser::Parser,
         },
     },
@@ -30,7 +29,7 @@ use datafusion::{
 use self::sessions::SESSION_MARKER;
 pub(crate) use self::sessions::SessionRule;
 use crate::{
-    normalized_name, visit,
+    Grammar, normalized_name, visit,
     zones::{LOCAL_EVENT_TIME, TIMEZONE, ZONED_EVENT_TIME},
 };
 
@@ -171,7 +170,7 @@ impl WindowExpander {
         }
         select.from = from;
         for marker in markers {
-            let marker = Parser::new(&GenericDialect {}).try_with_sql(&marker)?.parse_expr()?;
+            let marker = Parser::new(&Grammar::Postgres).try_with_sql(&marker)?.parse_expr()?;
             select.selection = Some(match select.selection.take() {
                 Some(condition) => Expr::BinaryOp {
                     left: Box::new(Expr::Nested(Box::new(condition))),
@@ -375,5 +374,5 @@ fn mentions_column(part: &impl Visit, columns: &[&str]) -> bool {
 }
 
 fn parse_table(text: &str) -> Result<TableFactor> {
-    Ok(Parser::new(&GenericDialect {}).try_with_sql(text)?.parse_table_factor()?)
+    Ok(Parser::new(&Grammar::Postgres).try_with_sql(text)?.parse_table_factor()?)
 }

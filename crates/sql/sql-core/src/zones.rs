@@ -106,7 +106,7 @@ impl Zone {
 
     /// Returns the offset of a reading of the zone's clock. A reading that occurs twice is the later instant, and one that the clock skips
     /// has the offset from before the change.
-    fn offset_of_local_s(self, local_s: i64) -> i64 {
+    pub(crate) fn offset_of_local_s(self, local_s: i64) -> i64 {
         let after = self.offset_s(local_s.saturating_add(DAY_S));
         match self.offset_s(local_s.saturating_sub(after)) == after {
             true => after,

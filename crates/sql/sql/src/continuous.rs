@@ -35,7 +35,7 @@ use std::{sync::Arc, time::Duration};
 
 use datafusion::{catalog::TableProvider, common::plan_err, error::Result};
 use klamm_client::{Client, Compression, NewTopic, TopicPartition};
-use klamm_sql_core::zones;
+use klamm_sql_core::{exact, legacy::Rules, zones};
 
 use self::{pipeline::Pipeline, tombstones::is_compacted};
 pub(crate) use self::{status::status_columns, supervisor::supervise_views};
@@ -144,6 +144,7 @@ impl MaterializedView {
             query,
             has_double_floats: true,
             has_standard_rules: true,
+            has_postgres_rules: true,
             owner: scope.caller.clone(),
             stored_owner: scope.shared.host.new_owner(&scope.caller),
             source: pipeline.inputs[0].source.clone(),
@@ -204,6 +205,25 @@ impl MaterializedView {
                 .map_err(broker_error)?;
         }
         Ok((view, staged))
+    }
+
+    fn rules(&self) -> Rules {
+        match (self.has_standard_rules, self.has_postgres_rules) {
+            (false, _) => Rules::LabelledZones,
+            (true, false) => Rules::DataFusion,
+            (true, true) => Rules::Postgres,
+        }
+    }
+
+    /// Returns the query in today's grammar.
+    pub(crate) fn current_query(&self) -> Result<String> {
+        if self.has_postgres_rules {
+            return Ok(self.query.clone());
+        }
+        let query = Statement::one(&self.query)?.migrated()?;
+        let mut parsed = query.parse()?;
+        let has_reals = !self.has_double_floats && exact::floats_as_reals(&mut parsed);
+        Ok(if has_reals { parsed.to_string() } else { query.to_string() })
     }
 
     fn state_topic(&self) -> String {

@@ -3,6 +3,7 @@
 use std::{ops::ControlFlow, sync::Arc};
 
 use datafusion::{
+    arrow::datatypes::Fields,
     catalog::TableProvider,
     datasource::ViewTable,
     error::{DataFusionError, Result},
@@ -22,8 +23,8 @@ use datafusion::{
 };
 use klamm_sql_core::{
     exact,
-    legacy::has_legacy_rules,
-    names, normalized_name, operators, visit,
+    legacy::Rules,
+    normalized_name, operators, planning, postgres, visit,
     windows::{self, WindowAssigner, WindowCall},
     zones,
 };
@@ -32,7 +33,7 @@ use crate::{
     Statement,
     scope::{Scope, unqualified_name},
     size::{check_cte_expansion, check_plan_size},
-    topic::{TopicTable, hidden, natural},
+    topic::{TopicTable, hidden},
     usage,
 };
 
@@ -50,6 +51,12 @@ impl Scope {
         };
         self.bind_table(name, Arc::new(as_text));
         Ok(self.resolved_table(name))
+    }
+
+    /// Returns the columns that `*` has for a table that the statement has resolved.
+    fn visible_columns(&self, name: &str) -> Option<Fields> {
+        let table = self.resolved_table(name)?;
+        Some(table.downcast_ref::<TopicTable>().map_or(table.schema().fields().clone(), TopicTable::fields))
     }
 
     /// Plans the source query of an `INSERT` separately if it contains a nested `VALUES`, because DataFusion gives every `VALUES` in an
@@ -128,7 +135,8 @@ impl Scope {
         Box::pin(self.plan_insert_source(&mut parsed)).await?;
         Box::pin(self.resolve_file_calls(&mut parsed)).await?;
         let state = Box::new(self.context.state());
-        if !has_legacy_rules(state.config_options()) {
+        let rules = Rules::of(state.config_options());
+        if rules != Rules::LabelledZones {
             zones::rewrite_at_time_zone(&mut parsed);
         }
         exact::rewrite_literals(&mut parsed)?;
@@ -156,17 +164,14 @@ impl Scope {
         if has_wildcard(&mut parsed) {
             self.progress.guesses.record_takes_all_fields();
         }
-        natural::rewrite(&mut parsed, |name| {
-            let table = self.resolved_table(name)?;
-            let topic = table.downcast_ref::<TopicTable>();
-            let fields = topic.map_or(table.schema().fields().clone(), TopicTable::fields);
-            Some((fields.iter().map(|field| field.name().clone()).collect(), topic.is_some()))
-        });
+        postgres::resolve_joins(&mut parsed, rules, &|name| {
+            Some(self.visible_columns(name)?.iter().map(|field| field.name().clone()).collect())
+        })?;
         hidden::exclude_from_wildcards(&mut parsed, |name| {
             Some(self.resolved_table(name)?.downcast_ref::<TopicTable>()?.fields())
         });
         let windows = windows::expand_windows(&mut parsed, assigner)?;
-        match Box::pin(names::plan_with_case_correction(&state, parsed, &self.progress.warnings)).await {
+        match Box::pin(planning::plan(&state, parsed)).await {
             Ok(plan) => {
                 check_plan_size(&plan)?;
                 self.check_type_assumptions(&state, &plan).map(|()| (plan, windows))

@@ -11,7 +11,6 @@ mod insert;
 mod layout;
 mod learnt;
 mod misfits;
-pub(crate) mod natural;
 mod registry;
 mod sample;
 mod scan;

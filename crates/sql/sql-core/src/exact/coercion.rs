@@ -28,10 +28,11 @@ use super::{
     overflow::{PrecisionLossReporter, precision_and_scale},
     rewrite_node, times,
 };
-use crate::legacy::has_legacy_rules;
+use crate::legacy::Rules;
 
 /// The functions that return one of their arguments or a list of them, so that all arguments need a common type.
-const COMMON_TYPE_FUNCTIONS: [&str; 6] = ["coalesce", "nvl", "nullif", "greatest", "least", "make_array"];
+pub(crate) const COMMON_TYPE_FUNCTIONS: [&str; 6] =
+    ["coalesce", "nvl", "nullif", "greatest", "least", "make_array"];
 
 #[derive(Debug)]
 pub(super) struct ExactCoercionRule(pub(super) PrecisionLossReporter);
@@ -46,7 +47,7 @@ impl AnalyzerRule for ExactCoercionRule {
         let writes = plan.exists(|node| Ok(matches!(node, LogicalPlan::Dml(_))))?;
         let is_update_or_delete =
             matches!(&plan, LogicalPlan::Dml(write) if matches!(write.op, WriteOp::Update | WriteOp::Delete));
-        let division = (!has_legacy_rules(options)).then(DivisionRewriter::default);
+        let division = (Rules::of(options) != Rules::LabelledZones).then(DivisionRewriter::default);
         let has_changed = Cell::new(false);
         let changed = transform_inputs_first(plan, &|node: LogicalPlan| {
             let is_dml_condition = is_update_or_delete && matches!(node, LogicalPlan::Filter(_));
@@ -172,6 +173,9 @@ impl CoercionContext<'_> {
                 && self.reporter.widening.is_query()
                 && matches!(args, [arg] if arg.get_type(schema).is_ok_and(|data_type| data_type == DataType::Int64))
         };
+        if let Some(number) = super::unconstrained::replace(&expr, schema, self) {
+            return Ok(Transformed::yes(number));
+        }
         let has_changed = match &mut expr {
             Expr::BinaryExpr(BinaryExpr { left, op, right }) => match *op {
                 Eq | NotEq | Lt | LtEq | Gt | GtEq | IsDistinctFrom | IsNotDistinctFrom => {

@@ -7,10 +7,9 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use datafusion::{
     arrow::datatypes::{DataType, Field, FieldRef},
-    common::{DFSchema, ScalarValue, plan_err},
+    common::{ScalarValue, plan_err},
     error::{DataFusionError, Result},
-    execution::SessionState,
-    logical_expr::{self, planner::TypePlanner},
+    logical_expr::planner::TypePlanner,
     sql::{
         parser::Statement,
         sqlparser::ast::{
@@ -24,7 +23,7 @@ use super::{
     digits::{DEFAULT_NUMERIC_DIGITS, Digits},
     times,
 };
-use crate::{excerpt, number::Number, quantified, visit, zones::AtTimeZoneRewriter};
+use crate::{excerpt, number::Number, quantified, visit};
 
 /// Plans the `FLOAT` types. The `p` of `FLOAT(p)` counts bits, as in the SQL standard, and plain `FLOAT` is a double, as in PostgreSQL.
 #[derive(Debug)]
@@ -82,16 +81,10 @@ pub fn floats_as_reals(statement: &mut Statement) -> bool {
     reals.0
 }
 
-/// Plans an expression without columns, such as a column's default, with the same rules for literals as in a statement.
-///
-/// # Errors
-/// If the expression is invalid.
-pub fn plan_constant(state: &SessionState, sql: &str) -> Result<logical_expr::Expr> {
-    let mut parsed = state.sql_to_expr_with_alias(sql, &state.config_options().sql_parser.dialect)?;
-    let _ = parsed.expr.visit(&mut AtTimeZoneRewriter::default());
-    let _ = parsed.expr.visit(&mut quantified::AnyRewriter);
-    parsed.expr.visit(&mut LiteralRewriter::default()).break_value().map_or(Ok(()), Err)?;
-    state.create_logical_expr_from_sql_expr(parsed, &DFSchema::empty())
+/// Like [`rewrite_literals`], for an expression that stands alone.
+pub(crate) fn rewrite_literals_of(expr: &mut Expr) -> Result<()> {
+    let _ = expr.visit(&mut quantified::AnyRewriter);
+    expr.visit(&mut LiteralRewriter::default()).break_value().map_or(Ok(()), Err)
 }
 
 #[derive(Default)]

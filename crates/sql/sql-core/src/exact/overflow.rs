@@ -83,7 +83,7 @@ fn is_overflow(error: &DataFusionError) -> bool {
         || LIBRARY_OVERFLOW_MESSAGES.iter().any(|text| message.contains(text))
 }
 
-pub(super) fn overflow(message: String) -> DataFusionError {
+pub(crate) fn overflow(message: String) -> DataFusionError {
     DataFusionError::External(Box::new(OverflowError(message)))
 }
 

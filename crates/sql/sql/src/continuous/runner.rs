@@ -84,9 +84,7 @@ impl ViewRunner {
         let Some(view) = runnable_view(&shared, &id).await? else { return Ok(()) };
         let mut checkpoint = Checkpoint::restore(&shared.internal_client()?, &view.state_topic()).await?;
         let scope = Scope::new(&shared, &view.owner, &shared.view_runtime, None, Arc::default())?;
-        if !view.has_standard_rules {
-            klamm_sql_core::legacy::use_legacy_rules(&scope.context);
-        }
+        klamm_sql_core::planning::use_rules(&scope.context, view.rules());
         shared.view_metrics.set(&id, checkpoint.position.metrics(&id));
         let pipeline = plan_for_checkpoint(&scope, &view, &mut checkpoint).await?;
         let memory =
@@ -284,10 +282,7 @@ async fn plan_pipeline(
             Arc::new(TopicTable::open_with_fixed_layout(scope, &source.topic, layout).await?),
         );
     }
-    let mut parsed = crate::Statement::one(&view.query)?.parse()?;
-    let has_reals = !view.has_double_floats && klamm_sql_core::exact::floats_as_reals(&mut parsed);
-    let query = if has_reals { parsed.to_string() } else { view.query.clone() };
-    Box::pin(Pipeline::plan(scope, &query, view.upsert)).await
+    Box::pin(Pipeline::plan(scope, &view.current_query()?, view.upsert)).await
 }
 
 /// Like `plan_pipeline`, but fails if the plan is incompatible with the stored state.

@@ -19,6 +19,9 @@ pub(crate) struct MaterializedView {
     /// [`klamm_sql_core::legacy`].
     #[serde(default)]
     pub(crate) has_standard_rules: bool,
+    /// Whether operators, functions and subqueries mean what they do in PostgreSQL. If false, the query is in the former grammar.
+    #[serde(default)]
+    pub(crate) has_postgres_rules: bool,
     pub(crate) owner: Caller,
     /// The result of [`Host::new_owner`](crate::Host::new_owner) for `owner`. Since format level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,0 +1,91 @@
+//! Gives statements the meaning that they have in PostgreSQL, where DataFusion would give another or none (`docs/adr/0107`).
+//!
+//! Contract: a statement that PostgreSQL accepts gives its result or an error, but for `docs/reference/sql-differences.md`.
+//!
+//! A statement passes four stages:
+//!
+//! 1. On the syntax tree, [`resolve_joins`] writes out `USING` and decides what shadowed names mean, and `syntax` rewrites or refuses forms.
+//! 2. While DataFusion plans it, `operators` and `functions` choose among overloads by the types of the operands.
+//! 3. On the plan, `types` applies PostgreSQL's rules for types, `sets` counts duplicates, and `subqueries` makes joins of subqueries.
+//! 4. After DataFusion's coercion, `casts` replaces conversions from text, `ordering` compares intervals by their length, and `sharing`
+//!    evaluates only once what might give other rows the second time.
+//!
+//! `interval` and `text` are the pure arithmetic and the text forms of values.
+
+mod casts;
+mod functions;
+mod interval;
+mod interval_aggregates;
+mod joins;
+mod operators;
+mod ordering;
+mod sets;
+mod sharing;
+mod subqueries;
+mod syntax;
+mod text;
+mod types;
+
+use std::sync::Arc;
+
+use datafusion::{
+    common::config::ConfigOptions,
+    error::Result,
+    execution::SessionStateBuilder,
+    logical_expr::LogicalPlan,
+    optimizer::{Analyzer, AnalyzerRule},
+    prelude::SessionContext,
+};
+
+pub(crate) use self::syntax::{rewrite_expression, rewrite_syntax};
+pub use self::{
+    functions::TO_TEXT,
+    joins::{Columns, resolve_joins},
+};
+use crate::legacy::Rules;
+
+/// Adds the planner of operators and the last stage to a session.
+pub(crate) fn add_rules(builder: &mut SessionStateBuilder) {
+    builder.expr_planners().get_or_insert_default().push(Arc::new(operators::OperatorPlanner));
+    builder.analyzer().get_or_insert_with(Analyzer::new).rules.push(Arc::new(AfterCoercion));
+    builder.config().get_or_insert_default().options_mut().sql_parser.parse_float_as_decimal = true;
+}
+
+/// Adds PostgreSQL's functions to a session. Some replace DataFusion's of the same name.
+pub(crate) fn register_functions(context: &SessionContext) {
+    functions::register(context);
+    interval_aggregates::register(context);
+}
+
+/// Returns a session to DataFusion's operators, literals and functions.
+pub(crate) fn remove_rules(context: &SessionContext) {
+    functions::deregister(context);
+    let mut builder = SessionStateBuilder::new_from_existing(context.state());
+    builder
+        .expr_planners()
+        .get_or_insert_default()
+        .retain(|planner| !operators::is_operator_planner(&**planner));
+    builder.config().get_or_insert_default().options_mut().sql_parser.parse_float_as_decimal = false;
+    *context.state_ref().write() = builder.build();
+}
+
+/// Applies the third stage to a new plan. It is no analyzer rule, because it must not mistake the analyzer's casts for the user's.
+pub(crate) fn correct_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
+    subqueries::unnest(sets::count_duplicates(types::apply(interval_aggregates::choose_averages(plan)?)?)?)
+}
+
+#[derive(Debug)]
+struct AfterCoercion;
+
+impl AnalyzerRule for AfterCoercion {
+    fn name(&self) -> &str {
+        "postgres"
+    }
+
+    fn analyze(&self, plan: LogicalPlan, options: &ConfigOptions) -> Result<LogicalPlan> {
+        if Rules::of(options) != Rules::Postgres {
+            return Ok(plan);
+        }
+        sharing::share(ordering::compare_intervals(casts::replace(plan)?)?)
+    }
+}

@@ -1,0 +1,102 @@
+//! Plans the operators whose meaning depends on the types of their operands: the arithmetic of times, and `||`.
+
+use datafusion::{
+    arrow::datatypes::{DataType, TimeUnit},
+    common::DFSchema,
+    error::Result,
+    logical_expr::{
+        Expr, ExprSchemable as _, cast,
+        planner::{ExprPlanner, PlannerResult, RawBinaryExpr},
+    },
+    sql::sqlparser::ast::BinaryOperator,
+};
+
+use super::{
+    functions::{ADD, DIVIDE, Kind, MULTIPLY, SUBTRACT, TEXT},
+    text,
+};
+use crate::number::{Number, decimal_type};
+
+#[derive(Debug)]
+pub(super) struct OperatorPlanner;
+
+/// Planners can't be downcast, so this compares their names.
+pub(super) fn is_operator_planner(planner: &dyn ExprPlanner) -> bool {
+    format!("{planner:?}") == format!("{OperatorPlanner:?}")
+}
+
+impl ExprPlanner for OperatorPlanner {
+    fn plan_binary_op(
+        &self,
+        mut raw: RawBinaryExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawBinaryExpr>> {
+        let function = match raw.op {
+            BinaryOperator::Plus => &ADD,
+            BinaryOperator::Minus => &SUBTRACT,
+            BinaryOperator::Multiply => &MULTIPLY,
+            BinaryOperator::Divide => &DIVIDE,
+            BinaryOperator::StringConcat => {
+                (raw.left, raw.right) = (as_text(raw.left, schema), as_text(raw.right, schema));
+                return Ok(PlannerResult::Original(raw));
+            }
+            _ => return Ok(PlannerResult::Original(raw)),
+        };
+        let (Ok(left), Ok(right)) = (raw.left.get_type(schema), raw.right.get_type(schema)) else {
+            return Ok(PlannerResult::Original(raw));
+        };
+        if !left.is_temporal() && !right.is_temporal() {
+            (raw.left, raw.right) = (as_number(raw.left, &right), as_number(raw.right, &left));
+            return Ok(PlannerResult::Original(raw));
+        }
+        if matches!(raw.op, BinaryOperator::Plus | BinaryOperator::Minus) {
+            raw.left = type_literal(raw.left, &raw.op, &right);
+            raw.right = type_literal(raw.right, &raw.op, &left);
+            // Arrow's kernels are right for these, and scans and joins derive bounds from them.
+            let is_interval =
+                |expr: &Expr| expr.get_type(schema).is_ok_and(|found| found == Kind::Interval.data_type());
+            let is_exact = |time: &DataType| {
+                matches!(time, DataType::Timestamp(TimeUnit::Microsecond | TimeUnit::Nanosecond, _))
+            };
+            if is_exact(&left) && is_interval(&raw.right)
+                || raw.op == BinaryOperator::Plus && is_exact(&right) && is_interval(&raw.left)
+            {
+                return Ok(PlannerResult::Original(raw));
+            }
+        }
+        Ok(PlannerResult::Planned(function.call(vec![raw.left, raw.right])))
+    }
+}
+
+/// Gives a text literal the type of the other operand if it is subtracted and reads as one, and otherwise makes it an interval.
+fn type_literal(operand: Expr, op: &BinaryOperator, other: &DataType) -> Expr {
+    let Some(Some(literal)) = operand.as_literal().and_then(|literal| literal.try_as_str()) else {
+        return operand;
+    };
+    let kind = Kind::of(other);
+    let is_alike = *op == BinaryOperator::Minus
+        && match kind {
+            Kind::Time => text::parse_clock(literal).is_some(),
+            _ => text::parse_timestamp(literal).is_some(),
+        };
+    cast(operand, if is_alike { kind } else { Kind::Interval }.data_type())
+}
+
+/// Makes a number of a text literal beside a number.
+fn as_number(operand: Expr, other: &DataType) -> Expr {
+    let literal = operand.as_literal().and_then(|literal| Number::parse(literal.try_as_str()??.trim()));
+    let to = match literal {
+        Some(number) if other.is_decimal() => decimal_type(number.whole_digits().max(1), number.scale()),
+        Some(_) => Some(other.clone()).filter(DataType::is_numeric),
+        None => None,
+    };
+    to.into_iter().fold(operand, cast)
+}
+
+/// Converts an operand whose text in Arrow is not PostgreSQL's.
+fn as_text(operand: Expr, schema: &DFSchema) -> Expr {
+    match operand.get_type(schema).map(|found| Kind::of(&found)) {
+        Ok(Kind::Text | Kind::Any) | Err(_) => operand,
+        Ok(_) => TEXT.call(vec![operand]),
+    }
+}

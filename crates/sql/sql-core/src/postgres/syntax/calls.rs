@@ -1,0 +1,160 @@
+//! Rewrites the calls of functions that have another name, another type or no counterpart in DataFusion.
+
+use datafusion::{
+    common::{not_impl_err, plan_err},
+    error::Result,
+    sql::sqlparser::ast::{
+        Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
+        ObjectName, WindowType,
+    },
+};
+
+use super::template::{self, call_of, string, take, text_of};
+use crate::{
+    normalized_name,
+    operators::{call, is_json_call},
+};
+
+const OTHER_NAMES: [(&str, &str); 9] = [
+    ("ceiling", "ceil"),
+    ("clock_timestamp", "now"),
+    ("every", "bool_and"),
+    ("gen_random_uuid", "uuid"),
+    ("log10", "log"),
+    ("pow", "power"),
+    ("statement_timestamp", "now"),
+    ("transaction_timestamp", "now"),
+    ("variance", "var_samp"),
+];
+/// The fields for which DataFusion's `date_part` is right. Its scans can skip rows by some of them.
+const BUILTIN_FIELDS: [&str; 8] = ["year", "month", "week", "day", "dow", "doy", "hour", "minute"];
+const WHOLE_FIELDS: [&str; 7] =
+    ["millennium", "century", "decade", "quarter", "isoyear", "isodow", "microseconds"];
+const INTERVAL_PARAMETERS: [&str; 7] = ["years", "months", "weeks", "days", "hours", "mins", "secs"];
+
+pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
+    if let Expr::Extract { field, expr: value, .. } = expr {
+        *expr = extract(field.to_string().trim_matches('\''), take(value));
+        return Ok(());
+    }
+    let Expr::Function(function) = expr else { return Ok(()) };
+    let name = match &function.name.0[..] {
+        [name] => name,
+        [schema, name] if schema.as_ident().is_some_and(|schema| normalized_name(schema) == "pg_catalog") => {
+            name
+        }
+        _ => return Ok(()),
+    };
+    let Some(name) = name.as_ident().map(normalized_name) else { return Ok(()) };
+    let name = OTHER_NAMES.iter().find(|(other, _)| *other == name).map_or(&*name, |(_, known)| known);
+    function.name = ObjectName::from(Ident::new(name));
+    if matches!(&function.over, Some(WindowType::WindowSpec(window)) if window.window_name.is_some()) {
+        return plan_err!("the window of {name} refers to one that the query does not define");
+    }
+    match (name, &mut function.args) {
+        ("array", FunctionArguments::Subquery(query)) => {
+            *expr = super::arrays::of_query(query)?;
+            return Ok(());
+        }
+        ("make_interval", FunctionArguments::List(list)) => {
+            *expr = make_interval(&mut list.args)?;
+            return Ok(());
+        }
+        _ => {}
+    }
+    if let Some(replacement) = replace(name, expr)? {
+        *expr = replacement;
+    }
+    Ok(())
+}
+
+fn replace(name: &str, expr: &Expr) -> Result<Option<Expr>> {
+    let (Expr::Function(function), Some((_, arguments))) = (expr, call_of(expr)) else { return Ok(None) };
+    let of_call = |text| Ok(Some(template::expr(text, std::slice::from_ref(expr))));
+    let text = match (name, &arguments[..]) {
+        // These are unsigned in DataFusion, and so would be divided like decimals.
+        ("row_number" | "rank" | "dense_rank" | "regr_count", _) => return of_call("CAST(_0 AS BIGINT)"),
+        ("ntile" | "cardinality" | "array_length" | "array_position" | "array_ndims", _) => {
+            return of_call("CAST(_0 AS INT)");
+        }
+        ("date_part", [field, value]) if let Some(field) = text_of(field) => {
+            return Ok(Some(extract(&field, (*value).clone())));
+        }
+        ("date_part", [_, _]) => "\"extract\"(_0, _1)",
+        ("age", [_]) => "age(CAST(current_date AS TIMESTAMP), _0)",
+        ("array_lower", [_, _]) => "CASE WHEN array_length(_0, _1) > 0 THEN 1 END",
+        ("array_upper", [_, _]) => "CAST(array_length(_0, _1) AS INT)",
+        ("date", [_]) => "CAST(_0 AS DATE)",
+        ("div", [_, _]) => "CAST((_0 - _0 % _1) / _1 AS NUMERIC(38, 0))",
+        ("localtime", []) => "CAST(now() AS TIME)",
+        ("localtimestamp", []) => "CAST(now() AS TIMESTAMP)",
+        ("mod", [_, _]) => "(_0 % _1)",
+        ("json_agg" | "jsonb_agg", [value]) if is_json_call(value) => {
+            return not_impl_err!("{name} takes no JSON, which is text here; use string_agg");
+        }
+        ("json_agg" | "jsonb_agg", [_]) => {
+            let list = Function { name: Ident::new("array_agg").into(), ..function.clone() };
+            return Ok(Some(call("as_json", vec![Expr::Function(list)])));
+        }
+        ("mode", []) => {
+            return Ok(Some(template::expr(
+                "array_element(_0, __position_of_mode(_0))",
+                &[sorted_values(name, function)?],
+            )));
+        }
+        ("percentile_disc", [fraction]) => {
+            let text = "array_element(_0, __position_of_percentile(_1, CAST(cardinality(_0) AS BIGINT)))";
+            return Ok(Some(template::expr(text, &[sorted_values(name, function)?, (*fraction).clone()])));
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some(template::expr(text, &Vec::from_iter(arguments.into_iter().cloned()))))
+}
+
+/// A field of a time is no integer, so `extract(year FROM t) / 10` has a fraction.
+fn extract(field: &str, value: Expr) -> Expr {
+    let field = field.to_ascii_lowercase();
+    let text = match &*field {
+        field if BUILTIN_FIELDS.contains(&field.trim_end_matches('s')) => {
+            "CAST(date_part(_0, _1) AS NUMERIC(10, 0))"
+        }
+        field if WHOLE_FIELDS.contains(&field) => {
+            "CAST(CAST(\"extract\"(_0, _1) AS BIGINT) AS NUMERIC(10, 0))"
+        }
+        _ => "\"extract\"(_0, _1)",
+    };
+    template::expr(text, &[string(field), value])
+}
+
+/// Builds the sorted list of the values of an aggregate with `WITHIN GROUP`, without NULLs.
+fn sorted_values(name: &str, aggregate: &Function) -> Result<Expr> {
+    let ([key], None) = (&aggregate.within_group[..], &aggregate.over) else {
+        return plan_err!("expected {name}(…) WITHIN GROUP (ORDER BY value)");
+    };
+    let filter = aggregate.filter.as_deref().cloned().unwrap_or(template::expr("true", &[]));
+    let mut list =
+        template::expr("array_agg(_0) FILTER (WHERE _0 IS NOT NULL AND _1)", &[key.expr.clone(), filter]);
+    if let Expr::Function(Function { args: FunctionArguments::List(arguments), .. }) = &mut list {
+        arguments.clauses.push(FunctionArgumentClause::OrderBy(vec![key.clone()]));
+    }
+    Ok(list)
+}
+
+/// Puts the arguments of `make_interval` in their order, with 0 for the missing ones.
+fn make_interval(arguments: &mut [FunctionArg]) -> Result<Expr> {
+    let mut values = vec![template::expr("0", &[]); INTERVAL_PARAMETERS.len()];
+    for (position, argument) in arguments.iter_mut().enumerate() {
+        let (position, value) = match argument {
+            FunctionArg::Named { name, arg, .. } => {
+                (INTERVAL_PARAMETERS.iter().position(|known| *known == normalized_name(name)), arg)
+            }
+            FunctionArg::Unnamed(value) => (Some(position), value),
+            FunctionArg::ExprNamed { arg, .. } => (None, arg),
+        };
+        match (position.and_then(|at| values.get_mut(at)), value) {
+            (Some(slot), FunctionArgExpr::Expr(value)) => *slot = take(value),
+            _ => return plan_err!("expected make_interval({})", INTERVAL_PARAMETERS.join(", ")),
+        }
+    }
+    Ok(call("make_interval", values))
+}

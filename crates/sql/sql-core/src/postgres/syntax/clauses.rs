@@ -1,0 +1,247 @@
+//! Rewrites the clauses of queries, and the functions in `FROM`.
+
+use std::ops::ControlFlow;
+
+use datafusion::{
+    common::{not_impl_err, plan_err},
+    error::Result,
+    sql::sqlparser::ast::{
+        BinaryOperator, Expr, FunctionArg, FunctionArgExpr, GroupByExpr, Ident, LimitClause,
+        NamedWindowDefinition, NamedWindowExpr, Query, Select, SelectItem, SetExpr, TableAlias,
+        TableAliasColumnDef, TableFactor, Value, VisitMut, WindowSpec, WindowType, visit_expressions,
+        visit_expressions_mut,
+    },
+};
+
+use super::{
+    rows,
+    template::{self, call_of, take},
+};
+use crate::{normalized_name, operators::call};
+
+/// The functions that return rows, although DataFusion's return a list.
+const SERIES: &str = "generate_series";
+/// The functions that PostgreSQL takes in `FROM` as tables of one row.
+const SINGLE_ROW_FUNCTIONS: [&str; 3] = ["string_to_array", "regexp_split_to_array", "now"];
+
+pub(super) fn query(query: &mut Query) -> Result<()> {
+    if !query.locks.is_empty() {
+        return not_impl_err!("rows can't be locked: leave out FOR UPDATE and FOR SHARE");
+    }
+    if query.for_clause.is_some() || query.settings.is_some() || query.format_clause.is_some() {
+        return not_impl_err!("FOR, SETTINGS and FORMAT are not supported");
+    }
+    if let Some(fetch) = query.fetch.take() {
+        let clause = query.limit_clause.get_or_insert(LimitClause::LimitOffset {
+            limit: None,
+            offset: None,
+            limit_by: Vec::new(),
+        });
+        match clause {
+            _ if fetch.with_ties || fetch.percent => {
+                return not_impl_err!("FETCH takes no WITH TIES and no PERCENT; filter by rank()");
+            }
+            LimitClause::LimitOffset { limit: limit @ None, .. } => {
+                *limit = Some(fetch.quantity.unwrap_or(template::expr("1", &[])))
+            }
+            _ => return plan_err!("a query has LIMIT or FETCH, and not both"),
+        }
+    }
+    match &*query.body {
+        SetExpr::Select(select) => resolve_windows(&mut query.order_by, &select.named_window),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn select(select: &mut Select) -> Result<()> {
+    let (GroupByExpr::All(modifiers) | GroupByExpr::Expressions(_, modifiers)) = &select.group_by;
+    if !modifiers.is_empty() {
+        return not_impl_err!("GROUP BY takes no modifier; write ROLLUP (…) or CUBE (…)");
+    }
+    resolve_windows(&mut select.projection, &select.named_window)?;
+    resolve_windows(&mut select.qualify, &select.named_window)?;
+    select.selection.iter_mut().for_each(simplify_conditions);
+    for item in &mut select.projection {
+        if let SelectItem::UnnamedExpr(expr) = item
+            && let Some(alias) = implied_name(expr)
+        {
+            *item = SelectItem::ExprWithAlias { expr: take(expr), alias };
+        }
+        if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
+            expand_series(expr);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the name of a cast of a column, by which `ORDER BY` and outer queries refer to it.
+fn implied_name(expr: &Expr) -> Option<Ident> {
+    let mut operand = expr;
+    while let Expr::Cast { expr, .. } | Expr::Nested(expr) = operand {
+        operand = expr;
+    }
+    match operand {
+        _ if call_of(expr).is_some_and(|(name, _)| name == SERIES) => Some(Ident::new(SERIES)),
+        _ if !matches!(expr, Expr::Cast { .. }) => None,
+        Expr::Identifier(name) => Some(name.clone()),
+        Expr::CompoundIdentifier(parts) => parts.last().cloned(),
+        _ => None,
+    }
+}
+
+/// Makes rows of each series in a result, except one that is the argument of a function, where it is a list.
+fn expand_series(expr: &mut Expr) {
+    match expr {
+        Expr::Cast { expr, .. } | Expr::Nested(expr) | Expr::UnaryOp { expr, .. } => expand_series(expr),
+        Expr::BinaryOp { left, right, .. } => {
+            [left, right].into_iter().for_each(|operand| expand_series(operand))
+        }
+        _ if call_of(expr).is_some_and(|(name, _)| name == SERIES) => {
+            *expr = call("unnest", vec![take(expr)])
+        }
+        _ => {}
+    }
+}
+
+/// Rewrites the conditions of a `WHERE` for which NULL need not be told from false.
+fn simplify_conditions(condition: &mut Expr) {
+    match condition {
+        Expr::Nested(inner) => simplify_conditions(inner),
+        Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
+            [left, right].into_iter().for_each(|operand| simplify_conditions(operand))
+        }
+        _ => rows::rewrite_condition(condition),
+    }
+}
+
+/// Writes out the named windows that a clause uses. DataFusion would ignore the name in `OVER (w ORDER BY x)`.
+fn resolve_windows(clause: &mut impl VisitMut, windows: &[NamedWindowDefinition]) -> Result<()> {
+    if windows.is_empty() {
+        return Ok(());
+    }
+    let _ = visit_expressions_mut(clause, |expr| {
+        if let Expr::Function(function) = expr
+            && let Some(window) = &mut function.over
+            && let Some(resolved) = resolve_window(window, windows)
+        {
+            *window = WindowType::WindowSpec(resolved);
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    Ok(())
+}
+
+/// A window can refer only to those before it.
+fn resolve_window(window: &WindowType, windows: &[NamedWindowDefinition]) -> Option<WindowSpec> {
+    let (name, own) = match window {
+        WindowType::NamedWindow(name) => (name, None),
+        WindowType::WindowSpec(own) if let Some(name) = &own.window_name => (name, Some(own)),
+        WindowType::WindowSpec(own) => return Some(own.clone()),
+    };
+    let at = windows
+        .iter()
+        .position(|NamedWindowDefinition(defined, _)| normalized_name(defined) == normalized_name(name))?;
+    let base = match &windows[at].1 {
+        NamedWindowExpr::NamedWindow(name) => WindowType::NamedWindow(name.clone()),
+        NamedWindowExpr::WindowSpec(spec) => WindowType::WindowSpec(spec.clone()),
+    };
+    let mut base = resolve_window(&base, &windows[..at])?;
+    if let Some(own) = own {
+        base.order_by.extend(own.order_by.iter().cloned());
+        base.window_frame = own.window_frame.clone().or(base.window_frame);
+    }
+    Some(base)
+}
+
+pub(super) fn table(table: &mut TableFactor) -> Result<()> {
+    let (name, arguments, has_ordinality, alias) = match table {
+        TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {
+            return not_impl_err!(
+                "TABLESAMPLE is not supported; WHERE random() < 0.01 keeps about 1 % of the rows"
+            );
+        }
+        TableFactor::Table { version, partitions, with_hints, .. }
+            if version.is_some() || !partitions.is_empty() || !with_hints.is_empty() =>
+        {
+            return not_impl_err!("a table in FROM takes no version, partition or hint");
+        }
+        TableFactor::Table { name, args: Some(arguments), with_ordinality, alias, .. } => {
+            (name, &arguments.args, *with_ordinality, alias)
+        }
+        TableFactor::Function { name, args, with_ordinality, alias, .. } => {
+            (name, &*args, *with_ordinality, alias)
+        }
+        TableFactor::UNNEST { array_exprs, with_ordinality, with_offset: false, alias, .. }
+            if array_exprs.len() == 1 =>
+        {
+            *table = rows_of_list("unnest", take(&mut array_exprs[0]), *with_ordinality, alias.take());
+            return Ok(());
+        }
+        _ => return Ok(()),
+    };
+    let name = name.0.last().and_then(|name| name.as_ident()).map(normalized_name).unwrap_or_default();
+    let arguments = arguments.iter().filter_map(|argument| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr.clone()),
+        _ => None,
+    });
+    let arguments: Vec<_> = arguments.collect();
+    let varies = |expr: &Expr| match expr {
+        Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Subquery(_) | Expr::Function(_) => {
+            ControlFlow::Break(())
+        }
+        Expr::Value(literal) if matches!(literal.value, Value::Placeholder(_)) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
+    match &*name {
+        // A series of constants is not built as a list, so it may be of any length.
+        SERIES if !has_ordinality && visit_expressions(&arguments, varies).is_continue() => {
+            if let Some(alias) = alias.as_mut().filter(|alias| alias.columns.is_empty()) {
+                alias.columns.push(TableAliasColumnDef { name: alias.name.clone(), data_type: None });
+            }
+        }
+        SERIES => *table = rows_of_list(&name, call(SERIES, arguments), has_ordinality, alias.take()),
+        "regexp_split_to_table" => {
+            *table =
+                rows_of_list(&name, call("regexp_split_to_array", arguments), has_ordinality, alias.take())
+        }
+        "string_to_table" => {
+            *table = rows_of_list(&name, call("string_to_array", arguments), has_ordinality, alias.take())
+        }
+        _ if has_ordinality => return not_impl_err!("{name} takes no WITH ORDINALITY; use row_number()"),
+        _ if SINGLE_ROW_FUNCTIONS.contains(&&*name) => {
+            *table =
+                lateral(&name, template::query("SELECT _0", &[call(&name, arguments)]), false, alias.take())
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+fn rows_of_list(function: &str, list: Expr, has_ordinality: bool, alias: Option<TableAlias>) -> TableFactor {
+    let query = match has_ordinality {
+        true => "SELECT unnest(_0), unnest(generate_series(1, CAST(cardinality(_0) AS BIGINT)))",
+        false => "SELECT unnest(_0)",
+    };
+    lateral(function, template::query(query, &[list]), has_ordinality, alias)
+}
+
+/// Makes a table of a function's query. Unless it is named otherwise, its column has the name of the table.
+fn lateral(
+    function: &str,
+    subquery: Box<Query>,
+    has_ordinality: bool,
+    alias: Option<TableAlias>,
+) -> TableFactor {
+    let mut alias = alias.unwrap_or(TableAlias {
+        explicit: true,
+        name: Ident::new(function),
+        columns: Vec::new(),
+        at: None,
+    });
+    let names =
+        [alias.name.clone(), Ident::new("ordinality")].into_iter().take(1 + usize::from(has_ordinality));
+    let missing: Vec<_> =
+        names.skip(alias.columns.len()).map(|name| TableAliasColumnDef { name, data_type: None }).collect();
+    alias.columns.extend(missing);
+    TableFactor::Derived { lateral: true, subquery, alias: Some(alias), sample: None }
+}

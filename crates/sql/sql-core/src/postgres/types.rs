@@ -1,0 +1,283 @@
+//! Applies PostgreSQL's rules for types where DataFusion's would give another value.
+//!
+//! A text literal takes the type of the values that it meets. A float makes the numbers that it meets floats. What `class` calls numeric
+//! is divided with a fraction, and its halves are rounded away from zero.
+
+mod class;
+
+use std::{cell::LazyCell, sync::Arc};
+
+use datafusion::{
+    arrow::datatypes::DataType,
+    common::{DFSchema, ScalarValue, tree_node::Transformed},
+    error::Result,
+    functions::math::expr_fn::round,
+    logical_expr::{
+        BinaryExpr, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Projection, Union, cast, lit,
+    },
+};
+
+use self::class::{Class, Classes};
+use super::{
+    casts::is_readable_as,
+    functions::{FLOAT_DIGITS, Kind, OUTPUT, ROUND_FLOAT},
+};
+use crate::{
+    exact::{COMMON_TYPE_FUNCTIONS, unconstrained_operand},
+    number::{Number, decimal_type},
+    rewrite::{columns, is_comparison, rewrite_node},
+};
+
+const WHOLE_DECIMAL: DataType = DataType::Decimal128(20, 0);
+/// The functions that PostgreSQL computes with doubles, also for a `REAL`.
+const DOUBLE_FUNCTIONS: [&str; 24] = [
+    "acos", "acosh", "asin", "asinh", "atan", "atan2", "atanh", "cbrt", "ceil", "cos", "cosh", "cot",
+    "degrees", "exp", "floor", "ln", "log2", "radians", "round", "sin", "sinh", "sqrt", "tan", "trunc",
+];
+
+pub(super) fn apply(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let mut has_changed = false;
+    let applied = plan.transform_up_with_subqueries(|node| {
+        let inputs: Vec<_> = node.inputs().into_iter().cloned().collect();
+        let classes = LazyCell::new(|| Classes::of_inputs(&Vec::from_iter(&inputs)));
+        let node = match node {
+            LogicalPlan::Union(union) => unify_columns(union)?,
+            node => rewrite_node(node, |mut expr, schema| {
+                let has_changed = Rewriter { schema, class: &|expr| classes.of(expr) }.rewrite(&mut expr);
+                Ok(Transformed::new_transformed(expr, has_changed))
+            })?,
+        };
+        has_changed |= node.transformed;
+        if has_changed { node.data.recompute_schema().map(Transformed::yes) } else { Ok(node) }
+    });
+    Ok(applied?.data)
+}
+
+fn unify_columns(mut union: Union) -> Result<Transformed<LogicalPlan>> {
+    let values = |input: &Arc<LogicalPlan>| match &**input {
+        LogicalPlan::Projection(projection) => (projection.expr.clone(), Arc::clone(&projection.input)),
+        _ => (columns(input), Arc::clone(input)),
+    };
+    let (mut inputs, mut has_changed): (Vec<_>, _) = (union.inputs.iter().map(values).collect(), false);
+    for at in 0..union.schema.fields().len() {
+        let types: Vec<_> =
+            union.inputs.iter().map(|input| input.schema().field(at).data_type().clone()).collect();
+        let mut operands: Vec<_> = inputs.iter().map(|(values, _)| values[at].clone().unalias()).collect();
+        if unify(operands.iter_mut().collect(), &types, Meeting::Column) {
+            for ((values, _), new) in inputs.iter_mut().zip(operands) {
+                let (table, name) = values[at].qualified_name();
+                (values[at], has_changed) = (new.alias_qualified(table, name), true);
+            }
+        }
+    }
+    if has_changed {
+        let project =
+            |(values, input)| Ok(Arc::new(LogicalPlan::Projection(Projection::try_new(values, input)?)));
+        union = Union::try_new_with_loose_types(inputs.into_iter().map(project).collect::<Result<_>>()?)?;
+    }
+    Ok(Transformed::new_transformed(LogicalPlan::Union(union), has_changed))
+}
+
+/// The way in which values meet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Meeting {
+    /// As the operands of an operator, where a `REAL` and any other number become doubles.
+    Operator,
+    /// In one column, where a `REAL` stays one.
+    Column,
+}
+
+/// Casts text literals, and exact numbers beside floats. Returns whether it changed an operand.
+fn unify(mut operands: Vec<&mut Expr>, types: &[DataType], meeting: Meeting) -> bool {
+    let text_of = |expr: &Expr| Some(expr.as_literal()?.try_as_str()??.to_owned());
+    let typed = || {
+        operands
+            .iter()
+            .zip(types)
+            .filter(|(expr, found)| text_of(expr).is_none() && !found.is_null())
+            .map(|(_, found)| found)
+    };
+    let Some(first) = typed().next().filter(|_| typed().all(|found| Kind::of(found) != Kind::Text)).cloned()
+    else {
+        return false;
+    };
+    let float =
+        typed().filter(|found| found.is_floating()).max_by_key(|found| found.primitive_width()).cloned();
+    let float = float.filter(|_| typed().all(DataType::is_numeric)).map(|float| match meeting {
+        Meeting::Operator if typed().any(|found| *found != float) => DataType::Float64,
+        _ => float,
+    });
+    let mut has_changed = false;
+    for (operand, found) in operands.iter_mut().zip(types) {
+        let to = match text_of(operand) {
+            Some(text) => {
+                let to = match Number::parse(text.trim()) {
+                    _ if float.is_some() => float.clone(),
+                    Some(number) if first.is_decimal() => {
+                        decimal_type(number.whole_digits().max(1), number.scale())
+                    }
+                    _ if first.is_integer() => Some(DataType::Int64),
+                    // DataFusion finds the unit that a timestamp needs.
+                    _ => Some(first.clone()).filter(|first| {
+                        !matches!(first, DataType::Timestamp(..)) || meeting == Meeting::Column
+                    }),
+                };
+                to.filter(|to| {
+                    (Kind::of(to) != Kind::Any || matches!(to, DataType::List(_)))
+                        && is_readable_as(&text, to)
+                })
+            }
+            None => float.clone().filter(|float| found != float && !found.is_null()),
+        };
+        if let Some(to) = to {
+            let exact = operand
+                .as_literal()
+                .filter(|_| to == DataType::Float64)
+                .and_then(|literal| literal_as_double(literal));
+            (**operand, has_changed) = (exact.map_or_else(|| cast(std::mem::take(*operand), to), lit), true);
+        }
+    }
+    has_changed
+}
+
+fn literal_as_double(literal: &ScalarValue) -> Option<f64> {
+    literal.cast_to(&DataType::Utf8).ok()?.try_as_str()??.parse().ok()
+}
+
+struct Rewriter<'a> {
+    schema: &'a DFSchema,
+    class: &'a dyn Fn(&Expr) -> Class,
+}
+
+impl Rewriter<'_> {
+    fn type_of(&self, expr: &Expr) -> DataType {
+        expr.get_type(self.schema).unwrap_or(DataType::Null)
+    }
+
+    fn unify<'e>(&self, operands: impl IntoIterator<Item = &'e mut Expr>, meeting: Meeting) -> bool {
+        let operands = Vec::from_iter(operands);
+        let types: Vec<_> = operands.iter().map(|operand| self.type_of(operand)).collect();
+        unify(operands, &types, meeting)
+    }
+
+    /// Casts the arguments for whose type `to` returns another.
+    fn cast_each(&self, arguments: &mut [Expr], to: impl Fn(&DataType) -> Option<DataType>) -> bool {
+        let casts = arguments.iter_mut().filter_map(|argument| {
+            to(&self.type_of(argument)).map(|to| *argument = cast(std::mem::take(argument), to))
+        });
+        casts.count() > 0
+    }
+
+    fn rewrite(&self, expr: &mut Expr) -> bool {
+        match expr {
+            Expr::BinaryExpr(BinaryExpr { left, op, right })
+                if op.is_numerical_operators() || is_comparison(*op) =>
+            {
+                let has_changed = self.unify([&mut **left, &mut **right], Meeting::Operator);
+                let are_integers = *op == Operator::Divide
+                    && self.type_of(left).is_integer()
+                    && self.type_of(right).is_integer();
+                if are_integers && (self.class)(left).max((self.class)(right)) == Class::Numeric {
+                    return self.cast_each(std::slice::from_mut(left), |_| Some(WHOLE_DECIMAL));
+                }
+                has_changed
+            }
+            Expr::Between(test) => {
+                self.unify([&mut *test.expr, &mut *test.low, &mut *test.high], Meeting::Operator)
+            }
+            Expr::InList(test) => {
+                let meeting = if test.list.len() > 1 { Meeting::Column } else { Meeting::Operator };
+                self.unify(std::iter::once(&mut *test.expr).chain(&mut test.list), meeting)
+            }
+            Expr::Case(case) => {
+                let (whens, thens): (Vec<_>, Vec<_>) =
+                    case.when_then_expr.iter_mut().map(|(when, then)| (&mut **when, &mut **then)).unzip();
+                case.expr.as_deref_mut().is_some_and(|subject| {
+                    self.unify(std::iter::once(subject).chain(whens), Meeting::Operator)
+                }) | self.unify(thens.into_iter().chain(case.else_expr.as_deref_mut()), Meeting::Column)
+            }
+            Expr::AggregateFunction(call) if call.func.name() == "percentile_cont" => {
+                let to_double = |from: &DataType| from.is_numeric().then_some(DataType::Float64);
+                call.params
+                    .order_by
+                    .iter_mut()
+                    .for_each(|key| _ = self.cast_each(std::slice::from_mut(&mut key.expr), to_double));
+                self.cast_each(&mut call.params.args, to_double)
+            }
+            Expr::ScalarFunction(_) => self.rewrite_call(expr),
+            Expr::Cast(_) => self.rewrite_cast(expr),
+            _ => false,
+        }
+    }
+
+    fn rewrite_call(&self, expr: &mut Expr) -> bool {
+        let Expr::ScalarFunction(call) = expr else { return false };
+        match (call.func.name(), &mut call.args[..]) {
+            (name, arguments) if COMMON_TYPE_FUNCTIONS.contains(&name) => {
+                self.unify(arguments, Meeting::Column)
+            }
+            ("concat" | "concat_ws", arguments) => {
+                let values = arguments
+                    .iter_mut()
+                    .filter(|argument| !matches!(Kind::of(&self.type_of(argument)), Kind::Text | Kind::Any));
+                values.map(|value| *value = OUTPUT.call(vec![std::mem::take(value)])).count() > 0
+            }
+            ("round", [value])
+                if self.type_of(value).is_floating() && (self.class)(value) == Class::Float =>
+            {
+                *expr = ROUND_FLOAT.call(vec![std::mem::take(value)]);
+                true
+            }
+            // Rounding the double itself spares the query a second run with a wider decimal.
+            ("round", [value, _])
+                if let Some(float) =
+                    unconstrained_operand(value).filter(|operand| self.type_of(operand).is_floating()) =>
+            {
+                *value = float.clone();
+                true
+            }
+            ("round" | "trunc", [value, ..]) if self.type_of(value).is_integer() => {
+                self.cast_each(std::slice::from_mut(value), |_| Some(WHOLE_DECIMAL))
+            }
+            (name, arguments) if DOUBLE_FUNCTIONS.contains(&name) => {
+                self.cast_each(arguments, |from| (*from == DataType::Float32).then_some(DataType::Float64))
+            }
+            _ => false,
+        }
+    }
+
+    fn rewrite_cast(&self, expr: &mut Expr) -> bool {
+        if let Some(operand) = unconstrained_operand(expr) {
+            if self.type_of(operand).is_floating() && (self.class)(operand) == Class::Numeric {
+                *expr = operand.clone();
+                return true;
+            }
+            let Expr::Cast(Cast { expr: marker, .. }) = expr else { return false };
+            let Expr::ScalarFunction(marker) = &mut **marker else { return false };
+            return self.keep_float_digits(&mut marker.args[0]);
+        }
+        let Expr::Cast(Cast { expr: value, field }) = expr else { return false };
+        let from = self.type_of(value);
+        if field.data_type().is_integer()
+            && Kind::of(&from) == Kind::Number
+            && value.as_literal().is_none()
+            && (self.class)(value) == Class::Numeric
+        {
+            **value = round(vec![std::mem::take(value)]);
+            return true;
+        }
+        field.data_type().is_decimal() && self.keep_float_digits(value)
+    }
+
+    /// A float becomes a decimal with only the digits that its type always preserves.
+    fn keep_float_digits(&self, value: &mut Expr) -> bool {
+        let from = self.type_of(value);
+        let is_float =
+            from.is_floating() && !FLOAT_DIGITS.is_called_by(value) && (self.class)(value) == Class::Float;
+        if is_float {
+            *value = FLOAT_DIGITS
+                .call(vec![std::mem::take(value), lit(if from == DataType::Float32 { 6_i64 } else { 15 })]);
+        }
+        is_float
+    }
+}
