@@ -6,14 +6,15 @@
 //!
 //! 1. On the syntax tree, [`resolve_joins`] writes out `USING` and decides what shadowed names mean, and `syntax` rewrites or refuses forms.
 //! 2. While DataFusion plans it, `operators` and `functions` choose among overloads by the types of the operands.
-//! 3. On the plan, `types` applies PostgreSQL's rules for types, `sets` counts duplicates, and `subqueries` makes joins of subqueries.
+//! 3. On the plan, `types` applies PostgreSQL's rules for types, `sets` writes out `EXCEPT ALL` and `DISTINCT ON`, and `subqueries` makes joins of subqueries.
 //! 4. After DataFusion's coercion, `casts` replaces conversions from text, `ordering` compares intervals by their length, and `sharing`
 //!    evaluates only once what might give other rows the second time.
 //!
-//! `interval` and `text` are the pure arithmetic and the text forms of values.
+//! `guards` keeps the optimizer from wrong steps. `interval` and `text` are the pure arithmetic and the text forms of values.
 
 mod casts;
 mod functions;
+mod guards;
 mod interval;
 mod interval_aggregates;
 mod joins;
@@ -33,13 +34,13 @@ use datafusion::{
     error::Result,
     execution::SessionStateBuilder,
     logical_expr::LogicalPlan,
-    optimizer::{Analyzer, AnalyzerRule},
+    optimizer::{Analyzer, AnalyzerRule, Optimizer},
     prelude::SessionContext,
 };
 
 pub(crate) use self::syntax::{rewrite_expression, rewrite_syntax};
 pub use self::{
-    functions::TO_TEXT,
+    functions::{OUTPUT_TEXT, TO_TEXT},
     joins::{Columns, resolve_joins},
 };
 use crate::legacy::Rules;
@@ -48,6 +49,7 @@ use crate::legacy::Rules;
 pub(crate) fn add_rules(builder: &mut SessionStateBuilder) {
     builder.expr_planners().get_or_insert_default().push(Arc::new(operators::OperatorPlanner));
     builder.analyzer().get_or_insert_with(Analyzer::new).rules.push(Arc::new(AfterCoercion));
+    guards::add_to(builder.optimizer().get_or_insert_with(Optimizer::new));
     builder.config().get_or_insert_default().options_mut().sql_parser.parse_float_as_decimal = true;
 }
 
@@ -71,7 +73,7 @@ pub(crate) fn remove_rules(context: &SessionContext) {
 
 /// Applies the third stage to a new plan. It is no analyzer rule, because it must not mistake the analyzer's casts for the user's.
 pub(crate) fn correct_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
-    subqueries::unnest(sets::count_duplicates(types::apply(interval_aggregates::choose_averages(plan)?)?)?)
+    subqueries::unnest(sets::write_out(types::apply(interval_aggregates::choose_averages(plan)?)?)?)
 }
 
 #[derive(Debug)]
@@ -86,6 +88,6 @@ impl AnalyzerRule for AfterCoercion {
         if Rules::of(options) != Rules::Postgres {
             return Ok(plan);
         }
-        sharing::share(ordering::compare_intervals(casts::replace(plan)?)?)
+        sharing::share(ordering::use_true_order(casts::replace(plan)?)?)
     }
 }

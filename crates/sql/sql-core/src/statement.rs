@@ -145,6 +145,13 @@ impl Statement {
             {
                 text.replace_range(*at..at + array.value.len(), "[]");
             }
+            // `[NOT] MATERIALIZED` in `WITH` changes no result.
+            if let [(at, Token::Word(before)), (hint, Token::Word(word)), (end, Token::LParen)] = triple
+                && word.keyword == Keyword::MATERIALIZED
+                && matches!(before.keyword, Keyword::AS | Keyword::NOT)
+            {
+                text.replace_range(*if before.keyword == Keyword::NOT { at } else { hint }..*end, "");
+            }
             if let [(_, Token::Word(window)), (_, Token::Word(kind)), (at, Token::LParen)] = triple
                 && window.keyword == Keyword::WINDOW
                 && WINDOW_KEYWORD_FUNCTIONS.iter().any(|(name, _)| kind.value.eq_ignore_ascii_case(name))

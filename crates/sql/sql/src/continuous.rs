@@ -3,7 +3,7 @@
 //! Contract: each record is processed exactly once. A view works in steps, and one Kafka transaction commits a step's results, its state
 //! changes and its source offsets.
 //!
-//! Code map: this file creates a view, and `status` reports on it. `supervisor` starts the views of this process, and `runner` is the loop
+//! Code map: this file creates a view, `claim` keeps it out of foreign topics, and `status` reports on it. `supervisor` starts the views of this process, and `runner` is the loop
 //! of one view. `pipeline` splits the query into `stage`s, using `lineage`. `widening` decides whether a column's type may widen, by the
 //! rules in `drift`. `grouping` tracks the open groups, `folding` updates their aggregates, and `join` buffers the rows of two topics.
 //! `event_time`, `watermark` and `backlog` determine which windows are complete. `emit` and `tombstones` build the output. `members`
@@ -12,6 +12,7 @@
 
 mod backlog;
 mod checkpoint;
+mod claim;
 mod drift;
 mod emit;
 mod event_time;
@@ -169,6 +170,9 @@ impl MaterializedView {
                 "a view writes plain JSON, and the records of {} have schemas in the registry; name another topic",
                 view.topic
             );
+        }
+        if options.text("topic").is_none() && scope.has_topic(name).await? {
+            Box::pin(claim::check_is_not_foreign(&scope.shared, name)).await?;
         }
         let compact = || ("cleanup.policy".to_owned(), "compact".to_owned());
         for topic in view.output_topics() {

@@ -32,7 +32,8 @@ use datafusion::{
 };
 use klamm_sql_core::text_files::{ReadOptions, TextFormat};
 
-use self::{format::DataFileFormat, table::FileTable};
+use self::format::DataFileFormat;
+pub(crate) use self::table::FileTable;
 use crate::{Access, ErrorKind, scope::Scope};
 
 /// The files that a statement wants to read, with the format and options that it specifies.

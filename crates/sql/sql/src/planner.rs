@@ -1,11 +1,14 @@
 //! Turns a parsed statement into a DataFusion plan: resolves its tables, and rewrites the syntax that DataFusion does not support.
 
+mod insert;
+
 use std::{ops::ControlFlow, sync::Arc};
 
 use datafusion::{
     arrow::datatypes::Fields,
     catalog::TableProvider,
-    datasource::ViewTable,
+    common::tree_node::{TreeNode as _, TreeNodeRecursion},
+    datasource::{ViewTable, source_as_provider},
     error::{DataFusionError, Result},
     execution::SessionState,
     logical_expr::{DescribeTable, LogicalPlan, LogicalPlanBuilder, col},
@@ -29,10 +32,13 @@ use klamm_sql_core::{
     zones,
 };
 
+use self::insert::Order;
 use crate::{
     Statement,
+    files::FileTable,
     scope::{Scope, unqualified_name},
     size::{check_cte_expansion, check_plan_size},
+    syntax::unqualified_table_name,
     topic::{TopicTable, hidden},
     usage,
 };
@@ -57,6 +63,50 @@ impl Scope {
     fn visible_columns(&self, name: &str) -> Option<Fields> {
         let table = self.resolved_table(name)?;
         Some(table.downcast_ref::<TopicTable>().map_or(table.schema().fields().clone(), TopicTable::fields))
+    }
+
+    /// Gives an `INSERT … SELECT` a list of columns, if it must not fill them by position.
+    async fn name_inserted_columns(&self, parsed: &mut Parsed) -> Result<()> {
+        let Parsed::Statement(statement) = parsed else { return Ok(()) };
+        let Ansi::Insert(Insert {
+            table: TableObject::TableName(name), columns, source: Some(source), ..
+        }) = &mut **statement
+        else {
+            return Ok(());
+        };
+        if !columns.is_empty() || matches!(*source.body, SetExpr::Values(_)) {
+            return Ok(());
+        }
+        let name = unqualified_table_name(name)?;
+        let Some((target, fields)) =
+            self.resolve_insert_target(&name).await?.zip(self.visible_columns(&name))
+        else {
+            return Ok(());
+        };
+        let order_of = |table: &dyn TableProvider| match table.downcast_ref::<TopicTable>() {
+            Some(topic) if topic.layout.inference.is_some() => Order::Incidental,
+            None if table.is::<FileTable>() => Order::Incidental,
+            _ => Order::Declared,
+        };
+        let (mut order, mut query) =
+            (order_of(&*target), Parsed::Statement(Box::new(Ansi::Query(source.clone()))));
+        let takes_all = has_wildcard(&mut query);
+        if order == Order::Declared && !takes_all {
+            return Ok(());
+        }
+        let (plan, _) = Box::pin(self.plan_parsed(query, WindowAssigner::Query)).await?;
+        plan.apply(|node| {
+            if let (LogicalPlan::TableScan(scan), true) = (node, takes_all) {
+                order = order.max(order_of(&*source_as_provider(&scan.source)?));
+            }
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+        *columns = insert::columns_by_name(plan.schema().fields(), &fields, order)?
+            .into_iter()
+            .flatten()
+            .map(Into::into)
+            .collect();
+        Ok(())
     }
 
     /// Plans the source query of an `INSERT` separately if it contains a nested `VALUES`, because DataFusion gives every `VALUES` in an
@@ -132,6 +182,7 @@ impl Scope {
             return Ok((plan, Vec::new()));
         }
         check_cte_expansion(&mut parsed)?;
+        Box::pin(self.name_inserted_columns(&mut parsed)).await?;
         Box::pin(self.plan_insert_source(&mut parsed)).await?;
         Box::pin(self.resolve_file_calls(&mut parsed)).await?;
         let state = Box::new(self.context.state());

@@ -9,7 +9,10 @@ use datafusion::{
     error::Result,
     logical_expr::{Cast, Expr, ExprSchemable as _, LogicalPlan, TryCast, utils::merge_schema},
 };
-use klamm_sql_core::windows::{WINDOW_END_COLUMN, WINDOW_START_COLUMN};
+use klamm_sql_core::{
+    postgres::{OUTPUT_TEXT, TO_TEXT},
+    windows::{WINDOW_END_COLUMN, WINDOW_START_COLUMN},
+};
 
 use crate::topic::hidden;
 
@@ -32,7 +35,10 @@ pub(crate) fn uses_timestamps_as_text(plan: &LogicalPlan) -> Result<bool> {
             Expr::Cast(Cast { expr: inner, .. }) | Expr::TryCast(TryCast { expr: inner, .. }) => {
                 is_time(inner) && expr.get_type(schema).is_ok_and(|to| to.is_string())
             }
-            Expr::ScalarFunction(call) => call.name().starts_with("concat") && call.args.iter().any(is_time),
+            Expr::ScalarFunction(call) => {
+                [TO_TEXT, "concat", "concat_ws", OUTPUT_TEXT].contains(&call.name())
+                    && call.args.iter().any(is_time)
+            }
             _ => false,
         };
         found.then_some(true)

@@ -28,7 +28,7 @@ POOLS: dict[Type, list[str]] = {
     Type.BOOL: ["true", "false"],
     Type.TEXT: [
         *["", "a", "a", "A", "b", "ab", "abc", "Abc", "anna", "Anna", "paid", "open", " pad ", "a b c", "a,b,,c", "50%", "a_c", "a.c"],
-        *["it's", "a\\b", "12", "007", "x9y", "é", "Émile", "Straße", "日本語", "🙂 ok"],
+        *["it's", "a\\b", "12", "007", "x9y", "é", "Émile", "Bäcker", "日本語", "🙂 ok"],
     ],
     Type.DATE: [
         *"2024-01-31 2024-02-29 2024-03-01 2023-02-28 2023-12-31 2024-01-01 2024-03-31 2024-04-30".split(),

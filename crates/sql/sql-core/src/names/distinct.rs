@@ -20,8 +20,9 @@ use datafusion::{
     sql::{
         parser::Statement,
         sqlparser::ast::{
-            CastKind, Expr, Ident, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, Value,
-            VisitMut, VisitorMut, WildcardAdditionalOptions, visit_expressions, visit_expressions_mut,
+            CastKind, ExcludeSelectItem, Expr, Ident, ObjectName, Query, Select, SelectItem,
+            SelectItemQualifiedWildcardKind, Value, VisitMut, VisitorMut, WildcardAdditionalOptions,
+            visit_expressions, visit_expressions_mut,
         },
     },
 };
@@ -100,8 +101,11 @@ fn name_casts(clause: &mut impl VisitMut) {
 }
 
 fn number_repeated_results(items: &mut [SelectItem]) {
-    let has_all =
-        |options: &WildcardAdditionalOptions| options.opt_exclude.is_none() && options.opt_except.is_none();
+    // A wildcard over a topic leaves out the hidden columns, whose names begin with an underscore.
+    let has_all = |options: &WildcardAdditionalOptions| {
+        let is_hidden = |name: &ObjectName| name.to_string().starts_with('_');
+        options.opt_except.is_none() && options.opt_exclude.as_ref().is_none_or(|left_out| matches!(left_out, ExcludeSelectItem::Multiple(names) if names.iter().all(is_hidden)))
+    };
     // The tables whose columns a wildcard selects. `None` stands for all tables.
     let wildcards = items.iter().filter_map(|item| match item {
         SelectItem::Wildcard(options) if has_all(options) => Some(None),
@@ -114,6 +118,7 @@ fn number_repeated_results(items: &mut [SelectItem]) {
     });
     let wildcards: Vec<_> = wildcards.collect();
     let is_in_wildcard = |expr: &Expr| match expr {
+        _ if expr_name(expr).starts_with('_') => false,
         Expr::Identifier(_) => wildcards.contains(&None),
         Expr::CompoundIdentifier(parts) if let [table, _] = &parts[..] => {
             wildcards.contains(&None) || wildcards.contains(&Some(normalized_name(table)))

@@ -10,7 +10,7 @@ mod times;
 
 use datafusion::{execution::FunctionRegistry as _, prelude::SessionContext};
 
-pub use self::strings::TO_TEXT;
+pub use self::strings::{OUTPUT_TEXT, TO_TEXT};
 pub(super) use self::{
     numbers::{FLOAT_DIGITS, ROUND_FLOAT, SINGLE_ROW},
     overload::{Function, Kind},
@@ -18,8 +18,16 @@ pub(super) use self::{
     times::{ADD, DIVIDE, INTERVAL_KEY, MULTIPLY, SUBTRACT},
 };
 
+/// DataFusion's functions of values of one type. They get a table without overloads, which lets a text literal take that type.
+const OF_ONE_TYPE: &[&Function] = &[
+    &Function { name: "coalesce", overloads: &[] },
+    &Function { name: "greatest", overloads: &[] },
+    &Function { name: "least", overloads: &[] },
+    &Function { name: "nullif", overloads: &[] },
+];
+
 fn all() -> impl Iterator<Item = &'static Function> {
-    [numbers::FUNCTIONS, regexes::FUNCTIONS, strings::FUNCTIONS, times::FUNCTIONS]
+    [OF_ONE_TYPE, numbers::FUNCTIONS, regexes::FUNCTIONS, strings::FUNCTIONS, times::FUNCTIONS]
         .into_iter()
         .flatten()
         .copied()

@@ -44,6 +44,7 @@ impl Resolver<'_> {
     /// Returns the parts of the query's `FROM`.
     fn select(&mut self, select: &mut Select, mut order_by: Option<&mut OrderBy>) -> Result<Vec<Part>> {
         let parts = self.relations.write_out_joins(&mut select.from)?;
+        shadows::rename_repeated(&mut select.projection, &parts);
         if !parts.iter().any(|part| matches!(part, Part::Shared { .. })) {
             return Ok(parts);
         }

@@ -40,7 +40,18 @@ impl ExprPlanner for OperatorPlanner {
                 (raw.left, raw.right) = (as_text(raw.left, schema), as_text(raw.right, schema));
                 return Ok(PlannerResult::Original(raw));
             }
-            _ => return Ok(PlannerResult::Original(raw)),
+            _ => {
+                let is_boolean =
+                    |expr: &Expr| expr.get_type(schema).is_ok_and(|found| found == DataType::Boolean);
+                let is_text =
+                    |expr: &Expr| expr.as_literal().is_some_and(|literal| literal.try_as_str().is_some());
+                if is_text(&raw.right) && is_boolean(&raw.left) {
+                    raw.right = cast(raw.right, DataType::Boolean);
+                } else if is_text(&raw.left) && is_boolean(&raw.right) {
+                    raw.left = cast(raw.left, DataType::Boolean);
+                }
+                return Ok(PlannerResult::Original(raw));
+            }
         };
         let (Ok(left), Ok(right)) = (raw.left.get_type(schema), raw.right.get_type(schema)) else {
             return Ok(PlannerResult::Original(raw));

@@ -1,18 +1,19 @@
 //! Compares, sorts and groups intervals by their length, so that one day equals 24 hours. Arrow compares their months first, then their days.
+//! Sorts -0.0 as a peer of 0.0.
 //!
 //! Invariant: no expression changes its type or its name, and a second pass changes nothing.
 
 use std::sync::Arc;
 
 use datafusion::{
-    common::{DFSchema, not_impl_err, tree_node::Transformed},
+    arrow::datatypes::DataType,
+    common::{DFSchema, ScalarValue, not_impl_err, tree_node::Transformed},
     error::Result,
     functions::core::expr_fn::{greatest, least},
     functions_aggregate::expr_fn::first_value,
-    functions_window::expr_fn::row_number,
     logical_expr::{
-        Aggregate, BinaryExpr, Case, Distinct, DistinctOn, Expr, ExprFunctionExt as _, ExprSchemable as _,
-        LogicalPlan, LogicalPlanBuilder, Projection, SortExpr, WindowFunctionDefinition, ident, lit, when,
+        Aggregate, BinaryExpr, Case, Distinct, Expr, ExprSchemable as _, LogicalPlan, Operator, Projection,
+        SortExpr, WindowFunctionDefinition, ident, lit, when,
     },
 };
 
@@ -22,22 +23,9 @@ use super::{
 };
 use crate::rewrite::{columns, is_comparison, rewrite_node};
 
-pub(super) fn compare_intervals(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let compared = plan.transform_up_with_subqueries(|node| {
-        let node = match node {
-            LogicalPlan::Distinct(Distinct::On(distinct))
-                if distinct
-                    .on_expr
-                    .iter()
-                    .chain(distinct.sort_expr.iter().flatten().map(|key| &key.expr))
-                    .any(|key| needs_key(key, distinct.input.schema())) =>
-            {
-                return compare_intervals(distinct_on_as_window(distinct)?).map(Transformed::yes);
-            }
-            node => rewrite_node(node, expression)?,
-        };
-        node.transform_data(self::node)
-    });
+pub(super) fn use_true_order(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let compared =
+        plan.transform_up_with_subqueries(|node| rewrite_node(node, expression)?.transform_data(self::node));
     Ok(compared?.data)
 }
 
@@ -63,6 +51,18 @@ fn use_keys<'a>(exprs: impl IntoIterator<Item = &'a mut Expr>, schema: &DFSchema
         .map(|expr| *expr = key(std::mem::take(expr)))
         .count()
         > 0
+}
+
+/// Adds zero to each float, which turns -0.0 into 0.0. Returns whether there was any.
+fn unify_zeros<'a>(exprs: impl Iterator<Item = &'a mut Expr>, schema: &DFSchema) -> bool {
+    let add_zero = |expr: &mut Expr| {
+        let zero =
+            lit(ScalarValue::new_zero(&expr.get_type(schema).ok().filter(DataType::is_floating)?).ok()?);
+        let has_zero =
+            matches!(expr, Expr::BinaryExpr(sum) if sum.op == Operator::Plus && *sum.right == zero);
+        (!has_zero).then(|| *expr = std::mem::take(expr) + zero)
+    };
+    exprs.filter_map(add_zero).count() > 0
 }
 
 fn sort_keys(keys: &mut [SortExpr]) -> impl Iterator<Item = &mut Expr> {
@@ -100,11 +100,15 @@ fn expression(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
                 | (!call.params.distinct
                     && !call.func.supports_within_group_clause()
                     && use_keys(sort_keys(&mut call.params.order_by), schema))
+                | (!call.params.distinct
+                    && !call.func.supports_within_group_clause()
+                    && unify_zeros(sort_keys(&mut call.params.order_by), schema))
                 | interval_aggregates::replace(&mut call.func, &call.params.args, schema)
         }
         Expr::WindowFunction(call) => {
             let params = &mut call.params;
-            use_keys(params.partition_by.iter_mut().chain(sort_keys(&mut params.order_by)), schema)
+            unify_zeros(params.partition_by.iter_mut().chain(sort_keys(&mut params.order_by)), schema)
+                | use_keys(params.partition_by.iter_mut().chain(sort_keys(&mut params.order_by)), schema)
                 | match &mut call.fun {
                     WindowFunctionDefinition::AggregateUDF(function) => {
                         interval_aggregates::replace(function, &params.args, schema)
@@ -143,7 +147,12 @@ fn choose(function: &str, arguments: &[Expr]) -> Result<Option<Expr>> {
 
 fn node(mut node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let has_changed = match &mut node {
-        LogicalPlan::Sort(sort) => use_keys(sort_keys(&mut sort.expr), sort.input.schema()),
+        LogicalPlan::Sort(sort) => {
+            // The order of the two zeros shows only if a further key follows.
+            let before_last = sort.expr.len().saturating_sub(1);
+            unify_zeros(sort_keys(&mut sort.expr[..before_last]), sort.input.schema())
+                | use_keys(sort_keys(&mut sort.expr), sort.input.schema())
+        }
         LogicalPlan::Join(join) => {
             let (left, right): (Vec<_>, Vec<_>) =
                 join.on.iter_mut().map(|(left, right)| (left, right)).unzip();
@@ -185,24 +194,4 @@ fn group(aggregate: &Aggregate) -> Result<LogicalPlan> {
     }
     let grouped = LogicalPlan::Aggregate(Aggregate::try_new(Arc::clone(&aggregate.input), keys, calls)?);
     Projection::try_new(results, Arc::new(grouped)).map(LogicalPlan::Projection)
-}
-
-/// Writes `DISTINCT ON` out as a window, a filter and a sort.
-pub(super) fn distinct_on_as_window(distinct: DistinctOn) -> Result<LogicalPlan> {
-    const NUMBER: &str = "__number_among_equals";
-    let unaliased = |expr: Expr| expr.unalias_nested().data;
-    let order: Vec<_> = distinct
-        .sort_expr
-        .into_iter()
-        .flatten()
-        .map(|key| key.with_expr(unaliased(key.expr.clone())))
-        .collect();
-    let mut number = row_number().partition_by(distinct.on_expr.into_iter().map(unaliased).collect());
-    if !order.is_empty() {
-        number = number.order_by(order.clone());
-    }
-    let first = LogicalPlanBuilder::from(distinct.input)
-        .window([number.build()?.alias(NUMBER)])?
-        .filter(ident(NUMBER).eq(lit(1_u64)))?;
-    if order.is_empty() { first } else { first.sort(order)? }.project(distinct.select_expr)?.build()
 }

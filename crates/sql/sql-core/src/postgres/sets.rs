@@ -1,5 +1,7 @@
-//! Makes `EXCEPT ALL` and `INTERSECT ALL` count duplicates. DataFusion plans them as anti and semi joins, which keep or drop all copies of
-//! a row.
+//! Writes out `EXCEPT ALL`, `INTERSECT ALL` and `DISTINCT ON` with numbered rows.
+//!
+//! DataFusion plans the first two as anti and semi joins, which keep or drop all copies of a row. It plans the third as an aggregate, which
+//! takes no subqueries and fails for repeated keys.
 
 use std::sync::Arc;
 
@@ -8,7 +10,8 @@ use datafusion::{
     error::Result,
     functions_window::expr_fn::row_number,
     logical_expr::{
-        Distinct, Expr, ExprFunctionExt as _, Join, JoinType, LogicalPlan, LogicalPlanBuilder, ident,
+        Distinct, DistinctOn, Expr, ExprFunctionExt as _, Join, JoinType, LogicalPlan, LogicalPlanBuilder,
+        ident, lit,
     },
 };
 
@@ -17,9 +20,12 @@ use crate::rewrite::columns;
 const LEFT_COPY: &str = "__left_copy";
 const RIGHT_COPY: &str = "__right_copy";
 
-/// Numbers the copies of each row on both sides, and joins by that number too.
-pub(super) fn count_duplicates(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub(super) fn write_out(plan: LogicalPlan) -> Result<LogicalPlan> {
     let counted = plan.transform_up_with_subqueries(|node| match node {
+        LogicalPlan::Distinct(Distinct::On(distinct)) => {
+            distinct_on_as_window(distinct).map(Transformed::yes)
+        }
+        // The copies of each row are numbered on both sides, and joined by that number too.
         LogicalPlan::Join(join) if keeps_duplicates(&join) => {
             let number = |side: Arc<LogicalPlan>, name: &str| -> Result<Arc<LogicalPlan>> {
                 let copy = row_number().partition_by(columns(&side)).build()?.alias(name);
@@ -52,4 +58,31 @@ fn keeps_duplicates(join: &Join) -> bool {
         && join.null_equality == NullEquality::NullEqualsNull
         && !matches!(*join.left, LogicalPlan::Distinct(Distinct::All(_)))
         && !join.on.iter().any(is_counted)
+}
+
+/// Writes `DISTINCT ON` out as a window, a filter and a sort.
+fn distinct_on_as_window(distinct: DistinctOn) -> Result<LogicalPlan> {
+    const NUMBER: &str = "__number_among_equals";
+    let (order, mut results) = (distinct.sort_expr.unwrap_or_default(), distinct.select_expr);
+    let order: Vec<_> =
+        order.into_iter().map(|key| key.with_expr(key.expr.clone().unalias_nested().data)).collect();
+    let mut number = row_number()
+        .partition_by(distinct.on_expr.into_iter().map(|key| key.unalias_nested().data).collect());
+    if !order.is_empty() {
+        number = number.order_by(order.clone());
+    }
+    let first = LogicalPlanBuilder::from(distinct.input)
+        .window([number.build()?.alias(NUMBER)])?
+        .filter(ident(NUMBER).eq(lit(1_u64)))?;
+    if order.is_empty() {
+        return first.project(results)?.build();
+    }
+    // The sort comes last, because the results may have subqueries, whose joins keep no order.
+    results.extend(order.iter().enumerate().map(|(at, key)| key.expr.clone().alias(format!("__order{at}"))));
+    let order = order.iter().enumerate().map(|(at, key)| key.with_expr(ident(format!("__order{at}"))));
+    first
+        .project(results)?
+        .sort(order)?
+        .project(distinct.schema.columns().into_iter().map(Expr::Column))?
+        .build()
 }

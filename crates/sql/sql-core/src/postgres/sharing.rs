@@ -17,8 +17,7 @@ use datafusion::{
         memory_pool::{MemoryConsumer, MemoryReservation},
     },
     logical_expr::{
-        Distinct, Expr, ExprSchemable as _, LogicalPlan, LogicalPlanBuilder, Projection, SubqueryAlias,
-        TableType,
+        Expr, ExprSchemable as _, LogicalPlan, LogicalPlanBuilder, Projection, SubqueryAlias, TableType,
     },
     physical_plan::{
         ExecutionPlan, execute_stream,
@@ -61,10 +60,7 @@ fn any_node(plan: &LogicalPlan, test: impl Fn(&LogicalPlan) -> bool) -> Result<b
 
 fn may_vary(plan: &LogicalPlan) -> Result<bool> {
     any_node(plan, |node| match node {
-        LogicalPlan::Limit(_)
-        | LogicalPlan::Window(_)
-        | LogicalPlan::Distinct(Distinct::On(_))
-        | LogicalPlan::RecursiveQuery(_) => true,
+        LogicalPlan::Limit(_) | LogicalPlan::Window(_) | LogicalPlan::RecursiveQuery(_) => true,
         LogicalPlan::Aggregate(aggregate)
             if !aggregate.aggr_expr.iter().all(|call| is_exact(call, &aggregate.input)) =>
         {

@@ -20,7 +20,7 @@ use datafusion::{
     error::Result,
     functions_aggregate::expr_fn::{count, first_value, max, min},
     logical_expr::{
-        Distinct, Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Operator, Subquery, binary_expr,
+        Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Operator, Subquery, binary_expr,
         expr::{Exists, InSubquery, SetComparison, SetQuantifier},
         lit, scalar_subquery,
         utils::{conjunction, split_conjunction_owned},
@@ -29,7 +29,7 @@ use datafusion::{
 };
 
 use self::domain::{Domain, Keyed, Names, column, join};
-use super::{functions::SINGLE_ROW, ordering::distinct_on_as_window, sharing};
+use super::{functions::SINGLE_ROW, sharing};
 use crate::rewrite::{columns, rewrite_node};
 
 /// The maximum number of nodes of a plan that is copied into a domain. Nested queries would multiply the copies.
@@ -107,9 +107,6 @@ impl Unnester {
                 return self.filter(filter.predicate, Arc::unwrap_or_clone(filter.input));
             }
             node if !node.expressions().iter().any(needs_join) => node,
-            LogicalPlan::Distinct(Distinct::On(distinct)) => {
-                return self.plan(distinct_on_as_window(distinct)?);
-            }
             LogicalPlan::Join(join) => return self.join(join),
             node @ (LogicalPlan::Projection(_)
             | LogicalPlan::Aggregate(_)

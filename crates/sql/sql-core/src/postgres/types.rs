@@ -13,7 +13,8 @@ use datafusion::{
     error::Result,
     functions::math::expr_fn::round,
     logical_expr::{
-        BinaryExpr, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Projection, Union, cast, lit,
+        BinaryExpr, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Projection, Union, WindowFrame,
+        WindowFrameBound, WindowFrameUnits, cast, lit,
     },
 };
 
@@ -130,14 +131,17 @@ fn unify(mut operands: Vec<&mut Expr>, types: &[DataType], meeting: Meeting) -> 
             None => float.clone().filter(|float| found != float && !found.is_null()),
         };
         if let Some(to) = to {
-            let exact = operand
-                .as_literal()
-                .filter(|_| to == DataType::Float64)
-                .and_then(|literal| literal_as_double(literal));
+            let exact = operand.as_literal().filter(|_| to == DataType::Float64).and_then(literal_as_double);
             (**operand, has_changed) = (exact.map_or_else(|| cast(std::mem::take(*operand), to), lit), true);
         }
     }
     has_changed
+}
+
+fn has_no_offsets(frame: &WindowFrame) -> bool {
+    [&frame.start_bound, &frame.end_bound]
+        .iter()
+        .all(|bound| bound.is_unbounded() || **bound == WindowFrameBound::CurrentRow)
 }
 
 fn literal_as_double(literal: &ScalarValue) -> Option<f64> {
@@ -203,6 +207,21 @@ impl Rewriter<'_> {
                     .iter_mut()
                     .for_each(|key| _ = self.cast_each(std::slice::from_mut(&mut key.expr), to_double));
                 self.cast_each(&mut call.params.args, to_double)
+            }
+            // DataFusion's `RANGE` refuses some types. Without offsets, it is the same as `GROUPS`.
+            Expr::WindowFunction(call)
+                if call.params.window_frame.units == WindowFrameUnits::Range
+                    && has_no_offsets(&call.params.window_frame) =>
+            {
+                let is_refused = call
+                    .params
+                    .order_by
+                    .iter()
+                    .any(|key| matches!(Kind::of(&self.type_of(&key.expr)), Kind::Time | Kind::Interval));
+                if is_refused {
+                    call.params.window_frame.units = WindowFrameUnits::Groups;
+                }
+                is_refused
             }
             Expr::ScalarFunction(_) => self.rewrite_call(expr),
             Expr::Cast(_) => self.rewrite_cast(expr),

@@ -29,6 +29,16 @@ fn is_isnull(token: &Token) -> bool {
     matches!(token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
 }
 
+/// Writes out `BETWEEN SYMMETRIC`.
+fn in_both_directions(test: Expr) -> Expr {
+    let Expr::Between { expr, negated, low, high } = test.clone() else { return test };
+    let (op, reversed) = (
+        if negated { BinaryOperator::And } else { BinaryOperator::Or },
+        Expr::Between { expr, negated, low: high, high: low },
+    );
+    Expr::Nested(Box::new(Expr::BinaryOp { left: Box::new(test), op, right: Box::new(reversed) }))
+}
+
 impl Dialect for Grammar {
     fn dialect(&self) -> TypeId {
         TypeId::of::<GenericDialect>()
@@ -90,7 +100,7 @@ impl Dialect for Grammar {
         left: &Expr,
         precedence: u8,
     ) -> Option<Result<Expr, ParserError>> {
-        use Keyword::{DISTINCT, FROM, IS, NOT};
+        use Keyword::{BETWEEN, DISTINCT, FROM, IS, NOT, SYMMETRIC};
         let left = || Box::new(left.clone());
         let op = match &parser.peek_token_ref().token {
             Token::Caret if *self == Self::Postgres => BinaryOperator::PGExp,
@@ -99,6 +109,12 @@ impl Dialect for Grammar {
             token if is_isnull(token) => {
                 parser.advance_token();
                 return Some(Ok(Expr::IsNull(left())));
+            }
+            Token::Word(word) if matches!(word.keyword, BETWEEN | NOT) => {
+                let is_negated = parser.parse_keywords(&[NOT, BETWEEN, SYMMETRIC]);
+                let is_symmetric = is_negated || parser.parse_keywords(&[BETWEEN, SYMMETRIC]);
+                return is_symmetric
+                    .then(|| parser.parse_between(*left(), is_negated).map(in_both_directions));
             }
             // `sqlparser` would take all that follows, even an `AND`, as the second operand.
             _ => {

@@ -82,6 +82,7 @@ impl ViewRunner {
         let producer = producer(shared.internal_client()?, options).await?;
         // Check again, because a PAUSE that ran before this producer was initialized has not fenced it.
         let Some(view) = runnable_view(&shared, &id).await? else { return Ok(()) };
+        Box::pin(super::claim::claim(&shared, &view.topic)).await?;
         let mut checkpoint = Checkpoint::restore(&shared.internal_client()?, &view.state_topic()).await?;
         let scope = Scope::new(&shared, &view.owner, &shared.view_runtime, None, Arc::default())?;
         klamm_sql_core::planning::use_rules(&scope.context, view.rules());

@@ -53,7 +53,7 @@ use crate::scope::Scope;
 type IndexedBatches = BoxStream<'static, Result<(usize, RecordBatch)>>;
 
 #[derive(Debug)]
-pub(super) struct FileTable {
+pub(crate) struct FileTable {
     name: String,
     files: Vec<ListedFile>,
     /// The columns that are stored in the files, without the partition columns.

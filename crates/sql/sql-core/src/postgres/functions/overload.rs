@@ -342,7 +342,20 @@ impl ScalarUDFImpl for Overloaded {
             Choice::Builtin(builtin) => {
                 let fields: Vec<_> =
                     given.iter().map(|given| Arc::new(Field::new("", given.clone(), true))).collect();
-                Ok(types_of(&fields_with_udf(&fields, builtin)?))
+                // A text literal takes the type of the other arguments, as in `coalesce(day, '2026-01-31')`.
+                let other = fields
+                    .iter()
+                    .find(|field| !field.data_type().is_string() && !field.data_type().is_null());
+                let coerced = fields_with_udf(&fields, builtin).or_else(|error| match other {
+                    Some(other) if self.function.overloads.is_empty() => {
+                        let adopted = fields
+                            .iter()
+                            .map(|field| if field.data_type().is_string() { other } else { field });
+                        fields_with_udf(&Vec::from_iter(adopted.cloned()), builtin)
+                    }
+                    _ => Err(error),
+                });
+                Ok(types_of(&coerced?))
             }
         }
     }
@@ -368,6 +381,10 @@ impl ScalarUDFImpl for Overloaded {
             Choice::Own(..) => Ok(Arc::new(Field::new(self.name(), self.return_type(&given)?, true))),
             Choice::Builtin(builtin) => builtin.return_field_from_args(args),
         }
+    }
+
+    fn short_circuits(&self) -> bool {
+        self.builtin.as_ref().is_some_and(|builtin| builtin.short_circuits())
     }
 
     fn simplify(&self, args: Vec<Expr>, context: &SimplifyContext) -> Result<ExprSimplifyResult> {

@@ -14,8 +14,10 @@ use super::overload::{
 };
 use crate::postgres::text;
 
-/// The name of the function that a cast to text, `||` and `concat` apply to a value of another type.
+/// The name of the function that a cast to text and `||` apply to a value of another type.
 pub const TO_TEXT: &str = "to_text";
+/// The name of the function that `concat` applies to a value of another type.
+pub const OUTPUT_TEXT: &str = "{}";
 /// The largest width in a pattern of `format`.
 const WIDTH_MAX: usize = 10_000;
 
@@ -38,6 +40,7 @@ pub(super) const FUNCTIONS: &[&Function] = &[
             Ok(Value::Text(quote_text(cast_to_text(row)?.as_deref())))
         })],
     },
+    &Function { name: "__join_items", overloads: &[Overload(&[Any, Text], Text, join_items)] },
     &Function { name: "__like_pattern", overloads: &[Overload(&[Text, Text], Text, like_pattern)] },
     &Function {
         name: "num_nulls",
@@ -61,7 +64,7 @@ pub(in crate::postgres) const TEXT: Function = Function {
 
 /// The text in which a value is sent. Unlike the cast, it has `t` and `f` for booleans.
 pub(in crate::postgres) const OUTPUT: Function = Function {
-    name: "{}",
+    name: OUTPUT_TEXT,
     overloads: &[Overload(&[Any], Text, |row| Ok(output(row, 0)?.map_or(Value::Null, Value::Text)))],
 };
 
@@ -76,6 +79,16 @@ fn cast_to_text(row: &Row<'_>) -> Result<Option<String>> {
         }
         _ => output(row, 0),
     }
+}
+
+/// Joins the items of a list that has no NULLs.
+fn join_items(row: &Row<'_>) -> Result<Value> {
+    let Some((Some(lists), at)) = row.any(0).map(|(lists, at)| (lists.as_list_opt::<i32>(), at)) else {
+        return Ok(Value::Null);
+    };
+    let items = lists.value(at);
+    let texts = (0..items.len()).map(|at| text::format(&items, at)).collect::<Result<Vec<_>>>()?;
+    Ok(if texts.is_empty() { Value::Null } else { Value::Text(texts.join(row.text(1))) })
 }
 
 fn quote_name(name: &str) -> String {

@@ -31,6 +31,14 @@ pub(super) const FUNCTIONS: &[&Function] = &[
         ],
     },
     &Function {
+        name: "__truncate",
+        overloads: &[
+            Overload(&[Text, Date], Instant, truncate_date),
+            Overload(&[Text, Timestamp], Any, truncate_date),
+            Overload(&[Text, Interval], Interval, truncate_interval),
+        ],
+    },
+    &Function {
         name: "extract",
         overloads: &[
             Overload(&[Text, Instant], Number, |row| field_of_timestamp(row.text(0), row.nanos(1))),

@@ -378,7 +378,7 @@ fn renamed(columns: Option<Columns>, alias: Option<&TableAlias>) -> Option<Colum
 }
 
 /// Returns the names of an item's columns. An expression without a name has an empty one.
-fn item_columns(item: &SelectItem, parts: Option<&[Part]>) -> Option<Columns> {
+pub(super) fn item_columns(item: &SelectItem, parts: Option<&[Part]>) -> Option<Columns> {
     let (mut parts, options) = match item {
         SelectItem::ExprWithAlias { alias, .. } => return Some(vec![normalized_name(alias)]),
         SelectItem::UnnamedExpr(expr) => {

@@ -8,7 +8,7 @@ use datafusion::sql::sqlparser::ast::{
     TableWithJoins, VisitMut, visit_expressions,
 };
 
-use super::relations::{Part, column_name, replace_names, select_all};
+use super::relations::{Part, column_name, item_columns, replace_names, select_all};
 use crate::normalized_name;
 
 /// Returns the name of a result that is computed, and so may differ from the column of that name.
@@ -29,6 +29,26 @@ pub(super) fn is_alias(key: &Expr, results: &[SelectItem]) -> bool {
     match key {
         Expr::Nested(inner) => is_alias(inner, results),
         _ => matches!(key, Expr::Identifier(name) if names_result(name, results)),
+    }
+}
+
+/// Appends `_1` to the name of a computed result if `*` has such a column too. DataFusion refuses two results of one name.
+pub(super) fn rename_repeated(results: &mut [SelectItem], parts: &[Part]) {
+    let is_wildcard =
+        |item: &&SelectItem| matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..));
+    let taken = results
+        .iter()
+        .filter(is_wildcard)
+        .filter_map(|item| item_columns(item, Some(parts)))
+        .collect::<Vec<_>>()
+        .concat();
+    for item in results {
+        if let Some(name) = computed_name(item).filter(|name| taken.contains(name))
+            && let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
+        {
+            *item =
+                SelectItem::ExprWithAlias { expr: expr.clone(), alias: Ident::with_quote('"', name + "_1") };
+        }
     }
 }
 

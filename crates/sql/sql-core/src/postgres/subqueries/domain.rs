@@ -14,16 +14,13 @@ use datafusion::{
     functions::core::expr_fn::coalesce,
     functions_window::expr_fn::row_number,
     logical_expr::{
-        Aggregate, Distinct, Expr, ExprFunctionExt as _, Join, JoinConstraint, JoinType, Limit, LogicalPlan,
+        Aggregate, Expr, ExprFunctionExt as _, Join, JoinConstraint, JoinType, Limit, LogicalPlan,
         LogicalPlanBuilder, Operator, Projection, Union, binary_expr, cast, lit, utils::conjunction,
     },
 };
 
 use super::references::{free, is_lateral, replace_free, replace_in_node, unless};
-use crate::{
-    postgres::{functions::Kind, ordering::distinct_on_as_window},
-    rewrite::columns,
-};
+use crate::{postgres::functions::Kind, rewrite::columns};
 
 /// The maximum depth of the nodes above a reference, which are walked recursively.
 const DEPTH_MAX: usize = 40;
@@ -117,7 +114,6 @@ impl<'a> Domain<'a> {
         let evaluated = match plan {
             plan if free(&plan)?.is_empty() && !is_lateral(&plan) => self.for_all_values(plan),
             LogicalPlan::Subquery(query) => self.evaluate(Arc::unwrap_or_clone(query.subquery)),
-            LogicalPlan::Distinct(Distinct::On(distinct)) => self.evaluate(distinct_on_as_window(distinct)?),
             LogicalPlan::Sort(sort) => self.evaluate(Arc::unwrap_or_clone(sort.input)),
             LogicalPlan::Limit(limit) => self.limit(limit),
             LogicalPlan::Join(join) => self.join(join),
@@ -245,9 +241,6 @@ impl<'a> Domain<'a> {
             && matches!(*projection.input, LogicalPlan::Sort(_))
         {
             (results, input) = (Some(projection.expr.clone()), LogicalPlan::clone(&projection.input));
-        }
-        if let LogicalPlan::Distinct(Distinct::On(distinct)) = input {
-            return self.limit(Limit { input: Arc::new(distinct_on_as_window(distinct)?), ..limit });
         }
         let (result, name) = (results.unwrap_or_else(|| columns(&input)), self.names.fresh("number"));
         let number = match input {

@@ -1,5 +1,7 @@
 //! Rewrites the calls of functions that have another name, another type or no counterpart in DataFusion.
 
+use std::collections::HashSet;
+
 use datafusion::{
     common::{not_impl_err, plan_err},
     error::Result,
@@ -51,7 +53,14 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
     if matches!(&function.over, Some(WindowType::WindowSpec(window)) if window.window_name.is_some()) {
         return plan_err!("the window of {name} refers to one that the query does not define");
     }
+    if let FunctionArguments::List(list) = &mut function.args {
+        list.clauses.retain_mut(drop_needless_keys);
+    }
     match (name, &mut function.args) {
+        // Unlike these, `min` and `max` can leave a window frame again.
+        ("bool_and" | "bool_or", _) if function.over.is_some() => {
+            function.name = Ident::new(if name == "bool_and" { "min" } else { "max" }).into()
+        }
         ("array", FunctionArguments::Subquery(query)) => {
             *expr = super::arrays::of_query(query)?;
             return Ok(());
@@ -68,6 +77,15 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
     Ok(())
 }
 
+/// Drops the constant and the repeated keys of an aggregate's `ORDER BY`, and returns whether the clause is still needed. DataFusion would
+/// take a number for the position of a column.
+fn drop_needless_keys(clause: &mut FunctionArgumentClause) -> bool {
+    let FunctionArgumentClause::OrderBy(keys) = clause else { return true };
+    let mut seen = HashSet::new();
+    keys.retain(|key| !matches!(key.expr, Expr::Value(_)) && seen.insert(key.expr.clone()));
+    !keys.is_empty()
+}
+
 fn replace(name: &str, expr: &Expr) -> Result<Option<Expr>> {
     let (Expr::Function(function), Some((_, arguments))) = (expr, call_of(expr)) else { return Ok(None) };
     let of_call = |text| Ok(Some(template::expr(text, std::slice::from_ref(expr))));
@@ -81,6 +99,32 @@ fn replace(name: &str, expr: &Expr) -> Result<Option<Expr>> {
             return Ok(Some(extract(&field, (*value).clone())));
         }
         ("date_part", [_, _]) => "\"extract\"(_0, _1)",
+        ("date_trunc", [field, value])
+            if let Some(field) = text_of(field).map(|field| field.to_ascii_lowercase()) =>
+        {
+            let is_long = ["dec", "cent", "millenn"].iter().any(|long| field.starts_with(long));
+            let field = if is_long { &field } else { field.trim_end_matches('s') };
+            return Ok(Some(call(
+                if is_long { "__truncate" } else { name },
+                vec![string(field), (*value).clone()],
+            )));
+        }
+        // DataFusion's takes only one order for all aggregates of a query.
+        ("string_agg", [value, separator])
+            if text_of(separator).is_some()
+                && function.over.is_none()
+                && matches!(&function.args, FunctionArguments::List(list) if !list.clauses.is_empty()) =>
+        {
+            let mut list = Function {
+                name: Ident::new("array_agg").into(),
+                filter: Some(Box::new(known_values(value, function))),
+                ..function.clone()
+            };
+            if let FunctionArguments::List(arguments) = &mut list.args {
+                arguments.args.pop();
+            }
+            return Ok(Some(call("__join_items", vec![Expr::Function(list), (*separator).clone()])));
+        }
         ("age", [_]) => "age(CAST(current_date AS TIMESTAMP), _0)",
         ("array_lower", [_, _]) => "CASE WHEN array_length(_0, _1) > 0 THEN 1 END",
         ("array_upper", [_, _]) => "CAST(array_length(_0, _1) AS INT)",
@@ -126,16 +170,26 @@ fn extract(field: &str, value: Expr) -> Expr {
     template::expr(text, &[string(field), value])
 }
 
+/// Builds the filter of an aggregate that also leaves out the NULLs of `value`.
+fn known_values(value: &Expr, aggregate: &Function) -> Expr {
+    match &aggregate.filter {
+        Some(filter) => template::expr("_0 IS NOT NULL AND _1", &[value.clone(), Expr::clone(filter)]),
+        None => Expr::IsNotNull(Box::new(value.clone())),
+    }
+}
+
 /// Builds the sorted list of the values of an aggregate with `WITHIN GROUP`, without NULLs.
 fn sorted_values(name: &str, aggregate: &Function) -> Result<Expr> {
     let ([key], None) = (&aggregate.within_group[..], &aggregate.over) else {
         return plan_err!("expected {name}(…) WITHIN GROUP (ORDER BY value)");
     };
-    let filter = aggregate.filter.as_deref().cloned().unwrap_or(template::expr("true", &[]));
-    let mut list =
-        template::expr("array_agg(_0) FILTER (WHERE _0 IS NOT NULL AND _1)", &[key.expr.clone(), filter]);
+    let mut list = template::expr(
+        "array_agg(_0) FILTER (WHERE _1)",
+        &[key.expr.clone(), known_values(&key.expr, aggregate)],
+    );
     if let Expr::Function(Function { args: FunctionArguments::List(arguments), .. }) = &mut list {
         arguments.clauses.push(FunctionArgumentClause::OrderBy(vec![key.clone()]));
+        arguments.clauses.retain_mut(drop_needless_keys);
     }
     Ok(list)
 }

@@ -36,6 +36,10 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
                 );
             }
         },
+        // DataFusion would put the sign before the first part of the interval only.
+        Expr::UnaryOp { op: UnaryOperator::Minus, expr } if matches!(**expr, Expr::Interval(_)) => {
+            template::expr("-(_0)", &[take(expr)])
+        }
         Expr::UnaryOp { op: UnaryOperator::BitwiseNot, expr } => template::expr("-1 - _0", &[take(expr)]),
         Expr::BinaryOp { left, op, right } => {
             let text = match op {
