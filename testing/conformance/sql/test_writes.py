@@ -48,7 +48,7 @@ SCRIPTS = {
     "conflict": """
         INSERT INTO a (id, n) VALUES (1, 0), (4, 1), (4, 2) ON CONFLICT DO NOTHING
         INSERT INTO a (id, n) VALUES (1, 1), (2, 2), (5, 5) ON CONFLICT (id) DO UPDATE SET n = a.n + excluded.n RETURNING id, n
-        INSERT INTO a (id, n) VALUES (1, 0), (3, 99) ON CONFLICT (id) DO UPDATE SET n = excluded.n WHERE a.n < excluded.n
+        INSERT INTO a AS t (id, n) VALUES (1, 0), (3, 99) ON CONFLICT (id) DO UPDATE SET n = excluded.n WHERE t.n < excluded.n
         INSERT INTO a (id) SELECT id FROM b ON CONFLICT (id) DO UPDATE SET n = 0
         INSERT INTO a (id) VALUES (1) ON CONFLICT ON CONSTRAINT a_pkey DO UPDATE SET id = 2
         INSERT INTO b VALUES (1, 5) ON CONFLICT DO NOTHING

@@ -123,9 +123,15 @@ impl QueryHandler {
             (self.upload, input.bytes_max) = (None, MESSAGE_BYTES_MAX);
             match outcome {
                 Err(disconnected @ PgWireError::IoError(_)) => return Err(disconnected),
-                Err(error) => {
+                Err(mut error) => {
                     (skips_to_sync, self.batch) = (!is_last, None);
                     self.session.fail_transaction().await;
+                    if self.session.progress().take_interrupted_commit() {
+                        error = user_error(
+                            "08007",
+                            "the commit was cancelled, and may or may not have taken effect",
+                        );
+                    }
                     output.send_error("ERROR", error).await?;
                 }
                 Ok(()) => {}

@@ -11,7 +11,7 @@ mod publish;
 mod recovery;
 mod upkeep;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use datafusion::error::Result;
 use klamm_client::{Origin, ProducerOptions};
@@ -33,6 +33,13 @@ impl Scope {
     pub(crate) async fn commit(&self) -> Result<()> {
         let ended = self.transaction.lock().end();
         ended.check_age(self.shared.env.clock.wall_ms())?;
+        self.progress.is_committing.store(ended.has_written(), Relaxed);
+        let outcome = Box::pin(self.publish(ended)).await;
+        self.progress.is_committing.store(false, Relaxed);
+        outcome
+    }
+
+    async fn publish(&self, ended: Transaction) -> Result<()> {
         let Transaction { changes, pinned, table_lock, .. } = ended;
         let changes_store = changes.changes_store();
         let (temporary, lasting): (Vec<_>, Vec<_>) =
@@ -56,7 +63,8 @@ impl Scope {
             let only_read: Vec<_> =
                 pinned.into_values().filter(|read| tables.iter().all(|table| table.id != read.id)).collect();
             tables.extend(only_read);
-            let publication = Publication { entries, tables, staged, pinned_versions };
+            let audit = Some((self.caller.clone(), audit));
+            let publication = Publication { entries, tables, staged, pinned_versions, audit };
             (dropped, committed) =
                 Box::pin(publication.commit(&self.shared, &self.context, table_lock)).await?;
         } else {
@@ -69,10 +77,6 @@ impl Scope {
         for table in temporary {
             let publication = Publication::of_table(table);
             committed.extend(Box::pin(publication.commit(&self.shared, &self.context, None)).await?.1);
-        }
-        for (change, kind, name) in &audit {
-            self.shared.host.audit(&self.caller, change, kind, name);
-            self.shared.views_changed.notify_one();
         }
         for table in committed {
             Box::pin(upkeep::after_commit(&self.shared, &self.context, table)).await;

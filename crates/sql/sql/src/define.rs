@@ -19,21 +19,8 @@ use crate::{
     plan::{IfExists, NewCatalogObject},
     scope::Scope,
     shared::Shared,
-    store::is_valid_name,
+    syntax::check_name,
 };
-
-/// The maximum length of a table or view name. It leaves space for the id and a view's state topic name, which are derived from it and
-/// longer.
-const NAME_LENGTH_MAX: usize = 200;
-
-pub(crate) fn check_name(name: &str) -> Result<()> {
-    if is_valid_name(name) && name.len() <= NAME_LENGTH_MAX {
-        return Ok(());
-    }
-    plan_err!(
-        "{name:?} can't be a name: use up to {NAME_LENGTH_MAX} letters, digits, dots, dashes and underscores"
-    )
-}
 
 impl Scope {
     /// Returns false if `IF NOT EXISTS` has applied.

@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicI64, Ordering::Relaxed},
+    atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
 };
 
 use klamm_sql_core::Warnings;
@@ -16,6 +16,8 @@ pub struct Progress {
     pub(crate) total: AtomicI64,
     pub(crate) warnings: Arc<Warnings>,
     pub(crate) guesses: TypeAssumptions,
+    /// Stays set if the commit is stopped from outside.
+    pub(crate) is_committing: AtomicBool,
 }
 
 impl Progress {
@@ -24,7 +26,13 @@ impl Progress {
         (self.read.load(Relaxed), self.total.load(Relaxed))
     }
 
+    /// Returns true, once, if a statement was stopped during its commit, which may have taken effect all the same.
+    pub fn take_interrupted_commit(&self) -> bool {
+        self.is_committing.swap(false, Relaxed)
+    }
+
     pub(crate) fn reset(&self) {
+        self.is_committing.store(false, Relaxed);
         self.read.store(0, Relaxed);
         self.total.store(0, Relaxed);
         self.warnings.clear();

@@ -14,13 +14,11 @@ use datafusion::{
 use klamm_sql_core::normalized_name;
 
 use crate::{
-    Access, ErrorKind,
-    define::check_name,
-    delta,
+    Access, ErrorKind, delta,
     dependents::following_rename,
     entry::{CatalogEntry, ObjectKind},
     scope::Scope,
-    syntax::find_column,
+    syntax::{check_name, find_column},
     table::StoredTable,
 };
 

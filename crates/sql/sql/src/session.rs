@@ -378,9 +378,14 @@ impl Session {
             work(Arc::clone(scope), permit).await
         }
         .boxed();
+        let progress = Arc::clone(&self.inner.progress);
         let timed_out = move |_| {
-            ErrorKind::TimedOut
-                .with_message(format!("the statement was stopped at its time limit of {time_max:?}"))
+            match progress.take_interrupted_commit() {
+            true => ErrorKind::Unavailable.with_message(format!(
+                "the time limit of {time_max:?} passed during the commit, which may or may not have taken effect"
+            )),
+            false => ErrorKind::TimedOut.with_message(format!("the statement was stopped at its time limit of {time_max:?}")),
+        }
         };
         let mut task = JoinSet::new();
         task.spawn_on(

@@ -1,4 +1,4 @@
-//! Extracts names from a parsed statement, without any catalog lookup.
+//! Extracts and checks the names in a parsed statement, without any catalog lookup.
 
 use datafusion::{
     arrow::datatypes::Schema,
@@ -11,7 +11,20 @@ use datafusion::{
 };
 use klamm_sql_core::{normalized_name, quoted};
 
-use crate::scope::unqualified_name;
+use crate::{scope::unqualified_name, store::is_valid_name};
+
+/// The maximum length of a table or view name. It leaves space for the id and a view's state topic name, which are derived from it and
+/// longer.
+const NAME_LENGTH_MAX: usize = 200;
+
+pub(crate) fn check_name(name: &str) -> Result<()> {
+    if is_valid_name(name) && name.len() <= NAME_LENGTH_MAX {
+        return Ok(());
+    }
+    plan_err!(
+        "{name:?} can't be a name: use up to {NAME_LENGTH_MAX} letters, digits, dots, dashes and underscores"
+    )
+}
 
 pub(crate) fn unqualified_table_name(name: &ObjectName) -> Result<String> {
     unqualified_name(&object_name_to_table_reference(name.clone(), true)?).map(str::to_owned)

@@ -65,6 +65,9 @@ pub(crate) struct RecordCollector {
     pub(crate) bytes_max: usize,
 }
 
+/// The arguments of [`Host::audit`](crate::Host::audit) for one change of a definition.
+pub(crate) type AuditEvent = (&'static str, &'static str, String);
+
 /// All that a transaction has changed. A savepoint is a clone.
 #[derive(Clone, Default)]
 pub(crate) struct Changes {
@@ -77,8 +80,7 @@ pub(crate) struct Changes {
     pub(crate) temporary: BTreeMap<String, (TableDefinition, Arc<StagedDataGuard>)>,
     /// The topic that the transaction inserts into, and the records of each statement.
     pub(crate) records: Option<(String, Vec<Arc<HeldRecords>>)>,
-    /// The arguments of [`Host::audit`](crate::Host::audit) for each change of a definition.
-    pub(crate) audit: Vec<(&'static str, &'static str, String)>,
+    pub(crate) audit: Vec<AuditEvent>,
 }
 
 impl Changes {

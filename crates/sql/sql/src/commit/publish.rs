@@ -11,13 +11,13 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::{catalog, recovery};
 use crate::{
-    ErrorKind,
+    Caller, ErrorKind,
     delta::{CommitInfo, TableChange, TransactionMark, commit_path},
     gc::{CatalogEntryData, StagedDataGuard},
     lock::with_locks,
     shared::Shared,
     store::{CommitRecord, PendingEntries, TableCommit},
-    transaction::EntryChange,
+    transaction::{AuditEvent, EntryChange},
 };
 
 const ATTEMPTS_MAX: u32 = 100;
@@ -33,6 +33,8 @@ pub(super) struct Publication {
     pub(super) staged: BTreeMap<String, Arc<StagedDataGuard>>,
     /// The versions that tables must still have, by id.
     pub(super) pinned_versions: BTreeMap<String, u64>,
+    /// The caller, and its changes of definitions. They are audited with the commit, which a cancellation does not stop.
+    pub(super) audit: Option<(Caller, Vec<AuditEvent>)>,
 }
 
 impl Publication {
@@ -102,6 +104,12 @@ impl Publication {
             }
             _ => self.commit_with_record(&shared, entries).await?,
         };
+        if is_committed && let Some((caller, events)) = &self.audit {
+            for (change, kind, name) in events {
+                shared.host.audit(caller, change, kind, name);
+                shared.views_changed.notify_one();
+            }
+        }
         Ok(is_committed.then_some(dropped))
     }
 

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc};
 use datafusion::{
     arrow::{
         array::{ArrayRef, AsArray as _, RecordBatch, StringArray},
-        compute::cast,
+        compute::{CastOptions, cast, cast_with_options},
         datatypes::{DataType, Field, SchemaRef},
     },
     error::Result,
@@ -16,7 +16,7 @@ use datafusion::{
 use deltalake_core::{
     DeltaTable,
     datafile::writer::{DeltaWriter, WriterConfig},
-    kernel::{Add, cast_record_batch},
+    kernel::Add,
     operations::write::WriterStatsConfig,
 };
 use futures_util::TryStreamExt as _;
@@ -62,10 +62,10 @@ impl FileWriter {
                 Some(length) => limit_length(field, column, *length)?,
                 None => Arc::clone(column),
             };
-            columns.push((field.name(), column, field.is_nullable()));
+            let strict = CastOptions { safe: false, ..CastOptions::default() };
+            columns.push(cast_with_options(&column, field.data_type(), &strict)?);
         }
-        let rows = RecordBatch::try_from_iter_with_nullable(columns)?;
-        Ok(cast_record_batch(&rows, Arc::clone(&self.schema), false, false)?)
+        Ok(RecordBatch::try_new(Arc::clone(&self.schema), columns)?)
     }
 
     /// Writes rows as for [`Self::conform`], and returns its result.
