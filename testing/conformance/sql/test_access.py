@@ -60,7 +60,7 @@ STATEMENTS = [
     ("SELECT * FROM t", "read:t"),
     ("UPDATE t SET n = 2", "read:t write:t"),
     ("CREATE INDEX i ON t (n)", "alter:t"),
-    ("ALTER TABLE t ADD COLUMN IF NOT EXISTS n INT", "alter:t"),
+    ("ALTER TABLE t ADD COLUMN m INT", "alter:t"),
     ("SELECT * FROM open", "read:open"),
     ("INSERT INTO open VALUES (2)", "read:open write:open"),
     ("COPY t TO 'files/a.csv'", f"read:t write:{FILES}"),

@@ -213,8 +213,10 @@ def create_orders(broker):
     broker.sql("CREATE TABLE items (id INT)")
 
 
-def test_two_tables_change_together_under_rivals_and_kills(start, folder):
-    steady, victim = (start(f"sql.store={folder / 'db'}") for _ in range(2))
+@pytest.mark.parametrize("place", ["folder", "s3"])
+def test_two_tables_change_together_under_rivals_and_kills(start, folder, request, place):
+    store, environment = ("s3://klamm/db", request.getfixturevalue("s3")) if place == "s3" else (folder / "db", None)
+    steady, victim = (start(f"sql.store={store}", environment=environment) for _ in range(2))
     create_orders(steady)
     chance, done = random.Random(1), threading.Event()
 
