@@ -242,8 +242,9 @@ def test_two_tables_change_together_under_rivals_and_kills(start, folder, reques
     assert acknowledged <= {number for (number,) in steady.sql("SELECT id FROM orders")}
 
 
+@pytest.mark.parametrize("is_restored", [False, True])
 @pytest.mark.parametrize("has_committed", [False, True])
-def test_the_record_decides_the_commit_of_a_killed_process(start, folder, has_committed):
+def test_the_record_decides_the_commit_of_a_killed_process(start, folder, has_committed, is_restored):
     store = folder / "db"
     broker = start(f"sql.store={store}")
     create_orders(broker)
@@ -260,11 +261,15 @@ def test_the_record_decides_the_commit_of_a_killed_process(start, folder, has_co
     if has_committed:
         (store / f"_commits/{reservation['commitInfo']['klammTransaction']['reserves']}.json").write_text(json.dumps(record))
     broker.start()
+    if is_restored:
+        broker.klamm("backup", "create", folder / "archive")
+        broker = start(f"sql.store={(store := folder / 'restored')}")
+        broker.klamm("restore", folder / "archive")
     assert broker.sql("SELECT count(*) FROM items") == [(2 * has_committed,)]
     assert ("v" in [row[0] for row in broker.sql("SHOW TABLES")]) == has_committed
     assert place_order(broker, 2)
     assert broker.sql("SELECT count(*) FROM orders") == [(1 + has_committed,)]
-    eventually(lambda: [path.stat().st_size for path in (store / "_commits").iterdir()], [] if has_committed else [0])
+    eventually(lambda: [path.stat().st_size for path in store.glob("_commits/*")], [] if has_committed else [0])
 
 
 def test_the_sweep_keeps_a_renamed_table(start, folder):

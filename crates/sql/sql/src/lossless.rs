@@ -103,6 +103,13 @@ pub(crate) fn add_topic_insert_checks(
 
 fn add_cast_check(value: &mut Expr, input: &DFSchema, topic: &str, column: &Field) -> Result<()> {
     let given = match &*value {
+        // The planner rounds a column that it assigns to whole numbers. A `round` of the user's would be in the query below.
+        Expr::Cast(cast)
+            if let Expr::ScalarFunction(call) = &*cast.expr
+                && let ("round", [unrounded @ Expr::Column(_)]) = (call.name(), &call.args[..]) =>
+        {
+            unrounded
+        }
         Expr::Cast(cast) => &*cast.expr,
         // A bound parameter is a literal of its own type, with no cast around it.
         literal @ Expr::Literal(..) => literal,

@@ -19,7 +19,7 @@ use datafusion::{
                 Assignment, AssignmentTarget, ConflictTarget, Delete, Expr, FromTable, Ident, Insert,
                 ObjectName, OnConflict, OnConflictAction, OnInsert, Query, Select, SelectItem, SetExpr,
                 SqliteOnConflict, Statement as Ansi, TableFactor, TableObject, TableWithJoins, Update,
-                UpdateTableFromKind, Value, VisitMut as _, With,
+                UpdateTableFromKind, VisitMut as _, With,
             },
             dialect::GenericDialect,
             parser::Parser,
@@ -33,7 +33,7 @@ use super::{
     numbered::{NumberedRows, ROW_ID_COLUMN},
 };
 use crate::{
-    Access,
+    Access, Statement,
     dependents::SchemaRemover,
     entry::CatalogEntry,
     scope::Scope,
@@ -187,10 +187,17 @@ impl WritePlanner<'_> {
     }
 
     fn default_of(&self, column: usize) -> Result<Expr> {
-        match self.write.stored().default_texts.get(self.schema.field(column).name()) {
-            Some(text) => Ok(parser(text)?.parse_expr()?),
-            None => Ok(Expr::value(Value::Null)),
+        let text = self.write.stored().default_texts.get(self.schema.field(column).name());
+        // The text is the user's, so it needs the grammar of statements.
+        let select = Statement::one(&format!("SELECT {}", text.map_or("NULL", String::as_str)))?;
+        if let Parsed::Statement(parsed) = select.parse()?
+            && let Ansi::Query(query) = *parsed
+            && let SetExpr::Select(mut select) = *query.body
+            && let Some(SelectItem::UnnamedExpr(value)) = select.projection.pop()
+        {
+            return Ok(value);
         }
+        plan_err!("the default of {} is no expression", self.schema.field(column).name())
     }
 
     fn column_index(&self, name: &ObjectName) -> Result<usize> {
