@@ -1,148 +1,87 @@
-//! PostgreSQL's system tables and functions, provided by `datafusion-pg-catalog`. Tools use them to list tables and columns.
+//! PostgreSQL's system tables and functions, with which tools list tables and columns.
+//!
+//! Contract: they describe the relations that the caller may describe, and nothing that Klamm lacks, apart from PostgreSQL's built-in
+//! types and access methods. A value that Klamm does not know, such as a table's size, is NULL. A statement that needs no part of this module means what it
+//! means over HTTP.
+//!
+//! Code map: `builtin` has PostgreSQL's fixed data, from `datafusion-pg-catalog`. A `snapshot` gives OIDs to the caller's relations.
+//! `pg_catalog`, `pg_views` and `information_schema` derive each `table` from it, as rows of `cell`s, and `schema` serves them.
+//! `functions` and `arrays` define each `function`, and `names` converts between names and OIDs. `qualifiers`, `syntax` and `reg_types`
+//! translate the syntax that leads to all these, with the helpers in `expression`.
+
+mod arrays;
+mod builtin;
+mod cell;
+mod expression;
+mod function;
+mod functions;
+mod information_schema;
+mod names;
+mod pg_catalog;
+mod pg_views;
+mod qualifiers;
+mod reg_types;
+mod schema;
+mod snapshot;
+mod syntax;
+mod table;
 
 use std::sync::Arc;
 
 use datafusion::{
-    arrow::{
-        array::{AsArray as _, Int32Array, StringArray},
-        datatypes::{DataType, FieldRef},
-    },
-    common::exec_err,
+    common::internal_datafusion_err,
     error::Result,
     execution::SessionStateBuilder,
-    logical_expr::{ColumnarValue, Volatility, create_udf, planner::TypePlanner},
     prelude::SessionContext,
-    sql::sqlparser::ast,
-};
-use datafusion_pg_catalog::{
-    pg_catalog::{context::EmptyContextProvider, oid_type_planner::PgOidTypePlanner},
-    setup_pg_catalog,
-    sql::PostgresCompatibilityParser,
+    sql::{parser::Statement as Parsed, sqlparser::ast},
 };
 use klamm_sql::{CATALOG, Caller, Dialect, Statement};
-use pgwire::api::Type;
 
-use crate::{
-    reflection,
-    settings::{EMULATED_VERSION, REPORTED_SETTINGS},
-};
+use self::{arrays::ArrayPlanner, builtin::BUILTIN, schema::SystemSchema};
+use crate::reflection;
 
 #[derive(Default)]
-pub(crate) struct PostgresDialect(PostgresCompatibilityParser);
+pub(crate) struct PostgresDialect;
 
 impl Dialect for PostgresDialect {
     fn prepare(&self, context: &SessionContext, caller: &Caller) -> Result<()> {
-        // `setup_pg_catalog` replaces the session's type planner with its own, so save ours and chain the two.
-        let session_planner = SessionStateBuilder::new_from_existing(context.state()).type_planner().take();
-        setup_pg_catalog(context, CATALOG, EmptyContextProvider).map_err(|error| *error)?;
-        let state = SessionStateBuilder::new_from_existing(context.state())
-            .with_type_planner(Arc::new(ChainedTypePlanner(session_planner)));
-        *context.state_ref().write() = state.build();
-        let user = caller.name().trim_start_matches("User:").to_owned();
-        for (name, text) in [
-            ("version", format!("PostgreSQL {EMULATED_VERSION} (Klamm {})", env!("CARGO_PKG_VERSION"))),
-            ("session_user", user),
-            // Connection pools call this function. Klamm has no advisory locks, so it does nothing.
-            ("pg_advisory_unlock_all", String::new()),
-        ] {
-            let body = Arc::new(move |_: &[ColumnarValue]| Ok(ColumnarValue::Scalar(text.as_str().into())));
-            context.register_udf(create_udf(name, Vec::new(), DataType::Utf8, Volatility::Stable, body));
+        let catalog =
+            context.catalog(CATALOG).ok_or_else(|| internal_datafusion_err!("there is no catalog"))?;
+        let public =
+            catalog.schema("public").ok_or_else(|| internal_datafusion_err!("there is no schema"))?;
+        let mut builder = SessionStateBuilder::new_from_existing(context.state());
+        builder.expr_planners().get_or_insert_default().insert(0, Arc::new(ArrayPlanner));
+        let state = builder.build();
+        let names = state.scalar_functions().keys().chain(state.aggregate_functions().keys());
+        let names = names.chain(state.window_functions().keys()).cloned().collect();
+        *context.state_ref().write() = state;
+        let schema = SystemSchema::new(public, caller.name().trim_start_matches("User:"), names);
+        for function in functions::all() {
+            context.register_udf(function.bind(schema.latest_snapshot()));
         }
-        context.register_udf(create_udf(
-            "to_regtype",
-            vec![DataType::Utf8],
-            DataType::Int32,
-            Volatility::Immutable,
-            Arc::new(type_oids),
-        ));
-        let text = DataType::Utf8;
-        for (name, argument_types) in [
-            ("current_setting", vec![text.clone()]),
-            ("set_config", vec![text.clone(), text.clone(), DataType::Boolean]),
-        ] {
-            context.register_udf(create_udf(
-                name,
-                argument_types,
-                text.clone(),
-                Volatility::Stable,
-                Arc::new(setting_values),
-            ));
-        }
-        reflection::register_catalog_functions(context);
-        Ok(())
+        arrays::functions().into_iter().for_each(|function| context.register_udf(function));
+        context.register_udtf("pg_get_keywords", BUILTIN.keywords_function());
+        catalog.register_schema("pg_catalog", Arc::new(schema)).map(drop)
     }
 
-    /// Parses queries about the system catalog, and returns `None` for all others. The library rewrites queries heavily to make tools work,
-    /// and a user's query must mean the same on every endpoint.
+    /// Parses a query or a write with Klamm's own parser, and translates its references to the system catalog. A definition is left
+    /// alone, because its text is stored, and must also work without this dialect.
     fn parse(&self, statement: &Statement) -> Option<ast::Statement> {
         let words = statement.words();
-        let is_system_reference = |pair: &[&str]| match pair {
-            [_, "pg_catalog" | "current_user" | "session_user" | "current_schema" | "current_catalog"] => {
-                true
-            }
-            ["from" | "join", table] => table.starts_with("pg_"),
-            _ => false,
-        };
-        if !matches!(words.first(), Some(&("select" | "with"))) || !words.windows(2).any(is_system_reference)
+        let is_table_from_query = words.first() == Some(&"create") && words.contains(&"select");
+        if !is_table_from_query
+            && !matches!(*words.first()?, "select" | "with" | "values" | "insert" | "update" | "delete")
         {
             return None;
         }
-        if let Some(equivalent) = reflection::replacement_query(statement) {
-            return reflection::parse(
-                &equivalent.replace("pg_catalog.pg_table_is_visible", "pg_table_is_visible"),
-            );
-        }
-        // These columns hold a function's name here, not its OID. ADBC compares them with OID 0, which means no function and is named `-`.
-        let text = statement
-            .to_string()
-            .replace("typreceive != 0", "typreceive != '-'")
-            .replace("typsend != 0", "typsend != '-'");
-        // JDBC qualifies each operator with its schema. Strip the qualification.
-        let unqualify = |text: String, operator: &&str| {
-            text.replace(&format!("OPERATOR(pg_catalog.{operator})"), operator)
+        let parsed = match reflection::replacement_query(statement) {
+            Some(replacement) => Statement::one(replacement).ok()?.parse(),
+            None if words.contains(&"pg_catalog") => {
+                Statement::one(&qualifiers::strip(&statement.to_string())?).ok()?.parse()
+            }
+            None => statement.parse(),
         };
-        self.0.parse(&["=", "<>", "~", "!~", "~~", "||"].iter().fold(text, unqualify)).ok()?.pop()
+        let Parsed::Statement(mut parsed) = parsed.ok()? else { return None };
+        syntax::translate(&mut parsed).then_some(*parsed)
     }
-}
-
-/// A type planner that tries the session's own planner first, and then the OID types of the system tables.
-#[derive(Debug)]
-struct ChainedTypePlanner(Option<Arc<dyn TypePlanner>>);
-
-impl TypePlanner for ChainedTypePlanner {
-    fn plan_type_field(&self, name: &ast::DataType) -> Result<Option<FieldRef>> {
-        match self.0.as_ref().map(|own| own.plan_type_field(name)).transpose()?.flatten() {
-            None => PgOidTypePlanner.plan_type_field(name),
-            own => Ok(own),
-        }
-    }
-}
-
-/// Implements `current_setting` and `set_config`. Settings are fixed, so a new value in the second argument must equal the current one.
-fn setting_values(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
-    let arguments = ColumnarValue::values_to_arrays(arguments)?;
-    let values = arguments[0].as_string::<i32>().iter().enumerate().map(|(row, name)| {
-        let Some(name) = name else { return Ok(None) };
-        let new = arguments.get(1).map(|values| values.as_string::<i32>().value(row));
-        match REPORTED_SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
-            Some((_, value)) if new.is_none_or(|new| new.eq_ignore_ascii_case(value)) => Ok(Some(*value)),
-            Some((_, value)) => exec_err!("the setting {name} is always {value}"),
-            None => exec_err!("there is no setting {name}"),
-        }
-    });
-    Ok(ColumnarValue::Array(Arc::new(values.collect::<Result<StringArray>>()?)))
-}
-
-/// Implements `to_regtype`, which returns the OID for each type name. psycopg uses it to detect extensions.
-fn type_oids(names: &[ColumnarValue]) -> Result<ColumnarValue> {
-    const BUILT_IN_OIDS: std::ops::Range<u32> = 0..10_000;
-    let id = |name: Option<&str>| {
-        BUILT_IN_OIDS
-            .filter_map(Type::from_oid)
-            .find(|known| Some(known.name()) == name)
-            .map(|known| known.oid() as i32)
-    };
-    Ok(ColumnarValue::Array(Arc::new(
-        names[0].to_array(1)?.as_string::<i32>().iter().map(id).collect::<Int32Array>(),
-    )))
 }

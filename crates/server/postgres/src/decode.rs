@@ -263,7 +263,8 @@ fn binary_array_elements(mut rest: &[u8]) -> Option<Vec<RawValue>> {
     (0..count).map(|_| read_length_prefixed(&mut rest)).collect::<Option<_>>().filter(|_| rest.is_empty())
 }
 
-fn text_array_elements(cell: &[u8]) -> Option<Vec<RawValue>> {
+/// Splits the text of a one-dimensional array, such as `{a,"b c",NULL}`. Returns `None` if it is malformed.
+pub(crate) fn text_array_elements(cell: &[u8]) -> Option<Vec<RawValue>> {
     let inner = cell.trim_ascii().strip_prefix(b"{")?.strip_suffix(b"}")?;
     if inner.trim_ascii().is_empty() {
         return Some(Vec::new());

@@ -127,6 +127,8 @@ fn value_writer(
         return array_writer(values, item, is_binary, lost_nanos);
     }
     Ok(match pg_type {
+        Type::INT2_VECTOR => array_writer(values, &Type::INT2, is_binary, lost_nanos)?,
+        Type::OID_VECTOR => array_writer(values, &Type::OID, is_binary, lost_nanos)?,
         Type::BOOL => {
             let (typed, forms) = (values.as_boolean().clone(), if is_binary { [0, 1] } else { *b"ft" });
             Box::new(move |row, out| append_bytes(out, [forms[usize::from(typed.value(row))]]))
@@ -338,19 +340,22 @@ fn array_writer(
         _ => Arc::clone(values),
     };
     let (lists, oid) = (lists.as_list::<i32>().clone(), item.oid());
+    let is_vector = types::vector_type(values.data_type()).is_some();
     let items = ColumnEncoder::new("", lists.values(), is_binary, Rc::clone(lost_nanos))?;
     Ok(Box::new(move |row, out| {
         let mut range = lists.value_offsets()[row] as usize..lists.value_offsets()[row + 1] as usize;
         if is_binary {
             let has_nulls = range.clone().any(|at| items.values.is_null(at));
             // The array header: number of dimensions, has-NULLs flag and element OID, then the length and lower bound of each dimension.
-            let header = [(!range.is_empty()).into(), has_nulls.into(), oid, range.len() as u32, 1];
+            let header =
+                [(!range.is_empty()).into(), has_nulls.into(), oid, range.len() as u32, (!is_vector).into()];
             header[..if range.is_empty() { 3 } else { 5 }].iter().for_each(|number| out.put_u32(*number));
             return range.try_for_each(|at| items.write_length_prefixed(at, out).ok());
         }
-        out.push(b'{');
+        let (start, separator, end) = if is_vector { ("", b' ', "") } else { ("{", b',', "}") };
+        append_bytes(out, start)?;
         for (index, at) in range.enumerate() {
-            out.extend((index > 0).then_some(b','));
+            out.extend((index > 0).then_some(separator));
             let mut text = Vec::new();
             let is_special = |byte: &u8| b"{},\"\\ \t\n\r\x0b\x0c".contains(byte);
             if !items.write_value(at, &mut text).ok()? {
@@ -366,6 +371,6 @@ fn array_writer(
                 out.extend(text);
             }
         }
-        append_bytes(out, "}")
+        append_bytes(out, end)
     }))
 }

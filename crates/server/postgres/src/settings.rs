@@ -4,7 +4,7 @@
 pub(crate) const EMULATED_VERSION: &str = "16.6";
 
 /// The settings that are reported to a client at login, and that it can `SHOW`. None of them can be changed.
-pub(crate) const REPORTED_SETTINGS: [(&str, &str); 13] = [
+pub(crate) const REPORTED_SETTINGS: [(&str, &str); 16] = [
     ("server_version", EMULATED_VERSION),
     ("server_version_num", "160006"),
     ("server_encoding", "UTF8"),
@@ -16,6 +16,9 @@ pub(crate) const REPORTED_SETTINGS: [(&str, &str); 13] = [
     ("standard_conforming_strings", "on"),
     ("search_path", "public"),
     ("transaction_isolation", "read committed"),
+    ("default_transaction_isolation", "read committed"),
+    ("default_table_access_method", "delta"),
+    ("max_index_keys", "32"),
     ("jit", "off"),
     ("max_identifier_length", "200"),
 ];

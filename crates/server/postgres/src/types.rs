@@ -1,6 +1,6 @@
 //! The mapping between Arrow's and PostgreSQL's types. Structs, maps and nested lists are sent as text. No I/O.
 
-use datafusion::arrow::datatypes::{DataType, IntervalUnit, Schema, TimeUnit};
+use datafusion::arrow::datatypes::{DataType, Field, IntervalUnit, Schema, TimeUnit};
 use pgwire::{
     api::Type,
     error::PgWireResult,
@@ -13,22 +13,22 @@ use crate::wire::user_error;
 pub(crate) const EPOCH_DAYS: i32 = 10_957;
 pub(crate) const EPOCH_MICROS: i64 = EPOCH_DAYS as i64 * 86_400_000_000;
 
-/// Each type that can occur in a result, with its array type and its SQL name.
-const RESULT_TYPES: [(Type, Type, &str); 14] = [
-    (Type::BOOL, Type::BOOL_ARRAY, "boolean"),
-    (Type::INT2, Type::INT2_ARRAY, "smallint"),
-    (Type::INT4, Type::INT4_ARRAY, "integer"),
-    (Type::INT8, Type::INT8_ARRAY, "bigint"),
-    (Type::FLOAT4, Type::FLOAT4_ARRAY, "real"),
-    (Type::FLOAT8, Type::FLOAT8_ARRAY, "double precision"),
-    (Type::NUMERIC, Type::NUMERIC_ARRAY, "numeric"),
-    (Type::TEXT, Type::TEXT_ARRAY, "text"),
-    (Type::BYTEA, Type::BYTEA_ARRAY, "bytea"),
-    (Type::DATE, Type::DATE_ARRAY, "date"),
-    (Type::TIME, Type::TIME_ARRAY, "time without time zone"),
-    (Type::TIMESTAMP, Type::TIMESTAMP_ARRAY, "timestamp without time zone"),
-    (Type::TIMESTAMPTZ, Type::TIMESTAMPTZ_ARRAY, "timestamp with time zone"),
-    (Type::INTERVAL, Type::INTERVAL_ARRAY, "interval"),
+/// Each type that can occur in a result, with its array type.
+const RESULT_TYPES: [(Type, Type); 14] = [
+    (Type::BOOL, Type::BOOL_ARRAY),
+    (Type::INT2, Type::INT2_ARRAY),
+    (Type::INT4, Type::INT4_ARRAY),
+    (Type::INT8, Type::INT8_ARRAY),
+    (Type::FLOAT4, Type::FLOAT4_ARRAY),
+    (Type::FLOAT8, Type::FLOAT8_ARRAY),
+    (Type::NUMERIC, Type::NUMERIC_ARRAY),
+    (Type::TEXT, Type::TEXT_ARRAY),
+    (Type::BYTEA, Type::BYTEA_ARRAY),
+    (Type::DATE, Type::DATE_ARRAY),
+    (Type::TIME, Type::TIME_ARRAY),
+    (Type::TIMESTAMP, Type::TIMESTAMP_ARRAY),
+    (Type::TIMESTAMPTZ, Type::TIMESTAMPTZ_ARRAY),
+    (Type::INTERVAL, Type::INTERVAL_ARRAY),
 ];
 
 /// Returns the PostgreSQL equivalent of an Arrow type, or `None` if there is none.
@@ -52,13 +52,14 @@ pub(crate) fn postgres_equivalent(data_type: &DataType) -> Option<Type> {
         D::Timestamp(_, Some(_)) => Type::TIMESTAMPTZ,
         D::Interval(_) | D::Duration(_) => Type::INTERVAL,
         D::Dictionary(_, values) => return postgres_equivalent(values),
+        D::List(_) if let Some(vector) = vector_type(data_type) => vector,
         D::List(element) | D::LargeList(element) | D::FixedSizeList(element, _) => {
             let element = if element.data_type().is_null() {
                 Type::TEXT
             } else {
                 postgres_equivalent(element.data_type())?
             };
-            RESULT_TYPES.into_iter().find(|(known, ..)| *known == element)?.1
+            RESULT_TYPES.into_iter().find(|(known, _)| *known == element)?.1
         }
         _ => return None,
     })
@@ -76,22 +77,32 @@ pub(crate) fn element_type(array: &Type) -> Option<Type> {
         [Type::OID, Type::VARCHAR, Type::BPCHAR, Type::NAME, Type::JSON, Type::JSONB, Type::UUID];
     RESULT_TYPES
         .into_iter()
-        .map(|(scalar, ..)| scalar)
+        .map(|(scalar, _)| scalar)
         .chain(parameter_only)
         .find(|scalar| scalar.name() == name)
 }
 
-/// Returns the name that PostgreSQL's `format_type` would report for the type.
-pub(crate) fn sql_name(data_type: &DataType) -> String {
-    let pg_type = wire_type(data_type);
-    match (data_type, RESULT_TYPES.into_iter().find(|(scalar, array, _)| [scalar, array].contains(&&pg_type)))
-    {
-        (DataType::Decimal128(precision, scale) | DataType::Decimal256(precision, scale), _) => {
-            format!("numeric({precision},{scale})")
+/// Returns PostgreSQL's type modifier, which holds the precision and scale of a `numeric`, and is -1 for other types.
+pub(crate) fn modifier(data_type: &DataType) -> i32 {
+    match data_type {
+        DataType::Decimal128(precision, scale @ 0..) | DataType::Decimal256(precision, scale @ 0..) => {
+            (i32::from(*precision) << 16 | i32::from(*scale)) + 4
         }
-        (_, Some((scalar, _, name))) => format!("{name}{}", if scalar == pg_type { "" } else { "[]" }),
-        (_, None) => unreachable!("all types that are sent have names"),
+        DataType::List(item) => modifier(item.data_type()),
+        _ => -1,
     }
+}
+
+/// Returns the Arrow type of an `int2vector` or an `oidvector` in the system tables. It is a list whose item field has the type's name.
+pub(crate) fn vector(pg_type: &Type) -> DataType {
+    let item = if *pg_type == Type::INT2_VECTOR { DataType::Int16 } else { DataType::Int32 };
+    DataType::List(Field::new(pg_type.name(), item, true).into())
+}
+
+/// Returns the PostgreSQL type of a [`vector`], or `None` for other types. A vector's subscripts start at 0, and its text is `1 2 3`.
+pub(crate) fn vector_type(data_type: &DataType) -> Option<Type> {
+    let DataType::List(item) = data_type else { return None };
+    [Type::INT2_VECTOR, Type::OID_VECTOR].into_iter().find(|known| known.name() == item.name())
 }
 
 /// Returns the Arrow type that a parameter of `pg_type` is decoded to, or `None` if it is not supported. The actual precision and scale of
@@ -139,13 +150,6 @@ pub(crate) fn binary_flags(codes: &[i16], count: usize) -> PgWireResult<Vec<bool
 pub(crate) fn row_description(schema: &Schema, codes: &[i16]) -> PgWireResult<RowDescription> {
     let fields =
         schema.fields().iter().zip(binary_flags(codes, schema.fields().len())?).map(|(field, is_binary)| {
-            let modifier = match *field.data_type() {
-                DataType::Decimal128(precision, scale @ 0..)
-                | DataType::Decimal256(precision, scale @ 0..) => {
-                    (i32::from(precision) << 16 | i32::from(scale)) + 4
-                }
-                _ => -1,
-            };
             let name = field.name().replace('\0', "\\0");
             FieldDescription::new(
                 name,
@@ -153,7 +157,7 @@ pub(crate) fn row_description(schema: &Schema, codes: &[i16]) -> PgWireResult<Ro
                 0,
                 wire_type(field.data_type()).oid(),
                 -1,
-                modifier,
+                modifier(field.data_type()),
                 is_binary.into(),
             )
         });
