@@ -232,6 +232,8 @@ def test_user_is_a_column_where_there_may_be_one(broker):
     with broker.connect() as connection:
         for source in ["clicks", "clicks, pg_database", "(SELECT 'bob' AS user) t", "(VALUES ('bob')) t(user)"]:
             assert connection.execute(f"SELECT user FROM {source}").fetchall() == [("bob",)]
+        connection.execute('CREATE TABLE t ("user" TEXT)')
+        assert connection.execute("INSERT INTO t VALUES ('bob') RETURNING user").fetchall() == [("bob",)]
         assert connection.execute("SELECT user FROM pg_database").fetchall() == [("ANONYMOUS",)]
 
 

@@ -28,7 +28,11 @@ const LIST_FUNCTIONS: [&str; 2] = ["generate_series", "string_to_array"];
 
 /// Translates a statement. Returns false if it must be planned as it was written, where the catalog's functions and casts are errors.
 pub(super) fn translate(statement: &mut Statement) -> bool {
-    let mut translator = Translator::default();
+    // The target of an `INSERT` is no table of a `FROM`, but `RETURNING` reads its columns.
+    let mut translator = Translator {
+        may_have_user_column: matches!(statement, Statement::Insert(_)),
+        ..Translator::default()
+    };
     match statement {
         // The rest of a definition is stored, and must also work without this dialect.
         Statement::CreateTable(CreateTable { query, .. }) => translator.translate(query),
