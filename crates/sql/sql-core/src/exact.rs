@@ -8,7 +8,7 @@
 //! and `sum`, which fail instead of wrapping. `average` is an `avg` that adds exactly, and `overflow` decides how an overflow is handled.
 //! `division` has the rules for quotients and averages of decimals, and `quotient` their arithmetic.
 //! `operand` has the inputs of the coercion rules, and `digits` counts the digits of numbers and types. `unconstrained` has
-//! the casts to `NUMERIC` without a precision.
+//! the casts to `NUMERIC` without a precision, and `rounding` the types of rounded decimals.
 
 mod average;
 mod checks;
@@ -22,6 +22,7 @@ mod operand;
 mod operation;
 mod overflow;
 mod quotient;
+mod rounding;
 mod sum;
 mod times;
 mod unconstrained;
@@ -40,7 +41,7 @@ pub(crate) use self::{
     coercion::COMMON_TYPE_FUNCTIONS,
     literals::rewrite_literals_of,
     overflow::overflow,
-    unconstrained::{UNCONSTRAINED, unconstrained_operand, unconstrained_udf},
+    unconstrained::{UNCONSTRAINED, unconstrained_operand},
 };
 pub use self::{
     literals::{floats_as_reals, rewrite_literals},

@@ -57,7 +57,7 @@ pub fn register(context: &SessionContext, warnings: &Arc<Warnings>) {
         raw,
         sessions,
         named_cast_udf(),
-        crate::exact::unconstrained_udf(),
+        crate::marker::marker(crate::exact::UNCONSTRAINED),
         quantified::equals_any(),
     ];
     for function in custom

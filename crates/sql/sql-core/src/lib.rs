@@ -1,7 +1,8 @@
 //! The part of the SQL engine that the broker and the browser share. It does no I/O.
 //!
 //! Code map:
-//! - [`planning`] sets up a session's rules and plans statements. [`postgres`] gives them PostgreSQL's meaning, with the helpers in `rewrite`.
+//! - [`planning`] sets up a session's rules and plans statements. [`postgres`] gives them PostgreSQL's meaning, with the helpers in `rewrite`
+//!   and `marker`.
 //! - [`functions`] adds functions for geography and machine learning to DataFusion.
 //! - [`infer`] infers types from values. [`json`] and [`cells`] build columns from JSON and CSV, with the rules in `column`, [`number`],
 //!   `time` and [`bytes`]. `json_syntax` has the JSON parser that they share. Data that is lost in conversion is reported in [`Warnings`].
@@ -24,6 +25,7 @@ pub mod infer;
 pub mod json;
 mod json_syntax;
 pub mod legacy;
+mod marker;
 mod names;
 pub mod number;
 pub mod operators;

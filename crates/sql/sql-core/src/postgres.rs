@@ -33,8 +33,9 @@ use datafusion::{
     common::config::ConfigOptions,
     error::Result,
     execution::SessionStateBuilder,
-    logical_expr::LogicalPlan,
-    optimizer::{Analyzer, AnalyzerRule, Optimizer},
+    functions_aggregate::average::avg_udaf,
+    logical_expr::{AggregateUDF, LogicalPlan},
+    optimizer::{Analyzer, AnalyzerRule},
     prelude::SessionContext,
 };
 
@@ -49,7 +50,7 @@ use crate::legacy::Rules;
 pub(crate) fn add_rules(builder: &mut SessionStateBuilder) {
     builder.expr_planners().get_or_insert_default().push(Arc::new(operators::OperatorPlanner));
     builder.analyzer().get_or_insert_with(Analyzer::new).rules.push(Arc::new(AfterCoercion));
-    guards::add_to(builder.optimizer().get_or_insert_with(Optimizer::new));
+    guards::add_to(builder);
     builder.config().get_or_insert_default().options_mut().sql_parser.parse_float_as_decimal = true;
 }
 
@@ -62,6 +63,7 @@ pub(crate) fn register_functions(context: &SessionContext) {
 /// Returns a session to DataFusion's operators, literals and functions.
 pub(crate) fn remove_rules(context: &SessionContext) {
     functions::deregister(context);
+    context.register_udaf(AggregateUDF::clone(&avg_udaf()));
     let mut builder = SessionStateBuilder::new_from_existing(context.state());
     builder
         .expr_planners()

@@ -2,11 +2,13 @@
 
 use datafusion::{
     common::{
-        DFSchema,
+        Column, DFSchema,
         tree_node::{Transformed, TreeNode as _},
     },
     error::Result,
-    logical_expr::{Expr, LogicalPlan, Operator, expr_rewriter::NamePreserver, utils::merge_schema},
+    logical_expr::{
+        Aggregate, Expr, LogicalPlan, Operator, expr_rewriter::NamePreserver, utils::merge_schema,
+    },
 };
 
 /// Rewrites the expressions of one plan node bottom-up, and preserves the names of its output columns.
@@ -31,7 +33,8 @@ pub(crate) fn rewrite_node(
 
 /// Returns the columns of a plan as expressions.
 pub(crate) fn columns(plan: &LogicalPlan) -> Vec<Expr> {
-    plan.schema().columns().into_iter().map(Expr::Column).collect()
+    let is_visible = |column: &Column| column.name != Aggregate::INTERNAL_GROUPING_ID;
+    plan.schema().columns().into_iter().filter(is_visible).map(Expr::Column).collect()
 }
 
 pub(crate) fn is_comparison(op: Operator) -> bool {

@@ -53,6 +53,7 @@ impl AnalyzerRule for ExactCoercionRule {
             let is_dml_condition = is_update_or_delete && matches!(node, LogicalPlan::Filter(_));
             let context = CoercionContext {
                 reporter: &self.0,
+                rules: Rules::of(options),
                 is_wide,
                 keeps_default_types: !is_wide && !writes,
                 is_dml_condition,
@@ -173,7 +174,8 @@ impl CoercionContext<'_> {
                 && self.reporter.widening.is_query()
                 && matches!(args, [arg] if arg.get_type(schema).is_ok_and(|data_type| data_type == DataType::Int64))
         };
-        if let Some(number) = super::unconstrained::replace(&expr, schema, self) {
+        let rounded = || super::rounding::replace(&expr, schema).filter(|_| self.rules == Rules::Postgres);
+        if let Some(number) = super::unconstrained::replace(&expr, schema, self).or_else(rounded) {
             return Ok(Transformed::yes(number));
         }
         let has_changed = match &mut expr {

@@ -13,6 +13,7 @@ use crate::number::Number;
 #[expect(clippy::struct_excessive_bools, reason = "the properties are independent")]
 pub(super) struct CoercionContext<'a> {
     pub(super) reporter: &'a PrecisionLossReporter,
+    pub(super) rules: crate::legacy::Rules,
     /// Whether the statement is being retried with wider types after an overflow.
     pub(super) is_wide: bool,
     /// Whether the results must have DataFusion's types. The values of an `INSERT` or an `UPDATE` are cast to their columns, so they may

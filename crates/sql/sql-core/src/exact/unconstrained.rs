@@ -2,15 +2,7 @@
 //!
 //! DataFusion plans them like casts to `NUMERIC(38, 10)`. So their operands are marked with a function, which the analyzer removes.
 
-use datafusion::{
-    arrow::datatypes::{DataType, FieldRef},
-    common::DFSchema,
-    error::Result,
-    logical_expr::{
-        ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-        Volatility,
-    },
-};
+use datafusion::{common::DFSchema, logical_expr::Expr};
 
 use super::{
     digits::{DEFAULT_NUMERIC_DIGITS, Digits},
@@ -38,33 +30,4 @@ pub(super) fn replace(expr: &Expr, schema: &DFSchema, context: &CoercionContext<
         None if context.is_wide || !context.keeps_default_types => operand.cast(&WIDE_DIGITS.data_type()),
         None => operand.checked_cast(&DEFAULT_NUMERIC_DIGITS.data_type(), context),
     })
-}
-
-pub(crate) fn unconstrained_udf() -> ScalarUDF {
-    Marker(Signature::any(1, Volatility::Immutable)).into()
-}
-
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct Marker(Signature);
-
-impl ScalarUDFImpl for Marker {
-    fn name(&self) -> &str {
-        UNCONSTRAINED
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.0
-    }
-
-    fn return_type(&self, given: &[DataType]) -> Result<DataType> {
-        Ok(given[0].clone())
-    }
-
-    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        Ok(FieldRef::clone(&args.arg_fields[0]))
-    }
-
-    fn invoke_with_args(&self, mut call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        Ok(call.args.swap_remove(0))
-    }
 }

@@ -198,6 +198,8 @@ impl ScalarUDFImpl for PatternFunction {
         )?;
         call.args = vec![iso_texts.into()];
         call.arg_fields = vec![FieldRef::new(Field::new("text", DataType::Utf8, true))];
-        self.inner.invoke_with_args(call)
+        // For a column, DataFusion's function leaves out the zone of its type.
+        let to = call.return_type().clone();
+        self.inner.invoke_with_args(call)?.cast_to(&to, None)
     }
 }

@@ -154,6 +154,11 @@ fn expr_name(expr: &Expr) -> String {
         Expr::Identifier(name) => normalized_name(name),
         Expr::CompoundIdentifier(parts) => parts.last().map(normalized_name).unwrap_or_default(),
         Expr::Nested(inner) | Expr::Cast { expr: inner, .. } => expr_name(inner),
+        Expr::Subquery(query)
+            if let Some([only]) = query.body.as_select().map(|select| &select.projection[..]) =>
+        {
+            result_name(only).unwrap_or_default()
+        }
         Expr::TypedString(literal) => literal.value.to_string().to_lowercase(),
         other => other.to_string().to_lowercase(),
     }

@@ -4,6 +4,7 @@
 
 mod numbers;
 mod overload;
+mod percentiles;
 mod regexes;
 mod strings;
 mod times;
@@ -27,10 +28,17 @@ const OF_ONE_TYPE: &[&Function] = &[
 ];
 
 fn all() -> impl Iterator<Item = &'static Function> {
-    [OF_ONE_TYPE, numbers::FUNCTIONS, regexes::FUNCTIONS, strings::FUNCTIONS, times::FUNCTIONS]
-        .into_iter()
-        .flatten()
-        .copied()
+    [
+        OF_ONE_TYPE,
+        numbers::FUNCTIONS,
+        percentiles::FUNCTIONS,
+        regexes::FUNCTIONS,
+        strings::FUNCTIONS,
+        times::FUNCTIONS,
+    ]
+    .into_iter()
+    .flatten()
+    .copied()
 }
 
 pub(super) fn register(context: &SessionContext) {

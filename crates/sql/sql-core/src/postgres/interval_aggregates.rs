@@ -1,6 +1,9 @@
 //! `avg`, `sum`, `min` and `max` of intervals.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, LazyLock},
+};
 
 use datafusion::{
     arrow::{
@@ -89,6 +92,12 @@ impl OfIntervals {
 impl AggregateUDFImpl for OfIntervals {
     fn name(&self) -> &str {
         self.name
+    }
+
+    /// A session that is rebuilt would bring back the function that still has this alias.
+    fn aliases(&self) -> &[String] {
+        static OF_AVERAGE: LazyLock<Vec<String>> = LazyLock::new(|| avg_udaf().aliases().to_vec());
+        if self.name == "avg" { &OF_AVERAGE } else { &[] }
     }
 
     fn signature(&self) -> &Signature {

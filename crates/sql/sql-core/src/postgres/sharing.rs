@@ -38,7 +38,10 @@ pub(super) fn mark(plan: LogicalPlan, name: &str) -> Result<LogicalPlan> {
     if !may_vary(&plan)? {
         return Ok(plan);
     }
-    let (schema, numbered) = (Arc::clone(plan.schema()), columns(&plan).into_iter().enumerate());
+    let (names, numbered) = (
+        columns(&plan).iter().map(Expr::qualified_name).collect::<Vec<_>>(),
+        columns(&plan).into_iter().enumerate(),
+    );
     let numbered = Projection::try_new(
         numbered.map(|(at, column)| column.alias(format!("column{at}"))).collect(),
         Arc::new(plan),
@@ -46,8 +49,8 @@ pub(super) fn mark(plan: LogicalPlan, name: &str) -> Result<LogicalPlan> {
     let named = LogicalPlanBuilder::from(LogicalPlan::Projection(numbered)).alias(name)?.build()?;
     let restored = columns(&named)
         .into_iter()
-        .zip(schema.iter())
-        .map(|(column, (table, field))| column.alias_qualified(table.cloned(), field.name()));
+        .zip(names)
+        .map(|(column, (table, name))| column.alias_qualified(table, name));
     Projection::try_new(restored.collect(), Arc::new(named)).map(LogicalPlan::Projection)
 }
 

@@ -150,7 +150,7 @@ impl Unnester {
             .map_children(|_| Ok(Transformed::yes(input.take())))?
             .data
             .recompute_schema()?;
-        if node.schema().fields().len() == result.len() {
+        if columns(&node).len() == result.len() {
             Ok(node)
         } else {
             LogicalPlanBuilder::from(node).project(result)?.build()

@@ -25,6 +25,7 @@ use super::{
 };
 use crate::{
     exact::{COMMON_TYPE_FUNCTIONS, unconstrained_operand},
+    marker::marker,
     number::{Number, decimal_type},
     rewrite::{columns, is_comparison, rewrite_node},
 };
@@ -200,14 +201,6 @@ impl Rewriter<'_> {
                     self.unify(std::iter::once(subject).chain(whens), Meeting::Operator)
                 }) | self.unify(thens.into_iter().chain(case.else_expr.as_deref_mut()), Meeting::Column)
             }
-            Expr::AggregateFunction(call) if call.func.name() == "percentile_cont" => {
-                let to_double = |from: &DataType| from.is_numeric().then_some(DataType::Float64);
-                call.params
-                    .order_by
-                    .iter_mut()
-                    .for_each(|key| _ = self.cast_each(std::slice::from_mut(&mut key.expr), to_double));
-                self.cast_each(&mut call.params.args, to_double)
-            }
             // DataFusion's `RANGE` refuses some types. Without offsets, it is the same as `GROUPS`.
             Expr::WindowFunction(call)
                 if call.params.window_frame.units == WindowFrameUnits::Range
@@ -222,6 +215,17 @@ impl Rewriter<'_> {
                     call.params.window_frame.units = WindowFrameUnits::Groups;
                 }
                 is_refused
+            }
+            // DataFusion takes the value for NOT NULL if the subquery's column is, although it may have no row.
+            Expr::ScalarSubquery(query)
+                if !query.subquery.schema().fields().iter().all(|field| field.is_nullable()) =>
+            {
+                let is_total = matches!(query.subquery.inputs()[..], [LogicalPlan::Aggregate(total)] if total.group_expr.is_empty())
+                    && matches!(*query.subquery, LogicalPlan::Projection(_));
+                if !is_total {
+                    *expr = marker("nullable").call(vec![std::mem::take(expr)]);
+                }
+                !is_total
             }
             Expr::ScalarFunction(_) => self.rewrite_call(expr),
             Expr::Cast(_) => self.rewrite_cast(expr),
@@ -240,6 +244,10 @@ impl Rewriter<'_> {
                     .iter_mut()
                     .filter(|argument| !matches!(Kind::of(&self.type_of(argument)), Kind::Text | Kind::Any));
                 values.map(|value| *value = OUTPUT.call(vec![std::mem::take(value)])).count() > 0
+            }
+            ("to_hex", [value]) if (self.class)(value) == Class::Narrow => {
+                *value = std::mem::take(value) & lit(i64::from(u32::MAX));
+                true
             }
             ("round", [value])
                 if self.type_of(value).is_floating() && (self.class)(value) == Class::Float =>
@@ -271,9 +279,9 @@ impl Rewriter<'_> {
                 *expr = operand.clone();
                 return true;
             }
-            let Expr::Cast(Cast { expr: marker, .. }) = expr else { return false };
-            let Expr::ScalarFunction(marker) = &mut **marker else { return false };
-            return self.keep_float_digits(&mut marker.args[0]);
+            let Expr::Cast(Cast { expr: marked, .. }) = expr else { return false };
+            let Expr::ScalarFunction(marked) = &mut **marked else { return false };
+            return self.keep_float_digits(&mut marked.args[0]);
         }
         let Expr::Cast(Cast { expr: value, field }) = expr else { return false };
         let from = self.type_of(value);

@@ -1,14 +1,10 @@
 //! The functions of numbers.
 
-use datafusion::{
-    arrow::{array::AsArray as _, compute::partition},
-    common::exec_err,
-    error::Result,
-};
+use datafusion::{common::exec_err, error::Result};
 
 use super::overload::{
     Function,
-    Kind::{Any, Boolean, Float, Integer, Number},
+    Kind::{Boolean, Float, Integer, Number},
     Overload, Row, Value,
 };
 
@@ -38,14 +34,9 @@ pub(super) const FUNCTIONS: &[&Function] = &[
         overloads: &[Overload(&[Float, Integer], Number, |row| Ok(to_places(row, f64::trunc)))],
     },
     &Function {
-        name: "__position_of_percentile",
-        overloads: &[Overload(&[Number, Integer], Integer, position_of_percentile)],
-    },
-    &Function {
         name: "width_bucket",
         overloads: &[Overload(&[Number, Number, Number, Integer], Integer, width_bucket)],
     },
-    &Function { name: "__position_of_mode", overloads: &[Overload(&[Any], Integer, position_of_mode)] },
 ];
 
 pub(in crate::postgres) const ROUND_FLOAT: Function = Function {
@@ -83,13 +74,6 @@ fn to_places(row: &Row<'_>, round: fn(f64) -> f64) -> Value {
     Value::Number(if places < 0 { rounded * power } else { rounded / power } + 0.0)
 }
 
-fn position_of_percentile(row: &Row<'_>) -> Result<Value> {
-    match row.number(0) {
-        fraction @ 0.0..=1.0 => Ok(Value::Integer(((fraction * row.integer(1) as f64).ceil() as i64).max(1))),
-        other => exec_err!("the percentile {other} is not between 0 and 1"),
-    }
-}
-
 /// Returns a whole number where `value` is that power of `base`, although the quotient of their logarithms is slightly off.
 fn logarithm(base: f64, value: f64) -> f64 {
     let quotient = value.ln() / base.ln();
@@ -116,14 +100,4 @@ fn width_bucket(row: &Row<'_>) -> Result<Value> {
     let position =
         if (position - position.round()).abs() < 1e-12 { position.round() } else { position.floor() };
     Ok(Value::Integer((position + 1.0).clamp(0.0, count as f64 + 1.0) as i64))
-}
-
-/// Returns where the first of the longest runs in a sorted list begins, counted from 1.
-fn position_of_mode(row: &Row<'_>) -> Result<Value> {
-    let Some((Some(lists), at)) = row.any(0).map(|(lists, at)| (lists.as_list_opt::<i32>(), at)) else {
-        return Ok(Value::Null);
-    };
-    let longest =
-        partition(&[lists.value(at)])?.ranges().into_iter().rev().max_by_key(ExactSizeIterator::len);
-    Ok(longest.map_or(Value::Null, |run| Value::Integer(run.start as i64 + 1)))
 }

@@ -54,6 +54,7 @@ pub(in crate::postgres) enum Kind {
     /// A timestamp with a zone. As a parameter, also a date or any timestamp.
     Instant,
     Interval,
+    Intervals,
     /// A parameter of any type, which may be NULL. As a result, the type of the first argument that is a timestamp.
     Any,
 }
@@ -83,6 +84,7 @@ impl Kind {
             Self::Number | Self::Float => DataType::Float64,
             Self::Text | Self::Any => DataType::Utf8View,
             Self::Texts => DataType::new_list(DataType::Utf8View, true),
+            Self::Intervals => DataType::new_list(Self::Interval.data_type(), true),
             Self::Date => DataType::Date32,
             Self::Time => DataType::Time64(TimeUnit::Nanosecond),
             Self::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, None),
@@ -100,6 +102,7 @@ impl Kind {
             (Self::Any, kind @ (Self::Text | Self::Date | Self::Time | Self::Interval)) => {
                 Some(kind.data_type())
             }
+            (Self::Intervals, _) => Some(self.data_type()).filter(|list| list.equals_datatype(given)),
             (Self::Float, _) => given.is_floating().then(|| self.data_type()),
             (Self::Any, _) => Some(given.clone()),
             (Self::Number, Self::Integer) | (Self::Instant, Self::Date) => Some(self.data_type()),
@@ -153,6 +156,11 @@ impl Row<'_> {
     fn cell(&self, at: usize) -> (&dyn Array, usize) {
         let column = &*self.columns[at];
         (column, if column.len() == 1 { 0 } else { self.index })
+    }
+
+    pub(super) fn boolean(&self, at: usize) -> bool {
+        let (column, row) = self.cell(at);
+        column.as_boolean().value(row)
     }
 
     pub(super) fn integer(&self, at: usize) -> i64 {
@@ -340,6 +348,12 @@ impl ScalarUDFImpl for Overloaded {
         match self.choose(given)? {
             Choice::Own(_, types) => Ok(types),
             Choice::Builtin(builtin) => {
+                // `substr` takes no `SMALLINT`.
+                let is_short = |given: &DataType| self.name() == "substr" && given.is_integer();
+                let given: Vec<_> = given
+                    .iter()
+                    .map(|given| if is_short(given) { DataType::Int64 } else { given.clone() })
+                    .collect();
                 let fields: Vec<_> =
                     given.iter().map(|given| Arc::new(Field::new("", given.clone(), true))).collect();
                 // A text literal takes the type of the other arguments, as in `coalesce(day, '2026-01-31')`.

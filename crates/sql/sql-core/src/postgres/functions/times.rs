@@ -5,7 +5,7 @@ use datafusion::{common::exec_err, error::Result};
 
 use super::overload::{
     Function,
-    Kind::{Any, Date, Instant, Integer, Interval, Number, Text, Time, Timestamp},
+    Kind::{Any, Date, Float, Instant, Integer, Interval, Number, Text, Time, Timestamp},
     Overload, Row, Value,
 };
 use crate::{
@@ -100,6 +100,13 @@ pub(super) const FUNCTIONS: &[&Function] = &[
             Timestamp,
             make_timestamp,
         )],
+    },
+    &Function {
+        name: "to_timestamp",
+        overloads: &[Overload(&[Float], Instant, |row| {
+            let micros = Some((row.number(0) * 1e6).round_ties_even()).filter(|micros| micros.abs() < 1e19);
+            Ok(Value::nanos(micros.map(|micros| micros as i128 * 1000)))
+        })],
     },
     &Function {
         name: "make_timestamptz",

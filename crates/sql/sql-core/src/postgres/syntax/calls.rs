@@ -7,7 +7,7 @@ use datafusion::{
     error::Result,
     sql::sqlparser::ast::{
         Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
-        ObjectName, WindowType,
+        ObjectName, Value, WindowType,
     },
 };
 
@@ -55,6 +55,11 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
     }
     if let FunctionArguments::List(list) = &mut function.args {
         list.clauses.retain_mut(drop_needless_keys);
+        if let [FunctionArg::Unnamed(FunctionArgExpr::Expr(argument))] = &mut list.args[..]
+            && let Expr::Tuple(fields) = argument
+        {
+            *argument = call("row", std::mem::take(fields));
+        }
     }
     match (name, &mut function.args) {
         // Unlike these, `min` and `max` can leave a window frame again.
@@ -141,14 +146,38 @@ fn replace(name: &str, expr: &Expr) -> Result<Option<Expr>> {
             return Ok(Some(call("as_json", vec![Expr::Function(list)])));
         }
         ("mode", []) => {
-            return Ok(Some(template::expr(
-                "array_element(_0, __position_of_mode(_0))",
-                &[sorted_values(name, function)?],
-            )));
+            return within_group(name, function, "array_element(_0, __position_of_mode(_0, _1))", &[]);
         }
         ("percentile_disc", [fraction]) => {
-            let text = "array_element(_0, __position_of_percentile(_1, CAST(cardinality(_0) AS BIGINT)))";
-            return Ok(Some(template::expr(text, &[sorted_values(name, function)?, (*fraction).clone()])));
+            return within_group(
+                name,
+                function,
+                "array_element(_0, __position_of_percentile(_0, _1, _2))",
+                &[fraction],
+            );
+        }
+        // DataFusion's interpolates with only six digits.
+        ("percentile_cont", [fraction]) => {
+            return within_group(name, function, "__percentile_cont(_0, _1, _2)", &[fraction]);
+        }
+        ("equals_any", [Expr::Array(list), value]) if !list.elem.is_empty() => {
+            return Ok(Some(Expr::InList {
+                expr: Box::new((*value).clone()),
+                list: list.elem.clone(),
+                negated: false,
+            }));
+        }
+        // DataFusion takes only a constant as the default, and casts it to the type of the value.
+        ("lag" | "lead", [value, offset, default]) if function.null_treatment.is_none() => {
+            let shifted = |value: Expr| {
+                let Expr::Function(plain) = call(name, vec![value, (*offset).clone()]) else {
+                    unreachable!("it is a call")
+                };
+                Expr::Function(Function { over: function.over.clone(), ..plain })
+            };
+            let parts =
+                [shifted(template::expr("'row'", &[])), shifted((*value).clone()), (*default).clone()];
+            return Ok(Some(template::expr("CASE WHEN _0 IS NOT NULL THEN _1 ELSE _2 END", &parts)));
         }
         _ => return Ok(None),
     };
@@ -178,20 +207,18 @@ fn known_values(value: &Expr, aggregate: &Function) -> Expr {
     }
 }
 
-/// Builds the sorted list of the values of an aggregate with `WITHIN GROUP`, without NULLs.
-fn sorted_values(name: &str, aggregate: &Function) -> Result<Expr> {
+/// Fills a template with the list of the values of an aggregate with `WITHIN GROUP`, whether their order is descending, and `arguments`.
+fn within_group(name: &str, aggregate: &Function, text: &str, arguments: &[&Expr]) -> Result<Option<Expr>> {
     let ([key], None) = (&aggregate.within_group[..], &aggregate.over) else {
         return plan_err!("expected {name}(…) WITHIN GROUP (ORDER BY value)");
     };
-    let mut list = template::expr(
+    let list = template::expr(
         "array_agg(_0) FILTER (WHERE _1)",
         &[key.expr.clone(), known_values(&key.expr, aggregate)],
     );
-    if let Expr::Function(Function { args: FunctionArguments::List(arguments), .. }) = &mut list {
-        arguments.clauses.push(FunctionArgumentClause::OrderBy(vec![key.clone()]));
-        arguments.clauses.retain_mut(drop_needless_keys);
-    }
-    Ok(list)
+    let is_descending = Expr::value(Value::Boolean(key.options.asc == Some(false)));
+    let parts = [list, is_descending].into_iter().chain(arguments.iter().copied().cloned());
+    Ok(Some(template::expr(text, &Vec::from_iter(parts))))
 }
 
 /// Puts the arguments of `make_interval` in their order, with 0 for the missing ones.

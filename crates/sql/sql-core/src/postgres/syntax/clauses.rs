@@ -58,6 +58,13 @@ pub(super) fn select(select: &mut Select) -> Result<()> {
     if !modifiers.is_empty() {
         return not_impl_err!("GROUP BY takes no modifier; write ROLLUP (…) or CUBE (…)");
     }
+    if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {
+        let fields = |key| match key {
+            Expr::Tuple(fields) if !fields.is_empty() => fields,
+            other => vec![other],
+        };
+        *keys = std::mem::take(keys).into_iter().flat_map(fields).collect();
+    }
     resolve_windows(&mut select.projection, &select.named_window)?;
     resolve_windows(&mut select.qualify, &select.named_window)?;
     select.selection.iter_mut().for_each(simplify_conditions);

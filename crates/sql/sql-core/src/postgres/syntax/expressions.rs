@@ -48,10 +48,17 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
                 Op::PGRegexIMatch => "regexp_like(_0, _1, 'i')",
                 Op::PGRegexNotMatch => "NOT regexp_like(_0, _1)",
                 Op::PGRegexNotIMatch => "NOT regexp_like(_0, _1, 'i')",
+                Op::PGOverlap => "array_has_any(array_compact(_0), _1)",
                 Op::PGStartsWith => "starts_with(_0, _1)",
                 _ => return Ok(()),
             };
             template::expr(text, &[take(left), take(right)])
+        }
+        Expr::AllOp { left, compare_op: Op::NotEq, right }
+            if let Expr::Array(list) = &**right
+                && !list.elem.is_empty() =>
+        {
+            Expr::InList { expr: left.clone(), list: list.elem.clone(), negated: true }
         }
         Expr::SimilarTo { negated, expr, pattern, escape_char } => {
             let escape = escape_char.take().map_or(string("\\"), Expr::Value);

@@ -83,9 +83,8 @@ impl Classes {
             "abs" | "coalesce" | "gcd" | "greatest" | "lcm" | "least" | "nullif" => {
                 greatest(&mut arguments.iter())
             }
-            "__named_cast" | "first_value" | "lag" | "last_value" | "lead" | "max" | "min" | "nth_value" => {
-                first()
-            }
+            "__named_cast" | "array_agg" | "array_element" | "nullable" | "first_value" | "lag"
+            | "last_value" | "lead" | "max" | "min" | "nth_value" => first(),
             "sum" => match first() {
                 Class::Narrow => Class::Big,
                 other => other.max(Class::Numeric),
