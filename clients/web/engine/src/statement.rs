@@ -27,7 +27,8 @@ impl Engine {
         zones::rewrite_at_time_zone(&mut parsed);
         exact::rewrite_literals(&mut parsed)?;
         postgres::resolve_joins(&mut parsed, Rules::Postgres, &|name| {
-            Some(self.table(name).ok()?.schema.fields().iter().map(|field| field.name().clone()).collect())
+            let visible = self.table(name).ok()?.schema.fields().iter().map(|field| field.name().clone()).collect();
+            Some(postgres::TableColumns { visible, primary_key: Vec::new() })
         })?;
         windows::expand_windows(&mut parsed, WindowAssigner::Query)?;
         let state = self.context.state();

@@ -45,11 +45,37 @@ pub(crate) async fn plan_with_distinct_names(
 async fn plan_correcting_case(state: &SessionState, statement: &mut Statement) -> Result<LogicalPlan> {
     loop {
         match state.statement_to_plan(statement.clone()).await {
-            // Each iteration quotes at least one identifier, so the loop terminates.
-            Err(error) if fix_identifier_case(statement, &error) => {}
+            // Each iteration quotes an identifier or names a result, so the loop terminates.
+            Err(error) if fix_identifier_case(statement, &error) || name_call(statement, &error) => {}
             planned => return planned,
         }
     }
+}
+
+/// Gives the name of its function to a result without a name, if the statement refers to it so, as in `ORDER BY count`.
+fn name_call(statement: &mut Statement, error: &DataFusionError) -> bool {
+    struct Namer<'a>(&'a str);
+
+    impl VisitorMut for Namer<'_> {
+        type Break = ();
+
+        fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+            for item in &mut select.projection {
+                if let SelectItem::UnnamedExpr(expr) = item
+                    && let Expr::Function(call) =
+                        if let Expr::Cast { expr, .. } = expr { &**expr } else { &*expr }
+                    && call.name.to_string() == self.0
+                {
+                    *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: Ident::new(self.0) };
+                    return ControlFlow::Break(());
+                }
+            }
+            ControlFlow::Continue(())
+        }
+    }
+
+    let DataFusionError::SchemaError(error, _) = error.find_root() else { return false };
+    matches!(&**error, SchemaError::FieldNotFound { field, .. } if visit(statement, &mut Namer(&field.name)).is_break())
 }
 
 /// Quotes the identifiers that the error is about, in the case of their column. Returns false if that would not help.

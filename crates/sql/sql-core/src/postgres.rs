@@ -6,11 +6,12 @@
 //!
 //! 1. On the syntax tree, [`resolve_joins`] writes out `USING` and decides what shadowed names mean, and `syntax` rewrites or refuses forms.
 //! 2. While DataFusion plans it, `operators` and `functions` choose among overloads by the types of the operands.
-//! 3. On the plan, `types` applies PostgreSQL's rules for types, `sets` writes out `EXCEPT ALL` and `DISTINCT ON`, and `subqueries` makes joins of subqueries.
-//! 4. After DataFusion's coercion, `casts` replaces conversions from text, `ordering` compares intervals by their length, and `sharing`
-//!    evaluates only once what might give other rows the second time.
+//! 3. On the plan, `types` applies PostgreSQL's rules for types, `sets` writes out `EXCEPT ALL` and `DISTINCT ON`, `sorted_input` passes on
+//!    the order of subqueries, and `subqueries` makes joins of them.
+//! 4. After DataFusion's coercion, `casts` replaces conversions from text, `ordering` compares intervals by their length, `guards` keeps the
+//!    optimizer from wrong steps, and `sharing` evaluates only once what might give other rows the second time.
 //!
-//! `guards` keeps the optimizer from wrong steps. `interval` and `text` are the pure arithmetic and the text forms of values.
+//! `interval` and `text` are the pure arithmetic and the text forms of values, and `interval_aggregates` adds intervals up.
 
 mod casts;
 mod functions;
@@ -22,6 +23,7 @@ mod operators;
 mod ordering;
 mod sets;
 mod sharing;
+mod sorted_input;
 mod subqueries;
 mod syntax;
 mod text;
@@ -42,16 +44,17 @@ use datafusion::{
 pub(crate) use self::syntax::{rewrite_expression, rewrite_syntax};
 pub use self::{
     functions::{OUTPUT_TEXT, TO_TEXT},
-    joins::{Columns, resolve_joins},
+    joins::{TableColumns, resolve_joins},
 };
 use crate::legacy::Rules;
 
 /// Adds the planner of operators and the last stage to a session.
 pub(crate) fn add_rules(builder: &mut SessionStateBuilder) {
-    builder.expr_planners().get_or_insert_default().push(Arc::new(operators::OperatorPlanner));
+    builder.expr_planners().get_or_insert_default().insert(0, Arc::new(operators::OperatorPlanner));
     builder.analyzer().get_or_insert_with(Analyzer::new).rules.push(Arc::new(AfterCoercion));
     guards::add_to(builder);
-    builder.config().get_or_insert_default().options_mut().sql_parser.parse_float_as_decimal = true;
+    let parser = &mut builder.config().get_or_insert_default().options_mut().sql_parser;
+    (parser.parse_float_as_decimal, parser.enable_subquery_sort_elimination) = (true, false);
 }
 
 /// Adds PostgreSQL's functions to a session. Some replace DataFusion's of the same name.
@@ -69,13 +72,15 @@ pub(crate) fn remove_rules(context: &SessionContext) {
         .expr_planners()
         .get_or_insert_default()
         .retain(|planner| !operators::is_operator_planner(&**planner));
-    builder.config().get_or_insert_default().options_mut().sql_parser.parse_float_as_decimal = false;
+    let parser = &mut builder.config().get_or_insert_default().options_mut().sql_parser;
+    (parser.parse_float_as_decimal, parser.enable_subquery_sort_elimination) = (false, true);
     *context.state_ref().write() = builder.build();
 }
 
 /// Applies the third stage to a new plan. It is no analyzer rule, because it must not mistake the analyzer's casts for the user's.
 pub(crate) fn correct_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
-    subqueries::unnest(sets::write_out(types::apply(interval_aggregates::choose_averages(plan)?)?)?)
+    let plan = types::apply(interval_aggregates::choose_averages(plan)?)?;
+    subqueries::unnest(sorted_input::inherit_order(sets::write_out(plan)?)?)
 }
 
 #[derive(Debug)]
@@ -90,6 +95,6 @@ impl AnalyzerRule for AfterCoercion {
         if Rules::of(options) != Rules::Postgres {
             return Ok(plan);
         }
-        sharing::share(ordering::use_true_order(casts::replace(plan)?)?)
+        sharing::share(guards::protect(ordering::use_true_order(casts::replace(plan)?)?)?)
     }
 }

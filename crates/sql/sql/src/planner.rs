@@ -27,7 +27,9 @@ use datafusion::{
 use klamm_sql_core::{
     exact,
     legacy::Rules,
-    normalized_name, operators, planning, postgres, visit,
+    normalized_name, operators, planning,
+    postgres::{self, TableColumns},
+    visit,
     windows::{self, WindowAssigner, WindowCall},
     zones,
 };
@@ -39,6 +41,7 @@ use crate::{
     scope::{Scope, unqualified_name},
     size::{check_cte_expansion, check_plan_size},
     syntax::unqualified_table_name,
+    table::StoredTable,
     topic::{TopicTable, hidden},
     usage,
 };
@@ -216,7 +219,9 @@ impl Scope {
             self.progress.guesses.record_takes_all_fields();
         }
         postgres::resolve_joins(&mut parsed, rules, &|name| {
-            Some(self.visible_columns(name)?.iter().map(|field| field.name().clone()).collect())
+            let visible = self.visible_columns(name)?.iter().map(|field| field.name().clone()).collect();
+            let keys = self.resolved_table(name)?.downcast_ref::<StoredTable>().map(StoredTable::keys);
+            Some(TableColumns { visible, primary_key: keys.unwrap_or_default().0 })
         })?;
         hidden::exclude_from_wildcards(&mut parsed, |name| {
             Some(self.resolved_table(name)?.downcast_ref::<TopicTable>()?.fields())

@@ -5,6 +5,7 @@
 
 use std::{
     collections::{HashMap, HashSet},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
     mem::replace,
     ops::ControlFlow,
 };
@@ -22,7 +23,7 @@ use datafusion::{
         sqlparser::ast::{
             CastKind, ExcludeSelectItem, Expr, Ident, ObjectName, Query, Select, SelectItem,
             SelectItemQualifiedWildcardKind, Value, VisitMut, VisitorMut, WildcardAdditionalOptions,
-            visit_expressions, visit_expressions_mut,
+            visit_expressions_mut,
         },
     },
 };
@@ -80,23 +81,30 @@ impl VisitorMut for Renamer {
     }
 }
 
+/// Wraps what DataFusion leaves out of a name: casts, parentheses and the text of subqueries.
 fn name_casts(clause: &mut impl VisitMut) {
-    let is_column = |expr: &Expr| match expr {
-        Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Function(_) => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    };
     let _ = visit_expressions_mut(clause, |expr| {
-        if let Expr::Cast { kind, expr: operand, data_type, .. } = expr
-            && visit_expressions(operand, is_column).is_break()
-        {
-            let verb =
-                if matches!(kind, CastKind::TryCast | CastKind::SafeCast) { "TRY_CAST" } else { "CAST" };
-            let labels = [verb.to_owned(), data_type.to_string()]
-                .map(|label| Expr::value(Value::SingleQuotedString(label)));
-            let cast = replace(expr, Expr::value(Value::Null));
-            *expr = call(NAMED_CAST, std::iter::once(cast).chain(labels).collect());
-        }
-        ControlFlow::<()>::Continue(())
+        let labels = match &*expr {
+            Expr::Cast { kind: CastKind::TryCast | CastKind::SafeCast, data_type, .. } => {
+                ["TRY_CAST".to_owned(), data_type.to_string()]
+            }
+            Expr::Cast { data_type, .. } => ["CAST".to_owned(), data_type.to_string()],
+            Expr::Nested(inner) if matches!(**inner, Expr::BinaryOp { .. }) => {
+                [String::new(), "operand".to_owned()]
+            }
+            Expr::Exists { subquery, .. } | Expr::InSubquery { subquery, .. } | Expr::Subquery(subquery) => {
+                let mut hasher = DefaultHasher::new();
+                subquery.hash(&mut hasher);
+                ["SUBQUERY".to_owned(), format!("{:x}", hasher.finish() >> 32)]
+            }
+            _ => return ControlFlow::<()>::Continue(()),
+        };
+        let (named, labels) = (
+            replace(expr, Expr::value(Value::Null)),
+            labels.map(|label| Expr::value(Value::SingleQuotedString(label))),
+        );
+        *expr = call(NAMED_CAST, std::iter::once(named).chain(labels).collect());
+        ControlFlow::Continue(())
     });
 }
 

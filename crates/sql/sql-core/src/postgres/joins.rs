@@ -3,6 +3,7 @@
 //! Contract: a column by which tables are joined exists once, comes first in `*`, and has the value of the table that has the row. In
 //! `HAVING`, and in an expression of `ORDER BY`, a name means a result only if no table has such a column.
 
+mod keys;
 mod relations;
 mod shadows;
 
@@ -18,18 +19,18 @@ use datafusion::{
     },
 };
 
-pub use self::relations::Columns;
+pub use self::relations::TableColumns;
 use self::relations::{Part, Relations, replace_shared};
 use crate::{legacy::Rules, visit};
 
-/// Rewrites the joins of a statement. `table` returns the columns that `*` has for the table of a name.
+/// Rewrites the joins of a statement. `table` returns the columns of the table of a name.
 ///
 /// # Errors
 /// If a join needs the columns of a table, and they are not known before it is planned.
 pub fn resolve_joins(
     statement: &mut Statement,
     rules: Rules,
-    table: &dyn Fn(&str) -> Option<Columns>,
+    table: &dyn Fn(&str) -> Option<TableColumns>,
 ) -> Result<()> {
     let mut resolver = Resolver { relations: Relations::new(table, rules), rules };
     visit(statement, &mut resolver).break_value().map_or(Ok(()), Err)
@@ -43,7 +44,9 @@ struct Resolver<'a> {
 impl Resolver<'_> {
     /// Returns the parts of the query's `FROM`.
     fn select(&mut self, select: &mut Select, mut order_by: Option<&mut OrderBy>) -> Result<Vec<Part>> {
+        shadows::name_subquery(select, order_by.is_some());
         let parts = self.relations.write_out_joins(&mut select.from)?;
+        keys::group_by_determined(select, order_by.as_deref(), &parts);
         shadows::rename_repeated(&mut select.projection, &parts);
         if !parts.iter().any(|part| matches!(part, Part::Shared { .. })) {
             return Ok(parts);

@@ -1,12 +1,13 @@
-//! Plans the operators whose meaning depends on the types of their operands: the arithmetic of times, and `||`.
+//! Plans the operators whose meaning depends on the types of their operands: the arithmetic of times, `||` and subscripts.
 
 use datafusion::{
     arrow::datatypes::{DataType, TimeUnit},
-    common::DFSchema,
+    common::{DFSchema, ScalarValue},
     error::Result,
     logical_expr::{
-        Expr, ExprSchemable as _, cast,
-        planner::{ExprPlanner, PlannerResult, RawBinaryExpr},
+        Expr, ExprSchemable as _, GetFieldAccess, cast, lit,
+        planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr},
+        when,
     },
     sql::sqlparser::ast::BinaryOperator,
 };
@@ -26,6 +27,30 @@ pub(super) fn is_operator_planner(planner: &dyn ExprPlanner) -> bool {
 }
 
 impl ExprPlanner for OperatorPlanner {
+    /// DataFusion counts a negative index from the end of a list. In PostgreSQL, it lies before the start.
+    fn plan_field_access(
+        &self,
+        mut raw: RawFieldAccessExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawFieldAccessExpr>> {
+        let at_least = |index: &mut Expr, least: i64| {
+            if !matches!(index.as_literal(), Some(ScalarValue::Int64(Some(1..)))) {
+                *index = when(index.clone().lt(lit(least)), lit(least))
+                    .otherwise(cast(index.clone(), DataType::Int64))?;
+            }
+            Result::<()>::Ok(())
+        };
+        match &mut raw.field_access {
+            _ if !is_list(&raw.expr, schema) => {}
+            GetFieldAccess::ListIndex { key } => at_least(key, 0)?,
+            GetFieldAccess::ListRange { start, stop, .. } => {
+                at_least(start, 1).and_then(|()| at_least(stop, 0))?
+            }
+            GetFieldAccess::NamedStructField { .. } => {}
+        }
+        Ok(PlannerResult::Original(raw))
+    }
+
     fn plan_binary_op(
         &self,
         mut raw: RawBinaryExpr,
@@ -36,6 +61,9 @@ impl ExprPlanner for OperatorPlanner {
             BinaryOperator::Minus => &SUBTRACT,
             BinaryOperator::Multiply => &MULTIPLY,
             BinaryOperator::Divide => &DIVIDE,
+            BinaryOperator::StringConcat if is_list(&raw.left, schema) || is_list(&raw.right, schema) => {
+                return Ok(PlannerResult::Original(raw));
+            }
             BinaryOperator::StringConcat => {
                 (raw.left, raw.right) = (as_text(raw.left, schema), as_text(raw.right, schema));
                 return Ok(PlannerResult::Original(raw));
@@ -77,6 +105,13 @@ impl ExprPlanner for OperatorPlanner {
         }
         Ok(PlannerResult::Planned(function.call(vec![raw.left, raw.right])))
     }
+}
+
+fn is_list(expr: &Expr, schema: &DFSchema) -> bool {
+    matches!(
+        expr.get_type(schema),
+        Ok(DataType::List(_) | DataType::LargeList(_) | DataType::FixedSizeList(..))
+    )
 }
 
 /// Gives a text literal the type of the other operand if it is subtracted and reads as one, and otherwise makes it an interval.

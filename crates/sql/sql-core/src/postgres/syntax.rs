@@ -50,6 +50,11 @@ impl VisitorMut for Rewriter {
         flow(clauses::select(select))
     }
 
+    fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<DataFusionError> {
+        clauses::type_series(table);
+        ControlFlow::Continue(())
+    }
+
     fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<DataFusionError> {
         flow(clauses::table(table))
     }

@@ -68,6 +68,9 @@ pub(super) fn format(column: &dyn Array, row: usize) -> Result<String> {
                 if is_common_era { "" } else { " BC" }
             )
         }
+        DataType::Binary | DataType::BinaryView | DataType::LargeBinary => {
+            format!("\\x{}", array_value_to_string(column, row)?)
+        }
         DataType::List(_) => {
             let items = column.as_list::<i32>().value(row);
             let item = |at| match items.logical_nulls().is_some_and(|nulls| nulls.is_null(at)) {
@@ -132,6 +135,25 @@ pub(super) fn parse_list(text: &str) -> Option<Vec<Option<String>>> {
         };
     }
     Some(items)
+}
+
+/// Parses bytes in hex after `\x`, or as text in which `\\` is a backslash and `\101` a byte in octal.
+pub(super) fn parse_bytes(text: &str) -> Option<Vec<u8>> {
+    let byte = |digits: &[u8], radix| {
+        u8::from_str_radix(str::from_utf8(digits).ok().filter(|digits| !digits.starts_with('+'))?, radix).ok()
+    };
+    if let Some(hex) = text.strip_prefix("\\x") {
+        return hex.as_bytes().chunks(2).map(|pair| byte(pair, 16).filter(|_| pair.len() == 2)).collect();
+    }
+    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    while let Some(&next) = rest.split_off_first() {
+        bytes.push(match (next, rest.first()) {
+            (b'\\', Some(b'\\')) => *rest.split_off_first()?,
+            (b'\\', _) => byte(rest.split_off(..3)?, 8)?,
+            _ => next,
+        });
+    }
+    Some(bytes)
 }
 
 /// The parts of the text of a timestamp.

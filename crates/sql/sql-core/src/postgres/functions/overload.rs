@@ -12,8 +12,8 @@ use std::{
 use datafusion::{
     arrow::{
         array::{
-            Array, ArrayRef, AsArray as _, BooleanArray, Float64Array, Int64Array, IntervalMonthDayNanoArray,
-            ListBuilder, StringViewArray, StringViewBuilder,
+            Array, ArrayRef, AsArray as _, BinaryArray, BooleanArray, Float64Array, Int64Array,
+            IntervalMonthDayNanoArray, ListBuilder, StringViewArray, StringViewBuilder,
         },
         compute::{CastOptions, cast_with_options},
         datatypes::{
@@ -47,6 +47,7 @@ pub(in crate::postgres) enum Kind {
     Float,
     Text,
     Texts,
+    Bytes,
     Date,
     Time,
     /// A timestamp without a zone. As a parameter, also one with a zone.
@@ -85,6 +86,7 @@ impl Kind {
             Self::Text | Self::Any => DataType::Utf8View,
             Self::Texts => DataType::new_list(DataType::Utf8View, true),
             Self::Intervals => DataType::new_list(Self::Interval.data_type(), true),
+            Self::Bytes => DataType::Binary,
             Self::Date => DataType::Date32,
             Self::Time => DataType::Time64(TimeUnit::Nanosecond),
             Self::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, None),
@@ -103,6 +105,7 @@ impl Kind {
                 Some(kind.data_type())
             }
             (Self::Intervals, _) => Some(self.data_type()).filter(|list| list.equals_datatype(given)),
+            (Self::Bytes, _) => given.is_binary().then(|| self.data_type()),
             (Self::Float, _) => given.is_floating().then(|| self.data_type()),
             (Self::Any, _) => Some(given.clone()),
             (Self::Number, Self::Integer) | (Self::Instant, Self::Date) => Some(self.data_type()),
@@ -119,6 +122,7 @@ pub(super) enum Value {
     Integer(i64),
     Number(f64),
     Text(String),
+    Bytes(Vec<u8>),
     Texts(Vec<Option<String>>),
     /// A date, a time or a timestamp, as [`Row::nanos`] returns them.
     Nanos(i128),
@@ -300,6 +304,7 @@ impl Overloaded {
             DataType::Boolean => Arc::new(collect!(BooleanArray, Value::Boolean(value) => value)),
             DataType::Int64 => Arc::new(collect!(Int64Array, Value::Integer(value) => value)),
             DataType::Float64 => Arc::new(collect!(Float64Array, Value::Number(value) => value)),
+            DataType::Binary => Arc::new(collect!(BinaryArray, Value::Bytes(value) => value)),
             DataType::Utf8View => Arc::new(collect!(StringViewArray, Value::Text(value) => value)),
             DataType::Interval(_) => {
                 Arc::new(collect!(IntervalMonthDayNanoArray, Value::Interval(value) => value))

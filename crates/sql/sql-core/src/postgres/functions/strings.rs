@@ -9,7 +9,7 @@ use datafusion::{
 
 use super::overload::{
     Function,
-    Kind::{Any, Integer, Text},
+    Kind::{Any, Boolean, Bytes, Integer, Text},
     Overload, Row, Value,
 };
 use crate::postgres::text;
@@ -23,6 +23,22 @@ const WIDTH_MAX: usize = 10_000;
 
 pub(super) const FUNCTIONS: &[&Function] = &[
     &TEXT,
+    &Function {
+        name: "to_bytes",
+        overloads: &[
+            Overload(&[Bytes], Bytes, |row| {
+                Ok(row.any(0).map_or(Value::Null, |(column, at)| {
+                    Value::Bytes(column.as_binary::<i32>().value(at).to_vec())
+                }))
+            }),
+            Overload(&[Text], Bytes, |row| match text::parse_bytes(row.text(0)) {
+                Some(bytes) => Ok(Value::Bytes(bytes)),
+                None => exec_err!(
+                    "a backslash in a BYTEA begins \\x, \\\\ or three octal digits; raw_bytes takes any text"
+                ),
+            }),
+        ],
+    },
     &Function { name: "format", overloads: &[Overload(&[Text, Any], Text, format)] },
     &Function {
         name: "quote_ident",
@@ -40,7 +56,13 @@ pub(super) const FUNCTIONS: &[&Function] = &[
             Ok(Value::Text(quote_text(cast_to_text(row)?.as_deref())))
         })],
     },
-    &Function { name: "__join_items", overloads: &[Overload(&[Any, Text], Text, join_items)] },
+    &Function {
+        name: "__join_items",
+        overloads: &[
+            Overload(&[Any, Text], Text, join_items),
+            Overload(&[Any, Boolean, Text], Text, join_items),
+        ],
+    },
     &Function { name: "__like_pattern", overloads: &[Overload(&[Text, Text], Text, like_pattern)] },
     &Function {
         name: "num_nulls",
@@ -81,14 +103,17 @@ fn cast_to_text(row: &Row<'_>) -> Result<Option<String>> {
     }
 }
 
-/// Joins the items of a list that has no NULLs.
+/// Joins the items of a list that has no NULLs. With a boolean, it first sorts them, in descending order if that is true.
 fn join_items(row: &Row<'_>) -> Result<Value> {
     let Some((Some(lists), at)) = row.any(0).map(|(lists, at)| (lists.as_list_opt::<i32>(), at)) else {
         return Ok(Value::Null);
     };
     let items = lists.value(at);
-    let texts = (0..items.len()).map(|at| text::format(&items, at)).collect::<Result<Vec<_>>>()?;
-    Ok(if texts.is_empty() { Value::Null } else { Value::Text(texts.join(row.text(1))) })
+    let mut texts = (0..items.len()).map(|at| text::format(&items, at)).collect::<Result<Vec<_>>>()?;
+    if row.len() == 3 {
+        texts.sort_unstable_by(|a, b| if row.boolean(1) { b.cmp(a) } else { a.cmp(b) });
+    }
+    Ok(if texts.is_empty() { Value::Null } else { Value::Text(texts.join(row.text(row.len() - 1))) })
 }
 
 fn quote_name(name: &str) -> String {

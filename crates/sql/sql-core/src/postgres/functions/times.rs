@@ -375,7 +375,7 @@ fn truncate_date(row: &Row<'_>) -> Result<Value> {
         None if field == "week" => {
             Value::Nanos(nanos - i128::from(date.weekday().num_days_from_monday()) * DAY_NANOS)
         }
-        None if unit_of_clock(&field).is_some() => Value::Nanos(nanos),
+        None if let Some(unit) = unit_of_clock(&field) => Value::Nanos(nanos.div_euclid(unit) * unit),
         None => return unknown_field(row.text(0)),
     })
 }

@@ -24,13 +24,26 @@ use crate::{
 };
 
 /// The names of the columns that `*` has for a table.
-pub type Columns = Vec<String>;
+pub(super) type Columns = Vec<String>;
+
+/// What the catalog knows about a table.
+pub struct TableColumns {
+    /// The columns that `*` has.
+    pub visible: Vec<String>,
+    /// The columns of the primary key, if there is one.
+    pub primary_key: Vec<String>,
+}
 
 /// A part of the columns of a `FROM`.
 #[derive(Clone)]
 pub(super) enum Part {
     /// The columns of a table, but for `shared`. `columns` is `None` if they are not known.
-    Table { name: Option<ObjectName>, columns: Option<Columns>, shared: Vec<String> },
+    Table {
+        name: Option<ObjectName>,
+        columns: Option<Columns>,
+        shared: Vec<String>,
+        primary_key: Vec<String>,
+    },
     /// A column by which tables are joined.
     Shared { name: String, value: Box<Expr>, is_in_wildcard: bool },
 }
@@ -64,6 +77,23 @@ impl Part {
             Self::Table { name, .. } => qualified(name.as_ref()?, quote(column)),
             Self::Shared { value, .. } => Some(Expr::clone(value)),
         }
+    }
+
+    /// Returns whether an expression is this table's column.
+    pub(super) fn is_named_by(&self, column: &String, expr: &Expr) -> bool {
+        let (qualifier, name) = match expr {
+            Expr::Identifier(name) => (None, name),
+            Expr::CompoundIdentifier(parts) if let [table, name] = &parts[..] => {
+                (Some(normalized_name(table)), name)
+            }
+            _ => return false,
+        };
+        let own = if let Self::Table { name: Some(own), .. } = self {
+            own.0.last().and_then(|own| own.as_ident()).map(normalized_name)
+        } else {
+            None
+        };
+        find(std::iter::once(column), name).is_some() && (qualifier.is_none() || qualifier == own)
     }
 
     pub(super) fn item(&self) -> SelectItem {
@@ -127,7 +157,7 @@ fn take_column(parts: &mut Vec<Part>, name: &Ident) -> Result<(String, Expr)> {
     let at = at.or_else(|| parts.iter().position(|part| matches!(part, Part::Table { .. }))).unwrap_or(0);
     let column = parts[at].columns().and_then(|columns| find(columns.iter(), name).cloned());
     match &mut parts[at] {
-        Part::Table { name: Some(table), columns, shared }
+        Part::Table { name: Some(table), columns, shared, .. }
             if let Some(value) = qualified(table, column.as_deref().map_or(name.clone(), quote)) =>
         {
             let is_visible = column.is_some() || columns.is_none();
@@ -204,14 +234,14 @@ pub(super) fn enclose_named_join(table: &mut TableFactor) {
 
 /// The tables and the `WITH` queries that are in scope.
 pub(super) struct Relations<'a> {
-    table: &'a dyn Fn(&str) -> Option<Columns>,
+    table: &'a dyn Fn(&str) -> Option<TableColumns>,
     rules: Rules,
     /// The `WITH` queries of each enclosing query.
     named: Vec<Vec<(String, Option<Columns>)>>,
 }
 
 impl<'a> Relations<'a> {
-    pub(super) fn new(table: &'a dyn Fn(&str) -> Option<Columns>, rules: Rules) -> Self {
+    pub(super) fn new(table: &'a dyn Fn(&str) -> Option<TableColumns>, rules: Rules) -> Self {
         Self { table, rules, named: Vec::new() }
     }
 
@@ -265,12 +295,23 @@ impl<'a> Relations<'a> {
     fn named_columns(&self, name: &Ident) -> Option<Columns> {
         let name = normalized_name(name);
         let named = self.named.iter().flatten().rev().find(|(known, _)| *known == name);
-        named.map_or_else(|| (self.table)(&name), |(_, columns)| columns.clone())
+        named.map_or_else(|| Some((self.table)(&name)?.visible), |(_, columns)| columns.clone())
     }
 
     fn parts(&mut self, table: &mut TableFactor) -> Result<Vec<Part>> {
         enclose_named_join(table);
         let window = WindowCall::from_table(table).ok().flatten();
+        let primary_key = match table {
+            TableFactor::Table { name, args: None, alias, .. }
+                if alias.iter().all(|alias| alias.columns.is_empty()) =>
+            {
+                let name = name.0.last().and_then(|name| name.as_ident()).map(normalized_name);
+                name.filter(|name| self.named.iter().flatten().all(|(named, _)| named != name))
+                    .and_then(|name| (self.table)(&name))
+            }
+            _ => None,
+        };
+        let primary_key = primary_key.map(|table| table.primary_key).unwrap_or_default();
         let (own_name, columns, alias) = match table {
             TableFactor::NestedJoin { table_with_joins, .. } => return self.write_out(table_with_joins),
             TableFactor::Table { alias, .. } if let Some(window) = window => {
@@ -297,7 +338,12 @@ impl<'a> Relations<'a> {
             _ => (None, None, &mut None),
         };
         let name = alias.as_ref().map(|alias| alias.name.clone().into()).or(own_name);
-        Ok(vec![Part::Table { name, columns: renamed(columns, alias.as_ref()), shared: Vec::new() }])
+        Ok(vec![Part::Table {
+            name,
+            columns: renamed(columns, alias.as_ref()),
+            shared: Vec::new(),
+            primary_key,
+        }])
     }
 
     /// Replaces each `USING` and `NATURAL` with `ON`, and returns the columns of the `FROM`.
@@ -391,7 +437,15 @@ pub(super) fn item_columns(item: &SelectItem, parts: Option<&[Part]>) -> Option<
                 Part::Table { name: Some(name), columns, .. } if last(name) == last(table) => columns.clone(),
                 _ => None,
             });
-            (vec![Part::Table { name: Some(table.clone()), columns, shared: Vec::new() }], options)
+            (
+                vec![Part::Table {
+                    name: Some(table.clone()),
+                    columns,
+                    shared: Vec::new(),
+                    primary_key: Vec::new(),
+                }],
+                options,
+            )
         }
         _ => return None,
     };

@@ -4,8 +4,8 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Distinct, ExcludeSelectItem, Expr, Ident, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor,
-    TableWithJoins, VisitMut, visit_expressions,
+    Distinct, ExcludeSelectItem, Expr, Ident, OrderByKind, Query, Select, SelectItem, SetExpr, TableAlias,
+    TableFactor, TableWithJoins, VisitMut, visit_expressions,
 };
 
 use super::relations::{Part, column_name, item_columns, replace_names, select_all};
@@ -49,6 +49,18 @@ pub(super) fn rename_repeated(results: &mut [SelectItem], parts: &[Part]) {
             *item =
                 SelectItem::ExprWithAlias { expr: expr.clone(), alias: Ident::with_quote('"', name + "_1") };
         }
+    }
+}
+
+/// Names a subquery whose columns the query's results may shadow, so that they can be told apart.
+pub(super) fn name_subquery(select: &mut Select, is_sorted: bool) {
+    if let [TableWithJoins { relation: TableFactor::Derived { alias: alias @ None, .. }, .. }] =
+        &mut select.from[..]
+        && (is_sorted || select.having.is_some())
+        && select.projection.iter().any(|item| computed_name(item).is_some())
+    {
+        *alias =
+            Some(TableAlias { explicit: true, name: Ident::new("subquery"), columns: Vec::new(), at: None });
     }
 }
 

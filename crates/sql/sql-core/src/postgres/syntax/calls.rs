@@ -6,8 +6,8 @@ use datafusion::{
     common::{not_impl_err, plan_err},
     error::Result,
     sql::sqlparser::ast::{
-        Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
-        ObjectName, Value, WindowType,
+        DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
+        FunctionArguments, Ident, ObjectName, OrderByOptions, Value, WindowType,
     },
 };
 
@@ -17,7 +17,9 @@ use crate::{
     operators::{call, is_json_call},
 };
 
-const OTHER_NAMES: [(&str, &str); 9] = [
+const OTHER_NAMES: [(&str, &str); 11] = [
+    ("array_remove", "array_remove_all"),
+    ("array_replace", "array_replace_all"),
     ("ceiling", "ceil"),
     ("clock_timestamp", "now"),
     ("every", "bool_and"),
@@ -97,7 +99,8 @@ fn replace(name: &str, expr: &Expr) -> Result<Option<Expr>> {
     let text = match (name, &arguments[..]) {
         // These are unsigned in DataFusion, and so would be divided like decimals.
         ("row_number" | "rank" | "dense_rank" | "regr_count", _) => return of_call("CAST(_0 AS BIGINT)"),
-        ("ntile" | "cardinality" | "array_length" | "array_position" | "array_ndims", _) => {
+        ("array_length", _) => return of_call("CAST(nullif(_0, 0) AS INT)"),
+        ("ntile" | "cardinality" | "array_position" | "array_ndims", _) => {
             return of_call("CAST(_0 AS INT)");
         }
         ("date_part", [field, value]) if let Some(field) = text_of(field) => {
@@ -107,7 +110,7 @@ fn replace(name: &str, expr: &Expr) -> Result<Option<Expr>> {
         ("date_trunc", [field, value])
             if let Some(field) = text_of(field).map(|field| field.to_ascii_lowercase()) =>
         {
-            let is_long = ["dec", "cent", "millenn"].iter().any(|long| field.starts_with(long));
+            let is_long = ["dec", "cent", "mill", "micro"].iter().any(|long| field.starts_with(long));
             let field = if is_long { &field } else { field.trim_end_matches('s') };
             return Ok(Some(call(
                 if is_long { "__truncate" } else { name },
@@ -118,7 +121,7 @@ fn replace(name: &str, expr: &Expr) -> Result<Option<Expr>> {
         ("string_agg", [value, separator])
             if text_of(separator).is_some()
                 && function.over.is_none()
-                && matches!(&function.args, FunctionArguments::List(list) if !list.clauses.is_empty()) =>
+                && matches!(&function.args, FunctionArguments::List(list) if !list.clauses.is_empty() || list.duplicate_treatment.is_some()) =>
         {
             let mut list = Function {
                 name: Ident::new("array_agg").into(),
@@ -128,11 +131,51 @@ fn replace(name: &str, expr: &Expr) -> Result<Option<Expr>> {
             if let FunctionArguments::List(arguments) = &mut list.args {
                 arguments.args.pop();
             }
-            return Ok(Some(call("__join_items", vec![Expr::Function(list), (*separator).clone()])));
+            let (list, order) = distinct_values(&list)
+                .map_or((list, None), |(list, order)| (list, Some(order.asc == Some(false))));
+            let is_descending = order.map(|is_descending| Expr::value(Value::Boolean(is_descending)));
+            return Ok(Some(call(
+                "__join_items",
+                [Expr::Function(list)]
+                    .into_iter()
+                    .chain(is_descending)
+                    .chain([(*separator).clone()])
+                    .collect(),
+            )));
         }
+        // PostgreSQL sorts to find distinct values. DataFusion's own order is wrong for some inputs.
+        ("array_agg", [_]) if let Some((list, options)) = distinct_values(function) => {
+            let (direction, are_nulls_first) =
+                (options.asc.unwrap_or(true), options.nulls_first.unwrap_or(options.asc == Some(false)));
+            let order = [
+                if direction { "ASC" } else { "DESC" },
+                if are_nulls_first { "NULLS FIRST" } else { "NULLS LAST" },
+            ];
+            return Ok(Some(call(
+                "array_sort",
+                std::iter::once(Expr::Function(list)).chain(order.map(string)).collect(),
+            )));
+        }
+        // DataFusion's grouped one adds up raw squares, which cancel for large values.
+        ("corr", [_, _]) => {
+            let sums = ["regr_sxy", "regr_sxx", "regr_syy"]
+                .map(|sum| Expr::Function(Function { name: Ident::new(sum).into(), ..function.clone() }));
+            return Ok(Some(template::expr("(_0 / nullif(sqrt(_1 * _2), 0))", &sums)));
+        }
+        ("bit_xor", [_]) if function.over.is_some() => {
+            let count = Expr::Function(Function { name: Ident::new("count").into(), ..function.clone() });
+            return Ok(Some(template::expr("CASE WHEN _0 > 0 THEN _1 END", &[count, expr.clone()])));
+        }
+        ("convert_from", [_, encoding])
+            if text_of(encoding).is_some_and(|name| name.replace('-', "").eq_ignore_ascii_case("utf8")) =>
+        {
+            "CAST(_0 AS TEXT)"
+        }
+        ("date_trunc", [_, _, _]) => "timezone(_2, date_trunc(_0, timezone(_2, CAST(_1 AS TIMESTAMPTZ(6)))))",
+        ("isfinite", [_]) => "CASE WHEN _0 IS NOT NULL THEN true END",
         ("age", [_]) => "age(CAST(current_date AS TIMESTAMP), _0)",
         ("array_lower", [_, _]) => "CASE WHEN array_length(_0, _1) > 0 THEN 1 END",
-        ("array_upper", [_, _]) => "CAST(array_length(_0, _1) AS INT)",
+        ("array_upper", [_, _]) => "CAST(nullif(array_length(_0, _1), 0) AS INT)",
         ("date", [_]) => "CAST(_0 AS DATE)",
         ("div", [_, _]) => "CAST((_0 - _0 % _1) / _1 AS NUMERIC(38, 0))",
         ("localtime", []) => "CAST(now() AS TIME)",
@@ -197,6 +240,20 @@ fn extract(field: &str, value: Expr) -> Expr {
         _ => "\"extract\"(_0, _1)",
     };
     template::expr(text, &[string(field), value])
+}
+
+/// Returns an aggregate of `DISTINCT` values without its `ORDER BY`, and that order.
+fn distinct_values(aggregate: &Function) -> Option<(Function, OrderByOptions)> {
+    let mut unordered = aggregate.clone();
+    let FunctionArguments::List(list) = &mut unordered.args else { return None };
+    let options = match list.clauses.pop() {
+        _ if list.duplicate_treatment != Some(DuplicateTreatment::Distinct) || aggregate.over.is_some() => {
+            return None;
+        }
+        Some(FunctionArgumentClause::OrderBy(keys)) => keys.first()?.options,
+        _ => OrderByOptions::default(),
+    };
+    Some((unordered, options))
 }
 
 /// Builds the filter of an aggregate that also leaves out the NULLs of `value`.

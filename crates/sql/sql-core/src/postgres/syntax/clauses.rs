@@ -6,10 +6,10 @@ use datafusion::{
     common::{not_impl_err, plan_err},
     error::Result,
     sql::sqlparser::ast::{
-        BinaryOperator, Expr, FunctionArg, FunctionArgExpr, GroupByExpr, Ident, LimitClause,
-        NamedWindowDefinition, NamedWindowExpr, Query, Select, SelectItem, SetExpr, TableAlias,
-        TableAliasColumnDef, TableFactor, Value, VisitMut, WindowSpec, WindowType, visit_expressions,
-        visit_expressions_mut,
+        BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr, GroupByExpr, Ident, Interval,
+        LimitClause, NamedWindowDefinition, NamedWindowExpr, Query, Select, SelectItem, SetExpr, TableAlias,
+        TableAliasColumnDef, TableFactor, TableFunctionArgs, TypedString, Value, VisitMut, WindowSpec,
+        WindowType, visit_expressions, visit_expressions_mut,
     },
 };
 
@@ -96,6 +96,15 @@ fn implied_name(expr: &Expr) -> Option<Ident> {
     }
 }
 
+/// Returns the function that gives as a list what this one gives as rows.
+fn list_function(name: &str) -> Option<&'static str> {
+    match name {
+        "regexp_split_to_table" => Some("regexp_split_to_array"),
+        "string_to_table" => Some("string_to_array"),
+        _ => None,
+    }
+}
+
 /// Makes rows of each series in a result, except one that is the argument of a function, where it is a list.
 fn expand_series(expr: &mut Expr) {
     match expr {
@@ -103,10 +112,16 @@ fn expand_series(expr: &mut Expr) {
         Expr::BinaryOp { left, right, .. } => {
             [left, right].into_iter().for_each(|operand| expand_series(operand))
         }
-        _ if call_of(expr).is_some_and(|(name, _)| name == SERIES) => {
-            *expr = call("unnest", vec![take(expr)])
+        _ => {
+            let list = match call_of(expr) {
+                Some((name, _)) if name == SERIES => take(expr),
+                Some((name, arguments)) if let Some(list) = list_function(&name) => {
+                    call(list, arguments.into_iter().cloned().collect())
+                }
+                _ => return,
+            };
+            *expr = call("unnest", vec![list]);
         }
-        _ => {}
     }
 }
 
@@ -160,6 +175,49 @@ fn resolve_window(window: &WindowType, windows: &[NamedWindowDefinition]) -> Opt
     Some(base)
 }
 
+/// Gives a series of times the types that PostgreSQL does: its step is an interval, and dates become instants.
+pub(super) fn type_series(table: &mut TableFactor) {
+    let (TableFactor::Table { name, args: Some(TableFunctionArgs { args, .. }), .. }
+    | TableFactor::Function { name, args, .. }) = table
+    else {
+        return;
+    };
+    let is_series =
+        name.0.last().and_then(|name| name.as_ident()).is_some_and(|name| normalized_name(name) == SERIES);
+    let (
+        [
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(start)),
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(end)),
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(step)),
+        ],
+        true,
+    ) = (&mut args[..], is_series)
+    else {
+        return;
+    };
+    let is_date = |bound: &Expr| {
+        matches!(
+            bound,
+            Expr::Cast { data_type: DataType::Date, .. }
+                | Expr::TypedString(TypedString { data_type: DataType::Date, .. })
+        )
+    };
+    if is_date(start) && is_date(end) {
+        [start, end]
+            .into_iter()
+            .for_each(|bound| *bound = template::expr("CAST(_0 AS TIMESTAMPTZ)", &[take(bound)]));
+    }
+    if template::text_of(step).is_some() {
+        *step = Expr::Interval(Interval {
+            value: Box::new(take(step)),
+            leading_field: None,
+            leading_precision: None,
+            last_field: None,
+            fractional_seconds_precision: None,
+        });
+    }
+}
+
 pub(super) fn table(table: &mut TableFactor) -> Result<()> {
     let (name, arguments, has_ordinality, alias) = match table {
         TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {
@@ -191,7 +249,7 @@ pub(super) fn table(table: &mut TableFactor) -> Result<()> {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr.clone()),
         _ => None,
     });
-    let arguments: Vec<_> = arguments.collect();
+    let mut arguments: Vec<_> = arguments.collect();
     let varies = |expr: &Expr| match expr {
         Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Subquery(_) | Expr::Function(_) => {
             ControlFlow::Break(())
@@ -207,12 +265,11 @@ pub(super) fn table(table: &mut TableFactor) -> Result<()> {
             }
         }
         SERIES => *table = rows_of_list(&name, call(SERIES, arguments), has_ordinality, alias.take()),
-        "regexp_split_to_table" => {
-            *table =
-                rows_of_list(&name, call("regexp_split_to_array", arguments), has_ordinality, alias.take())
+        "unnest" if arguments.len() == 1 => {
+            *table = rows_of_list(&name, arguments.remove(0), has_ordinality, alias.take())
         }
-        "string_to_table" => {
-            *table = rows_of_list(&name, call("string_to_array", arguments), has_ordinality, alias.take())
+        _ if let Some(list) = list_function(&name) => {
+            *table = rows_of_list(&name, call(list, arguments), has_ordinality, alias.take())
         }
         _ if has_ordinality => return not_impl_err!("{name} takes no WITH ORDINALITY; use row_number()"),
         _ if SINGLE_ROW_FUNCTIONS.contains(&&*name) => {

@@ -9,7 +9,10 @@ use datafusion::{
     },
 };
 
-use super::template::{self, string, take, text_of};
+use super::{
+    rows,
+    template::{self, call_of, string, take, text_of},
+};
 use crate::{
     exact::UNCONSTRAINED,
     excerpt,
@@ -25,6 +28,10 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
         *expr = Expr::Cast { kind: CastKind::Cast, expr: value, data_type, array: false, format: None };
     }
     *expr = match expr {
+        Expr::Value(ValueWithSpan {
+            value: Value::UnicodeStringLiteral(text) | Value::NationalStringLiteral(text),
+            ..
+        }) => string(&**text),
         Expr::Value(literal) => return write_out_exponent(literal),
         Expr::Interval(literal) => return write_out_interval(literal),
         Expr::Cast { .. } => return cast(expr),
@@ -49,6 +56,20 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
                 Op::PGRegexNotMatch => "NOT regexp_like(_0, _1)",
                 Op::PGRegexNotIMatch => "NOT regexp_like(_0, _1, 'i')",
                 Op::PGOverlap => "array_has_any(array_compact(_0), _1)",
+                Op::AtArrow => {
+                    "(array_has_all(_0, _1) AND cardinality(array_compact(_1)) = cardinality(_1) + 0 * cardinality(_0))"
+                }
+                Op::ArrowAt => {
+                    "(array_has_all(_1, _0) AND cardinality(array_compact(_0)) = cardinality(_0) + 0 * cardinality(_1))"
+                }
+                Op::Lt | Op::LtEq | Op::Gt | Op::GtEq if is_json(left) || is_json(right) => {
+                    return not_impl_err!("JSON is text here, and has no order; compare ->> cast to a type");
+                }
+                Op::Eq | Op::NotEq | Op::StringConcat if is_json(left) && is_json(right) => {
+                    return not_impl_err!(
+                        "JSON is text here, and {op} would not mean what it does for jsonb; cast it to TEXT"
+                    );
+                }
                 Op::PGStartsWith => "starts_with(_0, _1)",
                 _ => return Ok(()),
             };
@@ -69,6 +90,10 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
             };
             template::expr(text, &[take(expr), take(pattern), escape])
         }
+        Expr::Like { any: true, .. } | Expr::ILike { any: true, .. } => match like_any(expr) {
+            Some(tests) => Expr::Nested(Box::new(tests)),
+            None => return not_impl_err!("LIKE ANY takes a list that is written as ARRAY[…]"),
+        },
         Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
             if let Some(escape) = escape_char.take() {
                 **pattern = call("__like_pattern", vec![take(pattern), Expr::Value(escape)]);
@@ -90,6 +115,31 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
         _ => return Ok(()),
     };
     Ok(())
+}
+
+/// Returns whether an expression has the type JSON in PostgreSQL.
+fn is_json(expr: &Expr) -> bool {
+    match expr {
+        Expr::Nested(inner) => is_json(inner),
+        _ => {
+            call_of(expr).is_some_and(|(name, _)| ["as_json", "json_get", "json_get_path"].contains(&&*name))
+        }
+    }
+}
+
+/// Writes `x LIKE ANY (ARRAY[…])` out for each pattern.
+fn like_any(test: &Expr) -> Option<Expr> {
+    let (Expr::Like { pattern, .. } | Expr::ILike { pattern, .. }) = test else { return None };
+    let Expr::Nested(list) = &**pattern else { return None };
+    let Expr::Array(list) = &**list else { return None };
+    let tests = list.elem.iter().map(|item| {
+        let mut one = test.clone();
+        if let Expr::Like { any, pattern, .. } | Expr::ILike { any, pattern, .. } = &mut one {
+            (*any, **pattern) = (false, item.clone());
+        }
+        one
+    });
+    rows::join(&BinaryOperator::Or, tests.collect())
 }
 
 /// Writes a number with an exponent in plain digits, so that it is a decimal. One that needs more than 38 digits is a double.
@@ -161,6 +211,7 @@ fn cast(cast: &mut Expr) -> Result<()> {
         DataType::Text | DataType::String(_) if !is_parameter && literal.is_none() => {
             **value = call(TO_TEXT, vec![take(value)])
         }
+        DataType::Bytea if !is_parameter => **value = template::expr("to_bytes(_0)", &[take(value)]),
         DataType::Numeric(ExactNumberInfo::None) | DataType::Decimal(ExactNumberInfo::None)
             if !is_parameter =>
         {

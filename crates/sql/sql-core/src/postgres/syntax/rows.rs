@@ -20,7 +20,7 @@ fn pairs(left: &Expr, right: &Expr) -> Option<Vec<[Expr; 2]>> {
 }
 
 /// Joins tests as a balanced tree, because a long chain would be walked recursively.
-fn join(op: &BinaryOperator, mut tests: Vec<Expr>) -> Option<Expr> {
+pub(super) fn join(op: &BinaryOperator, mut tests: Vec<Expr>) -> Option<Expr> {
     if tests.len() < 2 {
         return tests.pop();
     }

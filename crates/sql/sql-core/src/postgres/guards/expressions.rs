@@ -1,0 +1,193 @@
+//! Writes expressions and nodes in a form in which DataFusion computes them rightly.
+//!
+//! Invariant: no expression changes its type or its name, and a second pass changes no result.
+
+use std::{mem::take, sync::Arc};
+
+use datafusion::{
+    arrow::datatypes::DataType,
+    common::{DFSchema, ScalarValue, not_impl_err, tree_node::Transformed},
+    error::Result,
+    logical_expr::{
+        Aggregate, BinaryExpr, Cast, Expr, ExprSchemable as _, Filter, LogicalPlan, LogicalPlanBuilder,
+        Operator, Projection, TryCast,
+        expr::InList,
+        lit,
+        utils::{conjunction, split_conjunction_owned},
+        when,
+    },
+};
+
+use super::extremes;
+use crate::{
+    marker::marker,
+    rewrite::{columns, is_comparison, rewrite_node},
+};
+
+const OPAQUE: &str = "opaque";
+
+pub(in crate::postgres) fn protect(plan: LogicalPlan) -> Result<LogicalPlan> {
+    Ok(plan
+        .transform_up_with_subqueries(|node| rewrite_node(node, expression)?.transform_data(self::node))?
+        .data)
+}
+
+/// Hides what a value is computed from, and returns whether it was visible.
+fn hide(value: &mut Expr) -> bool {
+    let is_visible =
+        value.any_column_refs() && !matches!(value, Expr::ScalarFunction(call) if call.name() == OPAQUE);
+    if is_visible {
+        *value = marker(OPAQUE).call(vec![take(value)]);
+    }
+    is_visible
+}
+
+fn expression(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    let type_of = |expr: &Expr| expr.get_type(schema).unwrap_or(DataType::Null);
+    let has_changed = match &mut expr {
+        // Conditions are merged as if their constants were on the right.
+        Expr::BinaryExpr(BinaryExpr { left, op, right })
+            if is_comparison(*op)
+                && !left.any_column_refs()
+                && right.any_column_refs()
+                && !left.contains_outer() =>
+        {
+            std::mem::swap(left, right);
+            *op = op.swap().unwrap_or(*op);
+            true
+        }
+        // `x % 1` is taken for 0.
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Modulo, .. }) if type_of(left).is_decimal() => {
+            hide(left)
+        }
+        // These casts are taken to keep the order of their values.
+        Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field }) => {
+            matches!(field.data_type(), DataType::Boolean | DataType::Time32(_) | DataType::Time64(_))
+                && hide(value)
+        }
+        Expr::InList(test) => {
+            return Ok(in_list(test, schema)?.map_or(Transformed::no(expr), Transformed::yes));
+        }
+        Expr::ScalarFunction(call) => match (call.name(), &call.args[..]) {
+            ("coalesce", [before_last @ .., _]) if before_last.iter().any(Expr::is_volatile) => {
+                return not_impl_err!(
+                    "coalesce would draw its random argument twice; select that in a subquery first"
+                );
+            }
+            // The items behind a NULL that `CASE` has made would show again.
+            (name @ ("array_append" | "array_prepend"), [_, _]) => {
+                let at = usize::from(name == "array_prepend");
+                let (list, mut of_null) = (call.args[at].clone(), call.clone());
+                if !matches!(&list, Expr::Case(_))
+                    && !matches!(&list, Expr::ScalarFunction(inner) if inner.name() == "nullif")
+                {
+                    return Ok(Transformed::no(expr));
+                }
+                of_null.args[at] = lit(ScalarValue::try_from(type_of(&list))?);
+                return when(list.is_null(), Expr::ScalarFunction(of_null))
+                    .otherwise(expr)
+                    .map(Transformed::yes);
+            }
+            _ => false,
+        },
+        _ => false,
+    };
+    Ok(Transformed::new_transformed(expr, has_changed))
+}
+
+/// An item with columns may be taken for a constant, and floats are compared by their bits, so that -0.0 is not 0.0.
+fn in_list(test: &InList, schema: &DFSchema) -> Result<Option<Expr>> {
+    let (computed, mut constants): (Vec<_>, Vec<_>) =
+        test.list.iter().cloned().partition(Expr::any_column_refs);
+    let zero = Some(test.expr.get_type(schema)?)
+        .filter(DataType::is_floating)
+        .map(|float| ScalarValue::new_zero(&float))
+        .transpose()?
+        .map(lit);
+    let zero = zero.filter(|zero| !matches!(&*test.expr, Expr::BinaryExpr(sum) if *sum.right == *zero));
+    let may_be_zero =
+        |item: &Expr| item.as_literal().is_none_or(|literal| ["0", "-0"].contains(&&*literal.to_string()));
+    let zero = zero.filter(|_| constants.iter().any(may_be_zero));
+    if computed.is_empty() && zero.is_none() {
+        return Ok(None);
+    }
+    let mut needle = Expr::clone(&test.expr);
+    if let Some(zero) = zero {
+        (needle, constants) =
+            (needle + zero.clone(), constants.into_iter().map(|item| item + zero.clone()).collect());
+    }
+    let among_constants = (!constants.is_empty()).then(|| needle.in_list(constants, false));
+    let found = computed
+        .into_iter()
+        .map(|item| Expr::clone(&test.expr).eq(item))
+        .chain(among_constants)
+        .reduce(Expr::or);
+    Ok(found.map(|found| if test.negated { !found } else { found }))
+}
+
+fn node(mut node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let has_changed = match &mut node {
+        // A random condition stays where it is, and must not keep the others there.
+        LogicalPlan::Filter(filter) if filter.predicate.is_volatile() => {
+            let (random, others): (Vec<_>, Vec<_>) =
+                split_conjunction_owned(filter.predicate.clone()).into_iter().partition(Expr::is_volatile);
+            let Some((random, others)) = conjunction(random).zip(conjunction(others)) else {
+                return Ok(Transformed::no(node));
+            };
+            *filter = Filter::try_new(
+                random,
+                Arc::new(LogicalPlanBuilder::from(Arc::clone(&filter.input)).filter(others)?.build()?),
+            )?;
+            true
+        }
+        // A cast has the name of its column, and so is taken for unique if that is.
+        LogicalPlan::Sort(sort) if !sort.input.schema().functional_dependencies().is_empty() => {
+            let casts =
+                sort.expr.iter_mut().filter(|key| matches!(key.expr, Expr::Cast(_) | Expr::TryCast(_)));
+            casts.map(|key| hide(&mut key.expr)).filter(|has_changed| *has_changed).count() > 0
+        }
+        LogicalPlan::Aggregate(aggregate) if !aggregate.group_expr.is_empty() => {
+            return self::aggregate(aggregate.clone()).map(Transformed::yes);
+        }
+        _ => false,
+    };
+    Ok(Transformed::new_transformed(node, has_changed))
+}
+
+fn aggregate(Aggregate { mut input, group_expr, mut aggr_expr, .. }: Aggregate) -> Result<LogicalPlan> {
+    for mut call in &mut aggr_expr {
+        while let Expr::Alias(alias) = call {
+            call = &mut alias.expr;
+        }
+        if let Expr::AggregateFunction(call) = call
+            && call
+                .params
+                .args
+                .iter()
+                .all(|value| value.get_type(input.schema()).is_ok_and(|found| found.is_floating()))
+        {
+            extremes::replace(&mut call.func);
+        }
+    }
+    // The unique keys of the input are wrongly taken for keys of the groups, or of casts.
+    let keys: Vec<_> =
+        input.schema().functional_dependencies().iter().flat_map(|key| key.source_indices.clone()).collect();
+    let is_grouped = |column: &Expr| {
+        group_expr
+            .iter()
+            .any(|key| column.try_as_col().is_some_and(|column| key.column_refs().contains(column)))
+    };
+    let mut results = columns(&input);
+    let mut has_hidden = false;
+    for (_, column) in
+        results.iter_mut().enumerate().filter(|(at, column)| keys.contains(at) && is_grouped(column))
+    {
+        let (table, name) = column.qualified_name();
+        has_hidden |= hide(column);
+        *column = take(column).alias_qualified(table, name);
+    }
+    if has_hidden {
+        input = Arc::new(LogicalPlan::Projection(Projection::try_new(results, input)?));
+    }
+    Aggregate::try_new(input, group_expr, aggr_expr).map(LogicalPlan::Aggregate)
+}

@@ -1,0 +1,151 @@
+//! Runs rules of the physical optimizer only as far as they are right for a plan.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use datafusion::{
+    common::{
+        NullEquality,
+        config::ConfigOptions,
+        tree_node::{Transformed, TreeNode as _},
+    },
+    error::Result,
+    logical_expr::{WindowFrameBound, WindowFrameUnits},
+    physical_expr::expressions::Column,
+    physical_optimizer::{PhysicalOptimizerRule, optimizer::PhysicalOptimizer},
+    physical_plan::{
+        ExecutionPlan, InputOrderMode,
+        filter::FilterExec,
+        joins::{HashJoinExec, PartitionMode},
+        projection::ProjectionExec,
+        recursive_query::RecursiveQueryExec,
+        sorts::sort::SortExec,
+        windows::{BoundedWindowAggExec, WindowAggExec},
+    },
+};
+
+use super::fence;
+
+type Plan = Arc<dyn ExecutionPlan>;
+type Guard = fn(&dyn PhysicalOptimizerRule, Plan, &ConfigOptions) -> Result<Plan>;
+
+const GUARDS: [(&str, Guard); 3] = [
+    ("aggregate_statistics", answer_from_statistics),
+    ("EnsureRequirements", |rule, plan, options| {
+        buffer_range_frames(rule.optimize(fence::insert(plan, false)?, options)?)
+    }),
+    ("FilterPushdown(Post)", push_dynamic_filters),
+];
+
+pub(super) fn add_to(optimizer: &mut PhysicalOptimizer) {
+    for rule in &mut optimizer.rules {
+        if let Some((_, guard)) = GUARDS.into_iter().find(|(name, _)| *name == rule.name()) {
+            *rule = Arc::new(Guarded { rule: Arc::clone(rule), guard });
+        }
+    }
+}
+
+fn any(plan: &Plan, test: impl Fn(&Plan) -> bool) -> bool {
+    plan.exists(|node| Ok(test(node))).unwrap_or(true)
+}
+
+/// Joins, filters and casts pass on statistics as exact that no longer are.
+fn answer_from_statistics(
+    rule: &dyn PhysicalOptimizerRule,
+    plan: Plan,
+    options: &ConfigOptions,
+) -> Result<Plan> {
+    let computes = |node: &Plan| {
+        node.downcast_ref::<ProjectionExec>()
+            .is_some_and(|node| node.expr().iter().any(|result| !result.expr.is::<Column>()))
+    };
+    let mut below_results = &plan;
+    while let [input] = below_results.children()[..]
+        && (below_results.is::<ProjectionExec>() || below_results.name() == "OutputRequirementExec")
+    {
+        below_results = input;
+    }
+    match any(below_results, |node| node.children().len() > 1 || node.is::<FilterExec>() || computes(node)) {
+        true => Ok(plan),
+        false => rule.optimize(plan, options),
+    }
+}
+
+/// A streaming window emits rows with a NULL key before it has seen all their peers, if its `RANGE` ends before the current row.
+fn buffer_range_frames(plan: Plan) -> Result<Plan> {
+    let buffered = plan.transform_up(|node| {
+        let ends_early = |window: &&BoundedWindowAggExec| {
+            let mut frames = window.window_expr().iter().map(|call| call.get_window_frame());
+            window.input_order_mode == InputOrderMode::Sorted
+                && frames.any(|frame| {
+                    frame.units == WindowFrameUnits::Range
+                        && matches!(frame.end_bound, WindowFrameBound::Preceding(_))
+                })
+        };
+        let Some(window) = node.downcast_ref::<BoundedWindowAggExec>().filter(ends_early) else {
+            return Ok(Transformed::no(node));
+        };
+        let is_partitioned = !window.partition_keys().is_empty();
+        Ok(Transformed::yes(Arc::new(WindowAggExec::try_new(
+            window.window_expr().to_vec(),
+            Arc::clone(window.input()),
+            is_partitioned,
+        )?) as Plan))
+    });
+    Ok(buffered?.data)
+}
+
+/// By dynamic filters, joins and sorts tell their scans which rows they can still use.
+fn push_dynamic_filters(
+    rule: &dyn PhysicalOptimizerRule,
+    plan: Plan,
+    options: &ConfigOptions,
+) -> Result<Plan> {
+    // A filter finds its column by the name, and would keep what it saw in an earlier round of a recursion.
+    let repeats_name = |node: &Plan| {
+        let schema = node.schema();
+        schema.fields().iter().map(|field| field.name()).collect::<BTreeSet<_>>().len()
+            < schema.fields().len()
+    };
+    if any(&plan, |node| repeats_name(node) || node.is::<RecursiveQueryExec>()) {
+        return Ok(plan);
+    }
+    let has_computed_key = |node: &Plan| {
+        node.downcast_ref::<SortExec>()
+            .is_some_and(|sort| sort.expr().iter().any(|key| !key.expr.is::<Column>()))
+    };
+    let mut options = options.clone();
+    options.optimizer.enable_topk_dynamic_filter_pushdown &= !any(&plan, has_computed_key);
+    options.optimizer.enable_join_dynamic_filter_pushdown &= !any(&plan, has_unsafe_join_filter);
+    rule.optimize(plan, &options)
+}
+
+/// The filter of a join drops NULL keys. That of a partitioned join waits for all its partitions, and so for ever if a join above it needs
+/// only some.
+fn has_unsafe_join_filter(node: &Plan) -> bool {
+    let is_partitioned = |node: &Plan| {
+        node.downcast_ref::<HashJoinExec>().is_some_and(|join| join.mode == PartitionMode::Partitioned)
+    };
+    let inputs = node.children();
+    node.downcast_ref::<HashJoinExec>().is_some_and(|join| join.null_equality == NullEquality::NullEqualsNull)
+        || inputs.len() > 1 && inputs.iter().any(|input| any(input, is_partitioned))
+}
+
+#[derive(Debug)]
+struct Guarded {
+    rule: Arc<dyn PhysicalOptimizerRule + Send + Sync>,
+    guard: Guard,
+}
+
+impl PhysicalOptimizerRule for Guarded {
+    fn optimize(&self, plan: Plan, options: &ConfigOptions) -> Result<Plan> {
+        (self.guard)(&*self.rule, plan, options)
+    }
+
+    fn name(&self) -> &str {
+        self.rule.name()
+    }
+
+    fn schema_check(&self) -> bool {
+        self.rule.schema_check()
+    }
+}

@@ -1,0 +1,54 @@
+//! Lets a query that groups by a table's primary key select the table's other columns.
+
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    Expr, GroupByExpr, Ident, OrderBy, Select, SelectItem, visit_expressions,
+};
+
+use super::relations::{Part, column_name};
+
+/// Adds to `GROUP BY` the columns that the query mentions and that its keys determine.
+pub(super) fn group_by_determined(select: &mut Select, order_by: Option<&OrderBy>, parts: &[Part]) {
+    let GroupByExpr::Expressions(keys, _) = &select.group_by else { return };
+    let resolved = |key: &Expr| match key {
+        Expr::Value(position) => {
+            match select.projection.get(position.to_string().parse::<usize>().ok()?.checked_sub(1)?)? {
+                SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr.clone()),
+                _ => None,
+            }
+        }
+        other => Some(other.clone()),
+    };
+    let keys: Vec<_> = keys.iter().filter_map(resolved).collect();
+    let mut added = Vec::new();
+    for part in parts {
+        let Part::Table { primary_key, columns: Some(columns), .. } = part else { continue };
+        let is_grouped = |column: &String| keys.iter().any(|key| part.is_named_by(column, key));
+        if primary_key.is_empty() || !primary_key.iter().all(is_grouped) {
+            continue;
+        }
+        let has_wildcard = select
+            .projection
+            .iter()
+            .any(|item| matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..)));
+        let is_mentioned = |column: &&String| {
+            let find = |expr: &Expr| {
+                if column_name(expr).is_some() && part.is_named_by(column, expr) {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            };
+            has_wildcard
+                || visit_expressions(&select.projection, find).is_break()
+                || visit_expressions(&select.having, find).is_break()
+                || order_by.is_some_and(|order_by| visit_expressions(order_by, find).is_break())
+        };
+        let others = columns.iter().filter(|column| !is_grouped(column)).filter(is_mentioned);
+        added.extend(others.filter_map(|column| part.value(&Ident::with_quote('"', column))));
+    }
+    if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {
+        keys.extend(added);
+    }
+}
