@@ -47,7 +47,6 @@ pub use self::{
     literals::{floats_as_reals, rewrite_literals},
     overflow::OverflowRetry,
 };
-pub use crate::planning::{add_rules as add_exact_number_rules, plan_constant};
 use crate::{Warnings, rewrite::rewrite_node, windows::SessionRule};
 
 /// Adds the rules for exact numbers and for session windows to a session. The caller must also pass each statement through

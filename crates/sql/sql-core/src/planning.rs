@@ -54,6 +54,14 @@ pub async fn plan(state: &SessionState, mut statement: Statement) -> Result<Logi
     postgres::correct_plan(names::plan_with_distinct_names(state, &mut statement).await?)
 }
 
+/// Applies the rules for types again to a plan whose parameters now have values.
+///
+/// # Errors
+/// If the types in the plan are incompatible.
+pub fn retype(plan: LogicalPlan) -> Result<LogicalPlan> {
+    postgres::apply_types(plan)
+}
+
 /// Plans an expression without columns, such as a column's default, with the same rules as in a statement.
 ///
 /// # Errors

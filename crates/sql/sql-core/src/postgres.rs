@@ -41,10 +41,13 @@ use datafusion::{
     prelude::SessionContext,
 };
 
-pub(crate) use self::syntax::{rewrite_expression, rewrite_syntax};
 pub use self::{
     functions::{OUTPUT_TEXT, TO_TEXT},
     joins::{TableColumns, resolve_joins},
+};
+pub(crate) use self::{
+    syntax::{rewrite_expression, rewrite_syntax},
+    types::apply as apply_types,
 };
 use crate::legacy::Rules;
 

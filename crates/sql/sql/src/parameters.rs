@@ -281,7 +281,7 @@ fn substitute_parameters(plan: LogicalPlan, values: Vec<ScalarValue>) -> Result<
             Ok(expr.transform_up(|expr| compared(expr, &schema))?.update_data(|expr| name.restore(expr)))
         })
     })?;
-    plan.data.with_param_values(values)
+    klamm_sql_core::planning::retype(plan.data.with_param_values(values)?)
 }
 
 /// Parses a list parameter from a JSON array, which is the form in which HTTP clients send it.

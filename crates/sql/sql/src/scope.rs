@@ -81,18 +81,13 @@ impl Scope {
             .with_default_catalog_and_schema(CATALOG, SCHEMA)
             .with_information_schema(true)
             .set_str("datafusion.execution.time_zone", "+00:00")
-            // Beside `min` or `max` of a column, this filter skips files that the aggregate of an expression needs.
-            .set_bool("datafusion.optimizer.enable_aggregate_dynamic_filter_pushdown", false)
             // Disable IN-list filters from hash joins, as delta-rs does in its own sessions: they don't work with its partition columns.
             .set_usize("datafusion.optimizer.hash_join_inlist_pushdown_max_size", 0);
         let state = SessionStateBuilder::new_with_default_features()
             .with_config(config)
             .with_runtime_env(Arc::clone(runtime));
-        let state = klamm_sql_core::exact::add_exact_number_rules(
-            state,
-            &progress.warnings,
-            progress.guesses.overflow_retry(),
-        );
+        let state =
+            klamm_sql_core::planning::add_rules(state, &progress.warnings, progress.guesses.overflow_retry());
         let state = crate::scans::add_scan_rules(state, &progress.warnings);
         let context = SessionContext::new_with_state(state.with_query_planner(DeltaPlanner::new()).build());
         klamm_sql_core::functions::register(&context, &progress.warnings);

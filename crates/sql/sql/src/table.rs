@@ -103,7 +103,7 @@ impl StoredTable {
 impl Scope {
     /// Plans the SQL text of a `DEFAULT` as an expression.
     pub(crate) fn default_value(&self, sql: &str) -> Result<Expr> {
-        klamm_sql_core::exact::plan_constant(&self.context.state(), sql)
+        klamm_sql_core::planning::plan_constant(&self.context.state(), sql)
     }
 
     /// Returns the transaction's change of a table, on the latest version. A serializable transaction keeps the version that it first read.

@@ -2,6 +2,7 @@
 //!
 //! Each is a table of overloads, which `overload` turns into a function. `docs/reference/sql-functions.md` lists them for users.
 
+mod lists;
 mod numbers;
 mod overload;
 mod percentiles;
@@ -13,6 +14,7 @@ use datafusion::{execution::FunctionRegistry as _, prelude::SessionContext};
 
 pub use self::strings::{OUTPUT_TEXT, TO_TEXT};
 pub(super) use self::{
+    lists::LIST_KEY,
     numbers::{FLOAT_DIGITS, ROUND_FLOAT, SINGLE_ROW},
     overload::{Function, Kind},
     strings::{OUTPUT, TEXT},
@@ -30,6 +32,7 @@ const OF_ONE_TYPE: &[&Function] = &[
 fn all() -> impl Iterator<Item = &'static Function> {
     [
         OF_ONE_TYPE,
+        lists::FUNCTIONS,
         numbers::FUNCTIONS,
         percentiles::FUNCTIONS,
         regexes::FUNCTIONS,

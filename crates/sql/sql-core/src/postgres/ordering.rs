@@ -1,5 +1,5 @@
 //! Compares, sorts and groups intervals by their length, so that one day equals 24 hours. Arrow compares their months first, then their days.
-//! Sorts -0.0 as a peer of 0.0.
+//! Sorts -0.0 as a peer of 0.0, and a NULL inside a list after its other items.
 //!
 //! Invariant: no expression changes its type or its name, and a second pass changes nothing.
 
@@ -18,7 +18,7 @@ use datafusion::{
 };
 
 use super::{
-    functions::{INTERVAL_KEY, Kind},
+    functions::{INTERVAL_KEY, Kind, LIST_KEY},
     interval_aggregates,
 };
 use crate::rewrite::{columns, is_comparison, rewrite_node};
@@ -65,6 +65,12 @@ fn unify_zeros<'a>(exprs: impl Iterator<Item = &'a mut Expr>, schema: &DFSchema)
     exprs.filter_map(add_zero).count() > 0
 }
 
+/// Replaces each list with bytes in its order, and returns whether there was any.
+fn encode_lists<'a>(exprs: impl Iterator<Item = &'a mut Expr>, schema: &DFSchema) -> bool {
+    let lists = exprs.filter(|expr| matches!(expr.get_type(schema), Ok(DataType::List(_))));
+    lists.map(|list| *list = LIST_KEY.call(vec![std::mem::take(list)])).count() > 0
+}
+
 fn sort_keys(keys: &mut [SortExpr]) -> impl Iterator<Item = &mut Expr> {
     keys.iter_mut().map(|key| &mut key.expr)
 }
@@ -72,7 +78,9 @@ fn sort_keys(keys: &mut [SortExpr]) -> impl Iterator<Item = &mut Expr> {
 fn expression(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     let has_changed = match &mut expr {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) if is_comparison(*op) => {
+            let is_ordered = matches!(op, Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq);
             use_keys([&mut **left, &mut **right], schema)
+                || is_ordered && encode_lists([&mut **left, &mut **right].into_iter(), schema)
         }
         Expr::Between(test) => use_keys([&mut *test.expr, &mut *test.low, &mut *test.high], schema),
         Expr::InList(test) => use_keys(std::iter::once(&mut *test.expr).chain(&mut test.list), schema),
@@ -107,7 +115,8 @@ fn expression(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
         }
         Expr::WindowFunction(call) => {
             let params = &mut call.params;
-            unify_zeros(params.partition_by.iter_mut().chain(sort_keys(&mut params.order_by)), schema)
+            encode_lists(sort_keys(&mut params.order_by), schema)
+                | unify_zeros(params.partition_by.iter_mut().chain(sort_keys(&mut params.order_by)), schema)
                 | use_keys(params.partition_by.iter_mut().chain(sort_keys(&mut params.order_by)), schema)
                 | match &mut call.fun {
                     WindowFunctionDefinition::AggregateUDF(function) => {
@@ -150,7 +159,8 @@ fn node(mut node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         LogicalPlan::Sort(sort) => {
             // The order of the two zeros shows only if a further key follows.
             let before_last = sort.expr.len().saturating_sub(1);
-            unify_zeros(sort_keys(&mut sort.expr[..before_last]), sort.input.schema())
+            encode_lists(sort_keys(&mut sort.expr), sort.input.schema())
+                | unify_zeros(sort_keys(&mut sort.expr[..before_last]), sort.input.schema())
                 | use_keys(sort_keys(&mut sort.expr), sort.input.schema())
         }
         LogicalPlan::Join(join) => {

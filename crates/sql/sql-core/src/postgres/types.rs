@@ -37,7 +37,7 @@ const DOUBLE_FUNCTIONS: [&str; 24] = [
     "degrees", "exp", "floor", "ln", "log2", "radians", "round", "sin", "sinh", "sqrt", "tan", "trunc",
 ];
 
-pub(super) fn apply(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub(crate) fn apply(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut has_changed = false;
     let applied = plan.transform_up_with_subqueries(|node| {
         let inputs: Vec<_> = node.inputs().into_iter().cloned().collect();
@@ -245,7 +245,9 @@ impl Rewriter<'_> {
                     .filter(|argument| !matches!(Kind::of(&self.type_of(argument)), Kind::Text | Kind::Any));
                 values.map(|value| *value = OUTPUT.call(vec![std::mem::take(value)])).count() > 0
             }
-            ("to_hex", [value]) if (self.class)(value) == Class::Narrow => {
+            ("to_hex", [value])
+                if self.type_of(value).is_integer() && (self.class)(value) == Class::Narrow =>
+            {
                 *value = std::mem::take(value) & lit(i64::from(u32::MAX));
                 true
             }
@@ -288,6 +290,7 @@ impl Rewriter<'_> {
         if field.data_type().is_integer()
             && Kind::of(&from) == Kind::Number
             && value.as_literal().is_none()
+            && !matches!(&**value, Expr::ScalarFunction(call) if call.name() == "round" && call.args.len() == 1)
             && (self.class)(value) == Class::Numeric
         {
             **value = round(vec![std::mem::take(value)]);

@@ -9,7 +9,7 @@ use datafusion::{
 
 use super::overload::{
     Function,
-    Kind::{Any, Boolean, Bytes, Integer, Text},
+    Kind::{Any, Bytes, Integer, Text},
     Overload, Row, Value,
 };
 use crate::postgres::text;
@@ -56,13 +56,6 @@ pub(super) const FUNCTIONS: &[&Function] = &[
             Ok(Value::Text(quote_text(cast_to_text(row)?.as_deref())))
         })],
     },
-    &Function {
-        name: "__join_items",
-        overloads: &[
-            Overload(&[Any, Text], Text, join_items),
-            Overload(&[Any, Boolean, Text], Text, join_items),
-        ],
-    },
     &Function { name: "__like_pattern", overloads: &[Overload(&[Text, Text], Text, like_pattern)] },
     &Function {
         name: "num_nulls",
@@ -101,19 +94,6 @@ fn cast_to_text(row: &Row<'_>) -> Result<Option<String>> {
         }
         _ => output(row, 0),
     }
-}
-
-/// Joins the items of a list that has no NULLs. With a boolean, it first sorts them, in descending order if that is true.
-fn join_items(row: &Row<'_>) -> Result<Value> {
-    let Some((Some(lists), at)) = row.any(0).map(|(lists, at)| (lists.as_list_opt::<i32>(), at)) else {
-        return Ok(Value::Null);
-    };
-    let items = lists.value(at);
-    let mut texts = (0..items.len()).map(|at| text::format(&items, at)).collect::<Result<Vec<_>>>()?;
-    if row.len() == 3 {
-        texts.sort_unstable_by(|a, b| if row.boolean(1) { b.cmp(a) } else { a.cmp(b) });
-    }
-    Ok(if texts.is_empty() { Value::Null } else { Value::Text(texts.join(row.text(row.len() - 1))) })
 }
 
 fn quote_name(name: &str) -> String {

@@ -5,7 +5,11 @@
 use std::{mem::take, sync::Arc};
 
 use datafusion::{
-    arrow::datatypes::DataType,
+    arrow::{
+        array::{ArrayRef, UInt32Array},
+        compute,
+        datatypes::DataType,
+    },
     common::{DFSchema, ScalarValue, not_impl_err, tree_node::Transformed},
     error::Result,
     logical_expr::{
@@ -14,17 +18,17 @@ use datafusion::{
         expr::InList,
         lit,
         utils::{conjunction, split_conjunction_owned},
-        when,
     },
 };
 
 use super::extremes;
 use crate::{
-    marker::marker,
+    marker::{marker, same_type},
     rewrite::{columns, is_comparison, rewrite_node},
 };
 
 const OPAQUE: &str = "opaque";
+const COMPACT: &str = "compact";
 
 pub(in crate::postgres) fn protect(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan
@@ -77,22 +81,24 @@ fn expression(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             // The items behind a NULL that `CASE` has made would show again.
             (name @ ("array_append" | "array_prepend"), [_, _]) => {
                 let at = usize::from(name == "array_prepend");
-                let (list, mut of_null) = (call.args[at].clone(), call.clone());
-                if !matches!(&list, Expr::Case(_))
-                    && !matches!(&list, Expr::ScalarFunction(inner) if inner.name() == "nullif")
-                {
-                    return Ok(Transformed::no(expr));
+                let list = &mut call.args[at];
+                let is_raw = list.any_column_refs()
+                    && !matches!(list, Expr::ScalarFunction(inner) if inner.name() == COMPACT);
+                if is_raw {
+                    *list = same_type(COMPACT, without_hidden_items).call(vec![take(list)]);
                 }
-                of_null.args[at] = lit(ScalarValue::try_from(type_of(&list))?);
-                return when(list.is_null(), Expr::ScalarFunction(of_null))
-                    .otherwise(expr)
-                    .map(Transformed::yes);
+                is_raw
             }
             _ => false,
         },
         _ => false,
     };
     Ok(Transformed::new_transformed(expr, has_changed))
+}
+
+fn without_hidden_items(lists: &ArrayRef) -> Result<ArrayRef> {
+    let rows = UInt32Array::new((0..lists.len() as u32).collect(), lists.nulls().cloned());
+    Ok(compute::take(lists, &rows, None)?)
 }
 
 /// An item with columns may be taken for a constant, and floats are compared by their bits, so that -0.0 is not 0.0.
@@ -142,9 +148,12 @@ fn node(mut node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         }
         // A cast has the name of its column, and so is taken for unique if that is.
         LogicalPlan::Sort(sort) if !sort.input.schema().functional_dependencies().is_empty() => {
-            let casts =
-                sort.expr.iter_mut().filter(|key| matches!(key.expr, Expr::Cast(_) | Expr::TryCast(_)));
-            casts.map(|key| hide(&mut key.expr)).filter(|has_changed| *has_changed).count() > 0
+            let computed = sort.expr.iter_mut().filter(|key| !matches!(key.expr, Expr::Column(_)));
+            let hide = |key: &mut Expr| {
+                *key = take(key).unalias_nested().data;
+                self::hide(key)
+            };
+            computed.map(|key| hide(&mut key.expr)).filter(|has_changed| *has_changed).count() > 0
         }
         LogicalPlan::Aggregate(aggregate) if !aggregate.group_expr.is_empty() => {
             return self::aggregate(aggregate.clone()).map(Transformed::yes);

@@ -135,7 +135,7 @@ fn replace(name: &str, expr: &Expr) -> Result<Option<Expr>> {
                 .map_or((list, None), |(list, order)| (list, Some(order.asc == Some(false))));
             let is_descending = order.map(|is_descending| Expr::value(Value::Boolean(is_descending)));
             return Ok(Some(call(
-                "__join_items",
+                if order.is_some() { "__join_sorted" } else { "array_to_string" },
                 [Expr::Function(list)]
                     .into_iter()
                     .chain(is_descending)
