@@ -30,7 +30,7 @@ from servers import Postgres, Redis, Server
 
 # The format level that each release writes. 0.1.0 has no transactions, compaction, forks, users, ACLs, quotas or SQL.
 LEVELS = {"4549bc0": 0, "d0f5763": 1, "e625685": 2, "5e9e82f": 3, "7b56b36": 4}
-NEWEST_LEVEL = 4
+NEWEST_LEVEL = 5
 # Members that have left stay in their groups for so long after each start.
 SESSION_TIMEOUT_MS = 1_800_000
 CENTURY_MS = 100 * 365 * 86_400_000

@@ -141,15 +141,3 @@ def test_a_view_of_change_events_equals_their_table(shared_broker):
     broker.produce("reads", [{"id": 5}])
     assert "as a table" in warnings(broker, "CREATE MATERIALIZED VIEW seen AS SELECT v FROM reads JOIN docs USING (id)")
     eventually(lambda: broker.sql("SELECT * FROM seen"), [("later",)])
-
-
-def test_upserts_need_format_level_3(start):
-    broker = start("klamm.format.level.initial=2")
-    broker.klamm("topic", "create", "t", "-c", "cleanup.policy=compact")
-    broker.sql("CREATE TABLE t (n INT) WITH (format = 'json')")
-    query = "SELECT _key, n FROM t WHERE n > 0"
-    assert "keeps the results" in warnings(broker, f"CREATE MATERIALIZED VIEW events AS {query}")
-    with pytest.raises(Refused, match="klamm cluster upgrade"):
-        broker.sql(f"CREATE MATERIALIZED VIEW latest WITH (upsert = true) AS {query}")
-    broker.klamm("cluster", "upgrade")
-    broker.sql(f"CREATE MATERIALIZED VIEW latest WITH (upsert = true) AS {query}")

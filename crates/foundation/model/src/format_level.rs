@@ -16,7 +16,7 @@ impl FormatLevel {
     /// The formats of commit d0f5763, and the level of every cluster that has recorded none.
     pub const FIRST: Self = Self(1);
     /// The highest level that this release supports. Levels 1 to 4 are released and closed: a new record, file or call needs level 5.
-    pub const NEWEST: Self = Self(4);
+    pub const NEWEST: Self = Self(5);
 
     /// Calls between brokers may end with Protocol Buffers fields.
     pub const CALL_FIELDS: Self = Self(2);
@@ -96,6 +96,10 @@ impl FormatLevel {
     pub const HELD_STAGED_CALLS: Self = Self(4);
     /// Records of a share group that wait for their next delivery (`docs/adr/0097`).
     pub const RETRY_BACKOFF: Self = Self(4);
+    /// The records that commit several SQL objects at once (`docs/adr/0106`).
+    pub const SQL_COMMIT_RECORDS: Self = Self(5);
+    /// Stored queries in PostgreSQL's grammar (`docs/adr/0107`).
+    pub const POSTGRES_QUERIES: Self = Self(5);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///

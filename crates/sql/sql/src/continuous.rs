@@ -36,13 +36,14 @@ use std::{sync::Arc, time::Duration};
 
 use datafusion::{catalog::TableProvider, common::plan_err, error::Result};
 use klamm_client::{Client, Compression, NewTopic, TopicPartition};
-use klamm_sql_core::{exact, legacy::Rules, zones};
+use klamm_model::FormatLevel;
+use klamm_sql_core::{exact, legacy::Rules};
 
 use self::{pipeline::Pipeline, tombstones::is_compacted};
 pub(crate) use self::{status::status_columns, supervisor::supervise_views};
 use crate::{
     Access, ErrorKind, Statement,
-    entry::{EmitMode, MaterializedView, VIEW_RESOURCE_PREFIX, ViewSource},
+    entry::{EmitMode, MaterializedView, VIEW_RESOURCE_PREFIX, ViewSource, stored_query},
     error::broker_error,
     gc::{CatalogEntryData, StagedDataGuard},
     options::Options,
@@ -97,9 +98,7 @@ impl MaterializedView {
         if !scope.shared.runs_views {
             return plan_err!("a materialized view runs in a broker: use `klamm sql --server`");
         }
-        // An earlier release would give `AT TIME ZONE` another meaning, but it refuses the function that replaces it.
-        let mut parsed = Statement::one(&query)?.parse()?;
-        let query = if zones::rewrite_at_time_zone(&mut parsed) { parsed.to_string() } else { query };
+        scope.shared.require_level(FormatLevel::POSTGRES_QUERIES, "a new materialized view")?;
         let change_events = Box::pin(scope.bind_change_event_source(&query)).await?;
         let upsert = match (options.text("upsert"), &change_events) {
             (Some("true"), _) | (None, Some(_)) => Some(true),
@@ -107,13 +106,6 @@ impl MaterializedView {
             (Some("false"), Some(_)) => return plan_err!("a view of change events needs upsert = true"),
             (None, None) => (options.text("emit") == Some("final")).then_some(false),
             (Some(other), _) => return plan_err!("upsert is '{other}'; expected true or false"),
-        };
-        let upsert = match upsert {
-            _ if scope.shared.host.supports_upsert_views() => upsert,
-            Some(true) => {
-                return plan_err!("a view of current rows needs format level 3; run `klamm cluster upgrade`");
-            }
-            _ => Some(false),
         };
         let pipeline = Box::pin(Pipeline::plan(scope, &query, upsert)).await?;
         if options.text("upsert").is_none() && pipeline.upsert.is_none() {
@@ -142,10 +134,9 @@ impl MaterializedView {
         let view = Self {
             id: scope.shared.new_table_id(name),
             is_paused: false,
-            query,
+            query: format!("{}{query}", stored_query::PREFIX),
             has_double_floats: true,
             has_standard_rules: true,
-            has_postgres_rules: true,
             owner: scope.caller.clone(),
             stored_owner: scope.shared.host.new_owner(&scope.caller),
             source: pipeline.inputs[0].source.clone(),
@@ -212,7 +203,7 @@ impl MaterializedView {
     }
 
     fn rules(&self) -> Rules {
-        match (self.has_standard_rules, self.has_postgres_rules) {
+        match (self.has_standard_rules, self.query.starts_with(stored_query::PREFIX)) {
             (false, _) => Rules::LabelledZones,
             (true, false) => Rules::DataFusion,
             (true, true) => Rules::Postgres,
@@ -221,10 +212,7 @@ impl MaterializedView {
 
     /// Returns the query in today's grammar.
     pub(crate) fn current_query(&self) -> Result<String> {
-        if self.has_postgres_rules {
-            return Ok(self.query.clone());
-        }
-        let query = Statement::one(&self.query)?.migrated()?;
+        let query = Statement::one(&stored_query::read(&self.query))?;
         let mut parsed = query.parse()?;
         let has_reals = !self.has_double_floats && exact::floats_as_reals(&mut parsed);
         Ok(if has_reals { parsed.to_string() } else { query.to_string() })

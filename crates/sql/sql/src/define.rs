@@ -8,10 +8,12 @@ use std::{collections::BTreeSet, sync::Arc};
 use datafusion::{arrow::datatypes::Fields, common::plan_err, error::Result};
 use klamm_client::{ErrorCode, NewTopic};
 
+use klamm_model::FormatLevel;
+
 use crate::{
     Access, Caller, ErrorKind, debezium,
     dependents::{names_in, names_read_by},
-    entry::{CatalogEntry, MaterializedView, ObjectKind, TopicLayout, ValueFormat},
+    entry::{CatalogEntry, MaterializedView, ObjectKind, TopicLayout, ValueFormat, stored_query},
     error::broker_error,
     lock::with_locks,
     new_table::EmptyTable,
@@ -64,6 +66,11 @@ impl Scope {
         | NewCatalogObject::CatalogEntry(CatalogEntry::View { query }) = &object
         {
             self.depend_on(name, names_in(query).0).await?;
+        }
+        if let NewCatalogObject::CatalogEntry(CatalogEntry::View { query }) = &object
+            && stored_query::needs_prefix(query)
+        {
+            self.shared.require_level(FormatLevel::POSTGRES_QUERIES, "a view with these operators")?;
         }
         let (entry, table) = self.build_entry(name, object).await?;
         {

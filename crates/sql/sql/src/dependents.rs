@@ -15,7 +15,10 @@ use klamm_sql_core::{
 };
 
 use crate::{
-    ErrorKind, Statement, entry::CatalogEntry, scope::unqualified_name, syntax::unqualified_table_name,
+    ErrorKind, Statement,
+    entry::{CatalogEntry, stored_query},
+    scope::unqualified_name,
+    syntax::unqualified_table_name,
 };
 
 /// Returns the names that a view resolves whenever it runs. A materialized view is not affected by the definitions of its input topics.
@@ -23,7 +26,7 @@ pub(crate) fn names_read_by(entry: &CatalogEntry) -> BTreeSet<String> {
     match entry {
         CatalogEntry::View { query } => names_in(query).0,
         CatalogEntry::Materialized(view) => {
-            let mut names = names_in(&view.query).0;
+            let mut names = names_in(&stored_query::read(&view.query)).0;
             names.retain(|name| {
                 [&view.source].into_iter().chain(&view.joined).all(|input| input.table != *name)
             });

@@ -1,6 +1,7 @@
 //! The persisted format of catalog entries, each of which defines one name. `table`, `topic` and `continuous` implement these definitions.
 
 mod layout;
+pub(crate) mod stored_query;
 mod view;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ pub(crate) enum CatalogEntry {
         debezium: Option<DebeziumOptions>,
     },
     View {
+        #[serde(with = "stored_query")]
         query: String,
     },
     External {

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use klamm_client::Client;
+use klamm_model::FormatLevel;
 use klamm_registry_client::RegistryClient;
 use serde::{Deserialize, Serialize};
 
@@ -82,9 +83,9 @@ pub trait Host: Send + Sync + 'static {
     /// Returns true if this process runs the materialized views whose state topic is led by `broker`.
     fn runs_views_of(&self, broker: i32) -> bool;
 
-    /// Returns false while the cluster's format level is too low for the state of upsert views, which earlier releases can't read.
-    fn supports_upsert_views(&self) -> bool {
-        true
+    /// Returns the format level of the cluster whose brokers share the database.
+    fn format_level(&self) -> FormatLevel {
+        FormatLevel::NEWEST
     }
 }
 

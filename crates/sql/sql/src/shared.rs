@@ -8,6 +8,7 @@ use datafusion::{
 };
 use klamm_client::Client;
 use klamm_env::Env;
+use klamm_model::FormatLevel;
 use klamm_registry_client::RegistryClient;
 use tokio::{
     runtime::Handle,
@@ -63,6 +64,14 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Fails if the cluster may still have brokers that can't read what `feature` stores.
+    pub(crate) fn require_level(&self, needed: FormatLevel, feature: &'static str) -> Result<()> {
+        self.host
+            .format_level()
+            .require(needed, feature)
+            .map_err(|error| ErrorKind::Invalid.with_message(error))
+    }
+
     pub(crate) fn store(&self) -> Result<&Store> {
         self.store.as_ref().ok_or_else(|| plan_datafusion_err!("tables and views need a store that all brokers reach: set sql.store, such as s3://BUCKET/PREFIX"))
     }

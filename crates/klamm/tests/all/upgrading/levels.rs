@@ -30,10 +30,10 @@ fn new_cluster_starts_at_the_newest_level() {
     let site = Site::new("");
     let broker = site.start(1, "");
     let brokers =
-        json!([{"broker": 1, "address": broker.address, "state": "live", "min_level": 1, "max_level": 4}]);
-    let expected = json!({"result": "unchanged", "level": 4, "previous_level": 4, "target_level": 4, "brokers": brokers});
+        json!([{"broker": 1, "address": broker.address, "state": "live", "min_level": 1, "max_level": 5}]);
+    let expected = json!({"result": "unchanged", "level": 5, "previous_level": 5, "target_level": 5, "brokers": brokers});
     assert_eq!(upgrade(&broker, ""), expected);
-    assert_eq!(format(&site, 1), "klamm data format 5\n");
+    assert_eq!(format(&site, 1), "klamm data format 6\n");
     broker.run(CREATE_GATED);
 }
 
@@ -65,15 +65,15 @@ fn single_broker_can_be_downgraded_until_the_level_is_raised() {
     drop(broker);
 
     let broker = site.start(1, "");
-    assert_eq!(outcome(&broker, ""), json!(["raised", 4]));
-    wait_for_text("feature changed feature=klamm.format.level version=4 principal=", || site.log(1));
-    wait_for_text("klamm data format 5", || format(&site, 1));
+    assert_eq!(outcome(&broker, ""), json!(["raised", 5]));
+    wait_for_text("feature changed feature=klamm.format.level version=5 principal=", || site.log(1));
+    wait_for_text("klamm data format 6", || format(&site, 1));
     broker.run(CREATE_GATED);
     drop(broker);
 
     site.check_start_fails_on_newer_data(1, UP_TO_LEVEL_1);
     let broker = site.start(1, AT_LEVEL_1);
-    assert_eq!(outcome(&broker, ""), json!(["unchanged", 4]));
+    assert_eq!(outcome(&broker, ""), json!(["unchanged", 5]));
     assert_eq!(consume_numbers(&broker), [1, 2, 3]);
 }
 
@@ -102,8 +102,8 @@ fn a_cluster_stays_at_level_2_until_it_is_raised_again() {
 
     let broker = site.start(1, "");
     assert_eq!(format(&site, 1), "klamm data format 3\n");
-    assert_eq!(outcome(&broker, ""), json!(["raised", 4]));
-    wait_for_text("klamm data format 5", || format(&site, 1));
+    assert_eq!(outcome(&broker, ""), json!(["raised", 5]));
+    wait_for_text("klamm data format 6", || format(&site, 1));
     broker.run(ADD_MEMBER);
     drop(broker);
     site.check_start_fails_on_newer_data(1, UP_TO_LEVEL_2);
@@ -123,10 +123,10 @@ fn old_broker_blocks_the_raise_even_while_it_is_down() {
     assert_eq!([1, 2, 3].map(|id| format(&site, id)), ["klamm data format 2\n"; 3]);
 
     let three = site.start(3, "");
-    wait_for_text("can be raised from 1 to 4", || two.run("klamm cluster upgrade --dry-run 2>&1 || true"));
-    wait_for_text("at format level 4", attempt);
+    wait_for_text("can be raised from 1 to 5", || two.run("klamm cluster upgrade --dry-run 2>&1 || true"));
+    wait_for_text("at format level 5", attempt);
     for id in 1..=3 {
-        wait_for_text("klamm data format 5", || format(&site, id));
+        wait_for_text("klamm data format 6", || format(&site, id));
     }
     three.stop();
     site.check_start_fails_on_newer_data(3, UP_TO_LEVEL_1);

@@ -64,7 +64,7 @@ fn check_data_directory(site: &Site, journal: &str) {
     broker.run("seq 1 3 | klamm produce numbers -q");
     broker.stop();
     let changes: [(&str, FileEdit); 3] = [
-        ("format", |path| fs::write(path, "klamm data format 6\n").unwrap()),
+        ("format", |path| fs::write(path, "klamm data format 7\n").unwrap()),
         (journal, |path| drop(append(path, |last| with_header_byte(last, 4, 2)))),
         (journal, |path| drop(append(path, |last| with_header_byte(last, 5, 9)))),
     ];
@@ -133,7 +133,7 @@ fn follower_stops_on_newer_data_in_an_object_store() {
     drop(site.start(2, UP_TO_LEVEL_1));
     wait_for_text("broker 2 is fenced", || controller.run("! klamm cluster upgrade 2>&1"));
     let output = controller.run("klamm cluster upgrade --unregister 2");
-    assert!(output.contains("raised from 1 to 4"), "{output}");
+    assert!(output.contains("raised from 1 to 5"), "{output}");
     site.check_start_fails_on_newer_data(2, UP_TO_LEVEL_1);
 
     let follower = site.start(3, "");

@@ -23,9 +23,6 @@ use crate::{
     stores::{StoreLocation, StorePlan},
 };
 
-/// The format level that has the state records of upsert views.
-const UPSERT_VIEWS_LEVEL: FormatLevel = FormatLevel(3);
-
 /// The SQL service of a running broker: the database for HTTP, and the optional PostgreSQL listener.
 pub(crate) struct SqlService {
     pub(crate) http: klamm_http::Sql,
@@ -182,7 +179,7 @@ impl Host for BrokerHost {
     }
 
     fn new_owner(&self, caller: &Caller) -> Option<String> {
-        let is_stored = self.shards.image.load().format_level() >= FormatLevel::OWNERS;
+        let is_stored = self.format_level() >= FormatLevel::OWNERS;
         is_stored.then(|| self.broker.access.owner_from_now(principal(caller), caller.from).to_string())
     }
 
@@ -199,8 +196,8 @@ impl Host for BrokerHost {
         self.broker.id() == broker
     }
 
-    fn supports_upsert_views(&self) -> bool {
-        self.shards.image.load().format_level() >= UPSERT_VIEWS_LEVEL
+    fn format_level(&self) -> FormatLevel {
+        self.shards.image.load().format_level()
     }
 }
 

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use datafusion::{error::Result, prelude::SessionContext};
 use klamm_env::Backoff;
+use klamm_model::FormatLevel;
 use tokio::sync::OwnedMutexGuard;
 
 use super::{catalog, recovery};
@@ -114,6 +115,7 @@ impl Publication {
     }
 
     async fn commit_with_record(&self, shared: &Shared, entries: PendingEntries) -> Result<bool> {
+        shared.require_level(FormatLevel::SQL_COMMIT_RECORDS, "changing several SQL objects at once")?;
         let (store, id) = (shared.store()?, random_id(shared));
         for (reserved, table) in self.tables.iter().enumerate() {
             let reservation = commit_info(shared, Some(TransactionMark::Reserves(id.clone()))).log_entry([]);

@@ -11,6 +11,7 @@ pub(crate) struct MaterializedView {
     /// The view's unique id, which is also the name of its table's directory.
     pub(crate) id: String,
     pub(crate) is_paused: bool,
+    /// The query, as in [`stored_query`](super::stored_query). With the prefix, it is planned by PostgreSQL's rules.
     pub(crate) query: String,
     /// Whether `FLOAT` in the query means `DOUBLE`. If false, it means `REAL`, both in the query and in the view's stored state.
     #[serde(default)]
@@ -19,9 +20,6 @@ pub(crate) struct MaterializedView {
     /// [`klamm_sql_core::legacy`].
     #[serde(default)]
     pub(crate) has_standard_rules: bool,
-    /// Whether operators, functions and subqueries mean what they do in PostgreSQL. If false, the query is in the former grammar.
-    #[serde(default)]
-    pub(crate) has_postgres_rules: bool,
     pub(crate) owner: Caller,
     /// The result of [`Host::new_owner`](crate::Host::new_owner) for `owner`. Since format level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]

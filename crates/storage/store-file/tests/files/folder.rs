@@ -46,9 +46,9 @@ async fn the_format_follows_the_level_and_never_falls() {
 async fn other_formats_are_refused() {
     let temp = Temp::new();
     let open = async || DataFolder::open(&disk(), temp.path()).await.err().unwrap().to_string();
-    std::fs::write(temp.path().join("format"), "klamm data format 6\n").unwrap();
+    std::fs::write(temp.path().join("format"), "klamm data format 7\n").unwrap();
     let error = open().await;
-    assert!(error.contains("newer Klamm: it has format 6; this release reads formats up to 5"), "{error}");
+    assert!(error.contains("newer Klamm: it has format 7; this release reads formats up to 6"), "{error}");
     std::fs::write(temp.path().join("format"), "something else").unwrap();
     let error = open().await;
     assert!(error.contains("format is not a format file of Klamm"), "{error}");
