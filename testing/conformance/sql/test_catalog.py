@@ -266,7 +266,23 @@ def test_topics_and_materialized_views(broker):
         other.execute("CREATE TABLE earlier_in_the_alphabet (n INT)")
         assert other.execute("SELECT oid FROM pg_class WHERE relkind = 'm'").fetchall() == [oid]
     assert "public|totals|materialized view|klamm" in psql(broker.url(), "\\dm")
-    assert "total|double precision" in psql(broker.url(), "\\d+ totals")
+    described = psql(broker.url(), "\\d+ totals")
+    assert "total|double precision" in described and " SELECT item, sum(price) AS total FROM orders GROUP BY item;" in described
+
+
+def test_a_views_types_are_those_of_its_rows(broker):
+    broker.sql("CREATE TABLE t (price DECIMAL(8, 2))")
+    broker.sql("CREATE VIEW v AS SELECT price / 3 AS third, price * 2 AS twice FROM t")
+    with broker.connect() as connection:
+        sent = [(column.type_code,) for column in connection.execute("SELECT * FROM v").description]
+        assert connection.execute("SELECT atttypid FROM pg_attribute WHERE attrelid = 'v'::regclass ORDER BY attnum").fetchall() == sent
+
+
+def test_temporary_tables(urls):
+    query = """CREATE TEMPORARY TABLE scratch (n INT PRIMARY KEY);
+        SELECT table_type, left(table_schema, 8) AS schema FROM information_schema.tables WHERE table_name = 'scratch';
+        SELECT relname, relpersistence FROM pg_class WHERE relnamespace = pg_my_temp_schema() ORDER BY 1"""
+    assert psql(urls[0], query) == psql(urls[1], query)
 
 
 @pytest.fixture
@@ -291,3 +307,15 @@ def test_no_system_table_shows_what_the_user_may_not_describe(secured):
     assert "ERROR" not in shown and "open_note" in shown and "secret" not in shown and "secret_note" in psql(admin, everything)
     oid = psql(admin, "SELECT 'secret_view'::regclass::oid").splitlines()[1]
     assert psql(alice, f"SELECT {oid}::regclass, pg_get_viewdef({oid}), to_regclass('secret')").splitlines()[1] == f"{oid}||"
+
+
+def test_privileges_and_definitions_follow_the_acls(secured):
+    secured.klamm("acl", "allow", "alice", "write", "topic:box*")
+    secured.sql("CREATE TABLE box (n INT)")
+    secured.sql("CREATE VIEW box_view AS SELECT * FROM open")
+    secured.sql("CREATE VIEW open_window AS SELECT * FROM secret")
+    with secured.connect("alice:wonderland") as alice:
+        grants = alice.execute(information("table_privileges", "table_name, privilege_type") + " ORDER BY 1").fetchall()
+        assert grants == [("box", "INSERT"), *((f"open{end}", "SELECT") for end in ["", "_topic", "_view", "_window"])]
+        views = alice.execute(information("views", "table_name, view_definition") + " ORDER BY 1").fetchall()
+        assert views == [("box_view", None), ("open_view", " SELECT * FROM open;"), ("open_window", None)]

@@ -35,7 +35,7 @@ use datafusion::{
     prelude::SessionContext,
     sql::{parser::Statement as Parsed, sqlparser::ast},
 };
-use klamm_sql::{CATALOG, Caller, Dialect, Statement};
+use klamm_sql::{CATALOG, Caller, Dialect, Relation, Statement};
 
 use self::{arrays::ArrayPlanner, builtin::BUILTIN, schema::SystemSchema};
 use crate::reflection;
@@ -47,21 +47,27 @@ impl Dialect for PostgresDialect {
     fn prepare(&self, context: &SessionContext, caller: &Caller) -> Result<()> {
         let catalog =
             context.catalog(CATALOG).ok_or_else(|| internal_datafusion_err!("there is no catalog"))?;
-        let public =
-            catalog.schema("public").ok_or_else(|| internal_datafusion_err!("there is no schema"))?;
         let mut builder = SessionStateBuilder::new_from_existing(context.state());
         builder.expr_planners().get_or_insert_default().insert(0, Arc::new(ArrayPlanner));
         let state = builder.build();
         let names = state.scalar_functions().keys().chain(state.aggregate_functions().keys());
         let names = names.chain(state.window_functions().keys()).cloned().collect();
         *context.state_ref().write() = state;
-        let schema = SystemSchema::new(public, caller.name().trim_start_matches("User:"), names);
+        let schema = SystemSchema::new(caller.name().trim_start_matches("User:"), names);
         for function in functions::all() {
             context.register_udf(function.bind(schema.latest_snapshot()));
         }
         arrays::functions().into_iter().for_each(|function| context.register_udf(function));
         context.register_udtf("pg_get_keywords", BUILTIN.keywords_function());
         catalog.register_schema("pg_catalog", Arc::new(schema)).map(drop)
+    }
+
+    fn describe(&self, context: &SessionContext, relations: &[Relation]) {
+        let schema = context.catalog(CATALOG).and_then(|catalog| catalog.schema("pg_catalog"));
+        schema
+            .iter()
+            .filter_map(|schema| schema.downcast_ref::<SystemSchema>())
+            .for_each(|schema| schema.describe(relations));
     }
 
     /// Parses a query or a write with Klamm's own parser, and translates its references to the system catalog. A definition is left

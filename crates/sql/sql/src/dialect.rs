@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 
 use datafusion::{
     arrow::datatypes::Fields,
-    catalog::{SchemaProvider, TableProvider},
+    catalog::TableProvider,
     error::Result,
-    logical_expr::TableType,
+    execution::SessionState,
     prelude::SessionContext,
-    sql::{resolve::resolve_table_references, sqlparser::ast::Statement as Ansi, unparser::expr_to_sql},
+    sql::{sqlparser::ast::Statement as Ansi, unparser::expr_to_sql},
 };
-use futures_util::FutureExt as _;
-use klamm_sql_core::windows::{WindowAssigner, expand_windows};
 
-use crate::{Access, Caller, Statement, table::StoredTable, topic::TopicTable};
+use crate::{
+    Access, Caller, Statement, dependents::names_in, entry::CatalogEntry, table::StoredTable,
+    topic::TopicTable,
+};
 
 /// Emulates the syntax and system tables of another database, so that its clients can connect.
 pub trait Dialect: Send + Sync {
@@ -25,6 +26,9 @@ pub trait Dialect: Send + Sync {
 
     /// Parses a statement. Returns `None` to leave the statement to Klamm's own parser.
     fn parse(&self, statement: &Statement) -> Option<Ansi>;
+
+    /// Receives all relations that the caller may describe, before a statement that reads a system table is planned.
+    fn describe(&self, context: &SessionContext, relations: &[Relation]);
 }
 
 /// A table, a topic or a view, as a dialect's system tables show it.
@@ -34,7 +38,7 @@ pub struct Relation {
     /// The name of the table, topic or view.
     pub name: String,
     kind: RelationKind,
-    /// The columns that `SELECT *` returns.
+    /// The columns that `SELECT *` returns. Empty if the relation can't be opened for the caller.
     pub columns: Fields,
     /// The SQL text of each `DEFAULT`, by column name.
     pub defaults: BTreeMap<String, String>,
@@ -42,8 +46,12 @@ pub struct Relation {
     pub primary_key: Vec<String>,
     /// The columns of each index, by index name.
     pub indexes: BTreeMap<String, Vec<String>>,
-    /// The query of a view.
+    /// The query of a view. `None` unless the caller may read the view, and describe all that it names.
     pub query: Option<String>,
+    /// The names of the relations that a view reads.
+    pub sources: Vec<String>,
+    /// Whether it is a temporary table of the session.
+    pub is_temporary: bool,
     /// Which of `Read` and `Write` the caller has.
     pub rights: Vec<Access>,
 }
@@ -62,36 +70,53 @@ enum RelationKind {
 }
 
 impl Relation {
-    /// Returns the relations that the current statement has resolved in the session's default schema. A statement that reads `pg_catalog`
-    /// resolves all of them.
-    pub fn all(schema: &dyn SchemaProvider) -> Vec<Self> {
-        let describe = |name: String| {
-            let table = schema.table(&name).now_or_never()?.ok()??;
-            Some(Self::of_table(name, &*table))
+    /// Describes the name with this catalog entry, or a topic without one. `table` is `None` if it could not be opened. `is_allowed`
+    /// tells whether the caller has a right to a name.
+    pub(crate) fn new(
+        state: &SessionState,
+        name: &str,
+        entry: Option<&CatalogEntry>,
+        table: Option<&dyn TableProvider>,
+        is_allowed: impl Fn(Access, &str) -> bool,
+    ) -> Self {
+        let (kind, query) = match entry {
+            Some(CatalogEntry::Table(_)) => (RelationKind::Table, None),
+            None | Some(CatalogEntry::Topic { debezium: None, .. }) => (RelationKind::Topic, None),
+            Some(CatalogEntry::Topic { .. } | CatalogEntry::External { .. }) => {
+                (RelationKind::External, None)
+            }
+            Some(CatalogEntry::View { query, .. }) => (RelationKind::View, Some(query)),
+            Some(CatalogEntry::Materialized(view)) => (RelationKind::MaterializedView, Some(&view.query)),
         };
-        schema.table_names().into_iter().filter_map(describe).collect()
-    }
-
-    fn of_table(name: String, table: &dyn TableProvider) -> Self {
-        let (stored, topic) = (table.downcast_ref::<StoredTable>(), table.downcast_ref::<TopicTable>());
-        let query = table.get_table_definition().map(str::to_owned);
-        let kind = match table.table_type() {
-            _ if stored.is_some() => RelationKind::Table,
-            _ if topic.is_some() => RelationKind::Topic,
-            TableType::View if query.is_some() => RelationKind::View,
-            TableType::View => RelationKind::MaterializedView,
-            TableType::Base | TableType::Temporary => RelationKind::External,
-        };
-        let columns = topic.map_or(table.schema().fields().clone(), TopicTable::fields);
+        let sources: Vec<_> = query.into_iter().flat_map(|query| names_in(query).0).collect();
+        let may_see_query = is_allowed(Access::Read, name)
+            && sources.iter().all(|source| is_allowed(Access::Describe, source));
+        let columns = table.map(|table| columns(state, table)).unwrap_or_default();
         let defaults = columns.iter().filter_map(|field| {
             Some((
                 field.name().clone(),
-                expr_to_sql(table.get_column_default(field.name())?).ok()?.to_string(),
+                expr_to_sql(table?.get_column_default(field.name())?).ok()?.to_string(),
             ))
         });
-        let (primary_key, indexes) = stored.map(StoredTable::keys).unwrap_or_default();
-        let rights = vec![Access::Read, Access::Write];
-        Self { name, kind, defaults: defaults.collect(), columns, primary_key, indexes, query, rights }
+        let (primary_key, indexes) =
+            table.and_then(|table| table.downcast_ref()).map(StoredTable::keys).unwrap_or_default();
+        // The broker checks the rights to the topic, which a declaration may name differently.
+        let guarded = if let Some(CatalogEntry::Topic { topic, .. }) = entry { topic } else { name };
+        Self {
+            name: name.to_owned(),
+            kind,
+            defaults: defaults.collect(),
+            columns,
+            primary_key,
+            indexes,
+            query: query.filter(|_| may_see_query).cloned(),
+            sources,
+            is_temporary: false,
+            rights: [Access::Read, Access::Write]
+                .into_iter()
+                .filter(|access| is_allowed(*access, guarded))
+                .collect(),
+        }
     }
 
     /// Returns true for a view that is not materialized.
@@ -113,15 +138,15 @@ impl Relation {
     pub fn takes_updates(&self) -> bool {
         self.kind == RelationKind::Table
     }
+}
 
-    /// Returns the names of the relations that a view's query reads.
-    pub fn sources(&self) -> Vec<String> {
-        let references = |query: &String| {
-            let mut parsed = Statement::one(query)?.parse()?;
-            expand_windows(&mut parsed, WindowAssigner::Query)?;
-            resolve_table_references(&parsed, true)
-        };
-        let tables = self.query.iter().flat_map(references).flat_map(|(tables, _)| tables);
-        tables.map(|table| table.table().to_owned()).collect()
+/// Returns the columns of `SELECT *`. A view's types are final only after the analyzer, which makes quotients of decimals doubles.
+fn columns(state: &SessionState, table: &dyn TableProvider) -> Fields {
+    if let Some(topic) = table.downcast_ref::<TopicTable>() {
+        return topic.fields();
     }
+    let analyzed = table
+        .get_logical_plan()
+        .and_then(|plan| klamm_sql_core::exact::analyze(state, plan.into_owned()).ok());
+    analyzed.map_or_else(|| table.schema().fields().clone(), |plan| plan.schema().fields().clone())
 }

@@ -8,7 +8,8 @@ use datafusion::{catalog::TableProvider, common::plan_err, datasource::ViewTable
 use futures_util::{FutureExt as _, future::BoxFuture};
 
 use crate::{
-    Access, debezium::DebeziumTable, entry::CatalogEntry, scope::Scope, table::StoredTable, topic::TopicTable,
+    Access, Relation, debezium::DebeziumTable, entry::CatalogEntry, scope::Scope, table::StoredTable,
+    topic::TopicTable,
 };
 
 /// The maximum nesting depth of views that are built on other views.
@@ -18,8 +19,23 @@ impl Scope {
     /// Resolves every table, for a statement that queries the catalog itself. Tables that can't be read are skipped.
     pub(crate) async fn resolve_all_tables(&self) -> Result<()> {
         self.resolved.lock().has_all_tables = true;
-        for name in self.names().await? {
-            let _ = self.find(&name).await;
+        let names = self.names().await?;
+        for name in &names {
+            let _ = self.find(name).await;
+        }
+        if let Some(dialect) = &self.dialect {
+            let state = self.context.state();
+            let describe = |name: &String| {
+                let entry = self.resolved.lock().entries.get(name).cloned();
+                let table = self.resolved_table(name);
+                let mut relation =
+                    Relation::new(&state, name, entry.as_ref(), table.as_deref(), |access, name| {
+                        self.is_allowed(access, name)
+                    });
+                relation.is_temporary = self.is_temporary(name);
+                relation
+            };
+            dialect.describe(&self.context, &names.iter().map(describe).collect::<Vec<_>>());
         }
         Ok(())
     }

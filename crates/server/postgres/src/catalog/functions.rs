@@ -12,7 +12,7 @@ use super::{
     },
     names,
     pg_catalog::UTF8_ENCODING,
-    snapshot::{Class, Snapshot},
+    snapshot::{Class, Snapshot, TEMPORARY},
 };
 use crate::settings::{EMULATED_VERSION, REPORTED_SETTINGS};
 
@@ -44,7 +44,7 @@ static FUNCTIONS: &[&[Function]] = functions! {
     // Connection pools call this function. Klamm has no advisory locks, so it does nothing.
     "pg_advisory_unlock_all" (0..=0) -> Text = Plain(|_, _| Ok("".into()));
     "pg_is_in_recovery" (0..=0) -> Bool = Plain(|_, _| Ok(false.into()));
-    "pg_my_temp_schema" (0..=0) -> Int = Plain(|_, _| Ok(0.into()));
+    "pg_my_temp_schema" (0..=0) -> Int = Describing(|snapshot, _| Ok(snapshot.namespaces().map(|(oid, _)| oid).find(|oid| *oid == TEMPORARY).unwrap_or(0).into()));
     "pg_is_other_temp_schema" | "pg_relation_is_publishable" (1..=1) -> Bool = Plain(|_, _| Ok(false.into()));
     "pg_encoding_to_char" (1..=1) -> Text = Plain(encoding_name);
     "pg_get_userbyid" (1..=1) -> Text = Plain(role_name);

@@ -5,7 +5,7 @@ use klamm_sql::CATALOG;
 use super::{
     builtin::BUILTIN,
     cell::Cell,
-    snapshot::{Class, ClassKind, Column, OWNER_NAME, Snapshot, namespaces},
+    snapshot::{Class, ClassKind, Column, OWNER_NAME, Snapshot, TEMPORARY},
     table::{Row, RowSource, SystemTable, row},
 };
 
@@ -24,10 +24,11 @@ const VIEWS: [(&str, &[&str], RowSource); 15] = [
         &[
             "catalog_name schema_name schema_owner default_character_set_catalog default_character_set_schema default_character_set_name sql_path",
         ],
-        |_| {
-            namespaces()
+        |snapshot| {
+            snapshot
+                .namespaces()
                 .map(|(_, name)| row![catalog_name = CATALOG, schema_name = name, schema_owner = OWNER_NAME])
-                .into()
+                .collect()
         },
     ),
     (
@@ -121,8 +122,9 @@ fn with_table(table: &Class, row: Row) -> Row {
     [row![table_catalog = CATALOG, table_schema = table.schema(), table_name = &table.name], row].concat()
 }
 
-fn with_constraint(name: &str, row: Row) -> Row {
-    [row![constraint_catalog = CATALOG, constraint_schema = "public", constraint_name = name], row].concat()
+fn with_constraint(table: &Class, name: &str, row: Row) -> Row {
+    [row![constraint_catalog = CATALOG, constraint_schema = table.schema(), constraint_name = name], row]
+        .concat()
 }
 
 fn tables_and_views(snapshot: &Snapshot) -> impl Iterator<Item = &Class> {
@@ -131,7 +133,11 @@ fn tables_and_views(snapshot: &Snapshot) -> impl Iterator<Item = &Class> {
 
 fn tables(snapshot: &Snapshot) -> Vec<Row> {
     let rows = tables_and_views(snapshot).map(|table| {
-        let table_type = if table.letter() == "v" { "VIEW" } else { "BASE TABLE" };
+        let table_type = match (table.letter(), table.namespace) {
+            ("v", _) => "VIEW",
+            (_, TEMPORARY) => "LOCAL TEMPORARY",
+            _ => "BASE TABLE",
+        };
         let takes_inserts = matches!(table.kind, ClassKind::Table { takes_inserts: true, .. });
         with_table(
             table,
@@ -239,14 +245,14 @@ fn constraints(snapshot: &Snapshot) -> Vec<Row> {
     let rows = keys.chain(checks).map(|(table, name, kind)| {
         let row =
             row![constraint_type = kind, is_deferrable = "NO", initially_deferred = "NO", enforced = "YES"];
-        with_constraint(&name, with_table(table, row))
+        with_constraint(table, &name, with_table(table, row))
     });
     rows.collect()
 }
 
 fn checks(snapshot: &Snapshot) -> Vec<Row> {
-    let rows = required_columns(snapshot).map(|(_, column, name)| {
-        with_constraint(&name, row![check_clause = format!("{} IS NOT NULL", column.name)])
+    let rows = required_columns(snapshot).map(|(table, column, name)| {
+        with_constraint(table, &name, row![check_clause = format!("{} IS NOT NULL", column.name)])
     });
     rows.collect()
 }
@@ -256,6 +262,7 @@ fn key_columns(snapshot: &Snapshot, more: fn(i64) -> Row) -> Vec<Row> {
     let rows = snapshot.primary_keys().flat_map(|(key, _, table)| {
         key.numbered_columns().map(move |(position, column)| {
             with_constraint(
+                table,
                 &key.name,
                 with_table(table, [row![column_name = &column.name], more(position)].concat()),
             )

@@ -10,7 +10,7 @@ use klamm_sql::CATALOG;
 use super::{
     builtin::{BUILTIN, Oid},
     cell::Cell,
-    snapshot::{Snapshot, namespace_name, namespaces},
+    snapshot::{Snapshot, namespace_name},
 };
 
 /// Splits a qualified name such as `public."Orders"`, and folds its unquoted parts to lower case.
@@ -37,7 +37,7 @@ pub(super) fn find(snapshot: &Snapshot, kind: &str, name: &str) -> Option<Oid> {
             Some(snapshot.find(Some(schema), name)?.oid)
         }
         ("regnamespace", [name]) => {
-            namespaces().into_iter().find(|(_, known)| known == name).map(|(oid, _)| oid)
+            snapshot.namespaces().find(|(_, known)| known == name).map(|(oid, _)| oid)
         }
         ("regrole", [name]) => snapshot.roles().find(|(_, known)| known == name).map(|(oid, _)| oid),
         _ => None,

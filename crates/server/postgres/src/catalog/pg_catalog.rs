@@ -7,7 +7,7 @@ use pgwire::api::Type;
 use super::{
     builtin::{self, BUILTIN, Builtin, OWNER, Oid, PG_CATALOG, PUBLIC},
     cell::Cell,
-    snapshot::{Class, ClassKind, Column, DATABASE, OWNER_NAME, PRIVILEGES, Snapshot, namespaces},
+    snapshot::{Class, ClassKind, Column, DATABASE, OWNER_NAME, PRIVILEGES, Snapshot, TEMPORARY},
     table::{Row, SystemTable, row},
 };
 
@@ -48,7 +48,12 @@ pub(super) fn tables() -> Vec<SystemTable> {
             PG_CATALOG,
             "pg_namespace",
             "oid:int nspname nspowner:int nspacl:text[]",
-            |_| namespaces().map(|(oid, name)| row![oid = oid, nspname = name, nspowner = OWNER]).into(),
+            |snapshot| {
+                snapshot
+                    .namespaces()
+                    .map(|(oid, name)| row![oid = oid, nspname = name, nspowner = OWNER])
+                    .collect()
+            },
         ),
     ];
     let derived = exported![
@@ -77,7 +82,7 @@ fn classes(snapshot: &Snapshot) -> Vec<Row> {
             // PostgreSQL's value for an unknown number of rows.
             reltuples = -1,
             relhasindex = class.has_index(),
-            relpersistence = "p",
+            relpersistence = if class.namespace == TEMPORARY { "t" } else { "p" },
             relkind = class.letter(),
             relnatts = class.columns.len() as i64,
             relhasrules = matches!(class.kind, ClassKind::View { .. }),

@@ -55,7 +55,6 @@ pub(super) type LatestSnapshot = Arc<Mutex<Arc<Snapshot>>>;
 
 #[derive(Debug)]
 pub(super) struct SystemSchema {
-    public: Arc<dyn SchemaProvider>,
     latest: LatestSnapshot,
 }
 
@@ -69,10 +68,16 @@ pub(super) fn is_system_table(name: &str) -> bool {
 }
 
 impl SystemSchema {
-    /// Creates the schema that describes the relations in `public`. `functions` are the names of the session's functions.
-    pub(super) fn new(public: Arc<dyn SchemaProvider>, user: &str, functions: BTreeSet<String>) -> Self {
+    /// Creates the schema of a user's connection. `functions` are the names of the session's functions.
+    pub(super) fn new(user: &str, functions: BTreeSet<String>) -> Self {
         let login = Arc::new(Login { user: user.to_owned(), functions });
-        Self { public, latest: Arc::new(Mutex::new(Arc::new(Snapshot::new(login, &[], &[])))) }
+        Self { latest: Arc::new(Mutex::new(Arc::new(Snapshot::new(login, &[], &[])))) }
+    }
+
+    /// Takes the snapshot for the statement that is being planned.
+    pub(super) fn describe(&self, relations: &[Relation]) {
+        let mut latest = self.latest.lock();
+        *latest = Arc::new(Snapshot::new(Arc::clone(&latest.login), &CLASSES, relations));
     }
 
     pub(super) fn latest_snapshot(&self) -> LatestSnapshot {
@@ -89,10 +94,8 @@ impl SchemaProvider for SystemSchema {
 
     async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
         let Some(table) = TABLES.get(name) else { return Ok(None) };
-        let login = Arc::clone(&self.latest.lock().login);
-        let snapshot = Snapshot::new(login, &CLASSES, &Relation::all(&*self.public));
+        let snapshot = Arc::clone(&self.latest.lock());
         let rows = table.batch(&snapshot)?;
-        *self.latest.lock() = Arc::new(snapshot);
         Ok(Some(Arc::new(MemTable::try_new(rows.schema(), vec![vec![rows]])?)))
     }
 

@@ -18,6 +18,8 @@ use crate::types;
 pub(super) const OWNER_NAME: &str = "klamm";
 pub(super) const DATABASE: Oid = 16_384;
 const USER: Oid = 16_385;
+/// The schema of the session's temporary tables.
+pub(super) const TEMPORARY: Oid = 16_386;
 /// The OIDs of users' objects. They fit the 32-bit integers of the system tables.
 const OBJECT_OIDS: std::ops::Range<Oid> = 20_000..i32::MAX as Oid;
 
@@ -126,12 +128,17 @@ impl Class {
     }
 }
 
-pub(super) fn namespaces() -> [(Oid, &'static str); 3] {
-    [(PG_CATALOG, "pg_catalog"), (PUBLIC, "public"), (BUILTIN.information_schema, "information_schema")]
+fn all_namespaces() -> [(Oid, &'static str); 4] {
+    [
+        (PG_CATALOG, "pg_catalog"),
+        (PUBLIC, "public"),
+        (BUILTIN.information_schema, "information_schema"),
+        (TEMPORARY, "pg_temp_1"),
+    ]
 }
 
 pub(super) fn namespace_name(oid: Oid) -> Option<&'static str> {
-    namespaces().into_iter().find(|(known, _)| *known == oid).map(|(_, name)| name)
+    all_namespaces().into_iter().find(|(known, _)| *known == oid).map(|(_, name)| name)
 }
 
 impl Snapshot {
@@ -142,6 +149,12 @@ impl Snapshot {
             login,
             classes: system.iter().cloned().chain(of_users).map(|class| (class.oid, class)).collect(),
         }
+    }
+
+    /// Returns the schemas. That of temporary tables exists only while there are any.
+    pub(super) fn namespaces(&self) -> impl Iterator<Item = (Oid, &'static str)> {
+        let is_used = |oid| self.classes().any(|class| class.namespace == oid);
+        all_namespaces().into_iter().filter(move |(oid, _)| *oid != TEMPORARY || is_used(*oid))
     }
 
     pub(super) fn classes(&self) -> impl Iterator<Item = &Class> {
@@ -159,7 +172,7 @@ impl Snapshot {
             None => class.namespace != BUILTIN.information_schema,
         };
         let found = self.classes().filter(|class| class.name == name).filter(is_in_schema);
-        found.min_by_key(|class| (class.namespace, class.letter() == "i"))
+        found.min_by_key(|class| (class.namespace == PUBLIC, class.letter() == "i"))
     }
 
     /// Returns each index with its table.
@@ -190,7 +203,7 @@ impl Snapshot {
             "CREATE {}INDEX {} ON {}{} USING btree ({})",
             if index.is_primary { "UNIQUE " } else { "" },
             BUILTIN.quote(&class.name),
-            if is_pretty { "" } else { "public." },
+            if is_pretty { String::new() } else { format!("{}.", class.schema()) },
             BUILTIN.quote(&self.class(index.table)?.name),
             class.column_list()
         ))
@@ -205,7 +218,7 @@ impl Snapshot {
 
 /// Returns the class of a relation, and those of its indexes.
 fn classes_of(relation: &Relation, oids: &mut OidAllocator) -> Vec<Class> {
-    let name = &relation.name;
+    let (name, namespace) = (&relation.name, if relation.is_temporary { TEMPORARY } else { PUBLIC });
     let is_view = relation.is_plain_view() || relation.is_materialized_view();
     let column = |field: &Arc<Field>| {
         let default = relation.defaults.get(field.name());
@@ -228,7 +241,7 @@ fn classes_of(relation: &Relation, oids: &mut OidAllocator) -> Vec<Class> {
         classes.push(Class {
             oid: oids.allocate(&[name, "index", &index]),
             companion: oids.allocate(&[name, "constraint", &index]),
-            namespace: PUBLIC,
+            namespace,
             name: index,
             kind: ClassKind::Index(Index {
                 table: oid,
@@ -251,13 +264,13 @@ fn classes_of(relation: &Relation, oids: &mut OidAllocator) -> Vec<Class> {
         true => ClassKind::View {
             is_materialized: relation.is_materialized_view(),
             query: relation.query.clone(),
-            sources: relation.sources(),
+            sources: relation.sources.clone(),
         },
         false => ClassKind::Table { takes_inserts, takes_updates, has_index: !classes.is_empty() },
     };
     let privileges = PRIVILEGES.map(|(name, _)| name).into_iter().filter(is_granted).collect();
     let companion = oids.allocate(&[name, "rule"]);
-    classes.push(Class { oid, companion, namespace: PUBLIC, name: name.clone(), kind, columns, privileges });
+    classes.push(Class { oid, companion, namespace, name: name.clone(), kind, columns, privileges });
     classes
 }
 
