@@ -106,3 +106,9 @@ def test_records_of_another_avro_schema_are_not_misread(broker):
         answer = json.load(broker.post(f"SELECT count, cents FROM v{id} ORDER BY count"))
         assert answer["rows"] == [{"count": 3, "cents": 99}, {"count": None, "cents": None}]
         assert f"the schema id is {15 - id}, and that of the table is {id}" in answer["warnings"][0]
+
+
+@pytest.mark.parametrize("form", ["csv", "json", "ndjson"])
+def test_the_shell_reports_the_reason_of_a_late_error(broker, form):
+    with pytest.raises(Refused, match="(?i)^klamm: .*by zero"):
+        broker.klamm("sql", "--server", broker.http, "-o", form, "-c", "SELECT n, 1 / (n - 200000) FROM generate_series(1, 300000) n")

@@ -17,6 +17,8 @@ use crate::cli::CliError;
 const WARNINGS_HEADER: &str = "klamm-warnings";
 /// The size limit of an error response. Rows are streamed, and have no limit.
 const ERROR_BODY_BYTES_MAX: usize = 64 << 20;
+/// How much of a response's end is searched for the reason of a late failure.
+const REASON_BYTES_MAX: usize = 16 << 10;
 
 pub(super) struct Server {
     pub(super) url: Url,
@@ -84,8 +86,14 @@ impl Server {
         // Prefer the trailer, because the header may have fewer warnings. The header is the fallback if a proxy drops the trailer.
         let mut warnings = response.headers().get(WARNINGS_HEADER).cloned();
         let mut body = response.into_body();
-        while let Some(frame) = body.next_frame().await.map_err(|error| self.failure(error))? {
-            out.write_all(frame.data_ref().map_or(&[], |data| data))?;
+        let mut tail = Vec::new();
+        let failure =
+            |error, tail: &[u8]| late_reason(tail).map_or_else(|| self.failure(error), CliError::failed);
+        while let Some(frame) = body.next_frame().await.map_err(|error| failure(error, &tail))? {
+            let data = frame.data_ref().map_or(&[][..], |data| data);
+            out.write_all(data)?;
+            tail.extend(&data[data.len().saturating_sub(REASON_BYTES_MAX)..]);
+            tail.drain(..tail.len().saturating_sub(REASON_BYTES_MAX));
             warnings =
                 frame.trailers_ref().and_then(|fields| fields.get(WARNINGS_HEADER).cloned()).or(warnings);
         }
@@ -141,4 +149,14 @@ impl Server {
             _ => format!("the response from {url} was interrupted: {error}"),
         })
     }
+}
+
+/// Returns the reason with which the broker ends the body of a statement that fails after its first rows, before it breaks the connection.
+fn late_reason(tail: &[u8]) -> Option<String> {
+    let tail = String::from_utf8_lossy(tail);
+    let line = tail.strip_suffix('\n')?.lines().next_back()?;
+    let of_json = |(_, reason): (&str, &str)| serde_json::from_str(reason.strip_suffix('}')?).ok();
+    let in_json =
+        line.rsplit_once("],\"error\":").or(line.strip_prefix("{\"error\":").map(|reason| ("", reason)));
+    in_json.and_then(of_json).or_else(|| line.strip_prefix("error: ").map(str::to_owned))
 }
