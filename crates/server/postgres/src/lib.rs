@@ -7,7 +7,7 @@
 //! Code map: `wire` reads and writes messages, `framing` validates them, and `login` authenticates a client. `conversation` handles the
 //! client's messages. `local` recognizes the statements that concern only the connection, and `cursor` sends rows. `types` maps types;
 //! `encode`, `decode` and `numeric` convert values. `copy` and `upload` implement `COPY`. `catalog` provides PostgreSQL's system tables,
-//! and `reflection` rewrites the queries with which drivers inspect them. `settings` lists the fixed settings of a connection, and
+//! and `reflection` replaces asyncpg's query for types. `settings` lists the fixed settings of a connection, and
 //! `access_mode` tracks whether it may write.
 
 mod access_mode;

@@ -1,5 +1,5 @@
 //! Keeps DataFusion 55 from the optimizations that would change a result. Each guard names the fault that it avoids, and
-//! `testing/conformance/sql/scripts/optimizer.sql` has a query for it. A guard can go once that query is right without it.
+//! `testing/conformance/sql/oracle/optimizer.sql` has a query for it. A guard can go once that query is right without it.
 //!
 //! `expressions` hides expressions from the simplifier, `logical` and `physical` skip rules for some plans, `fence` hides wrong orderings,
 //! and `extremes` replaces two aggregates.
