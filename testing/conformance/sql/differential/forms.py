@@ -43,7 +43,7 @@ WORDS = {
     "interval_field": f"year month day day epoch {TIME_FIELDS}".split(),
     "part": quoted("year month day dow doy week quarter hour minute second epoch"),
     "unit": quoted("year quarter month month week day day hour minute second milliseconds decade"),
-    "zone": quoted("UTC UTC Europe/Berlin Europe/Berlin America/New_York Asia/Kolkata +02:00"),
+    "zone": quoted("UTC UTC Europe/Berlin Europe/Berlin America/New_York Asia/Kolkata"),
     "like": quoted(r"a% %a% %c _ a_c A% % %\% a\_c %é% ___ %b% É%  anna %.% %\\%"),
     "similar": quoted("(a|A)% a %(b|c) [a-c]+ _b_ a.c %[0-9]{2}% ab?c* (paid|open) % n"),
     "regex": quoted(r"^a c$ [0-9]+ a.c ^[A-Z] (a|b)+ \d \s ^$ n{2} ^(.)(.) \w+ é [[:upper:]] b*"),

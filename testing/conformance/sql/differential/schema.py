@@ -1,5 +1,6 @@
 """A seed's tables and topics, with their rows. A column's name implies its type, so that any two tables can be joined with USING."""
 
+import re
 from dataclasses import dataclass
 
 from .rng import Rng
@@ -40,7 +41,7 @@ class Column:
         """Values that fit the column."""
         if self.name == "k":
             return ["0", "1", "2", "3", "4"]
-        if self.declaration.startswith("varchar"):
+        if self.declaration.startswith("varchar("):
             return [text for text in POOLS[Type.TEXT] if len(text) <= int(self.declaration[8:-1])]
         return POOLS[self.type]
 
@@ -110,6 +111,8 @@ def random_schema(seed: int) -> Schema:
         columns = random_columns(rng, rng.randint(8, 12))
         schema.tables.append(Table(name, columns, has_key=True))
         create = f"CREATE TABLE {name} ({', '.join(f'{column.name} {column.declaration}' for column in columns)})"
+        if is_topic:
+            create = re.sub(r"varchar\(\d+\)", "varchar", create)
         schema.postgres_setup.append(create)
         schema.klamm_setup.append(f"{create} WITH (format = 'json', partitions = {PARTITIONS})" if is_topic else create)
         for number, rows in enumerate(random_batches(rng, columns, count)):

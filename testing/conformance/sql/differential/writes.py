@@ -56,9 +56,13 @@ class Writes:
             if at >= 3 and rng.chance(0.15) and "varchar" not in declared.declaration:
                 value = queries.make.of_type(declared.type, scope, 1)
                 items.append(syntax(f"CAST({{}} AS {declared.declaration}) AS {declared.name}", value))
+            elif "varchar" in declared.declaration:
+                # A copy of the column has no length in Klamm.
+                items.append(syntax(f"CAST({{}} AS text) AS {declared.name}", value))
             elif at < 3 or rng.chance(0.3):
                 items.append(value)
-        return syntax("SELECT {} FROM {} {}", syntax("*") if rng.chance(0.25) else listed(items), relation.node, self.where(queries, scope))
+        is_whole = rng.chance(0.4) and not any("varchar" in column.declaration for column in table.columns)
+        return syntax("SELECT {} FROM {} {}", syntax("*") if is_whole else listed(items), relation.node, self.where(queries, scope))
 
     def create_table_as(self, name: str) -> Node:
         return syntax(f"CREATE TABLE {self.rng.one_of('', '', '', 'IF NOT EXISTS ')}{name} AS {{}}", self.projection())
