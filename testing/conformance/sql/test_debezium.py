@@ -129,7 +129,7 @@ def test_the_last_event_of_each_key_counts(broker):
             *(event("u", key, unchanged | {"n": n}, large) for key, n in [(1, 1), (1, 2), (2, 3)]),
         ],
     )
-    assert toast.rows("id, text, bytes::text, list, n") == [(1, "long", "raw", [1], 2), (2, None, None, None, 3)]
+    assert toast.rows("id, text, encode(bytes, 'hex'), list, n") == [(1, "long", b"raw".hex(), [1], 2), (2, None, None, None, 3)]
     assert "in the column text that no event has (set REPLICA IDENTITY FULL): 1" in toast.warnings
 
     for sql, error in [

@@ -117,11 +117,12 @@ def test_running_again_writes_nothing_twice(broker):
     assert broker.sql("SELECT count(*) FROM target") == [(2201,)]
 
 
-def test_a_time_as_text_is_the_records_text(broker):
+def test_a_time_is_the_records_text_only_without_a_cast(broker):
     put(broker, "t", '{"at":"2026-05-01T00:30:00+02:00"}')
-    for text in ["left(at, 10)", "left(at || '', 10)", "left(concat(at, ''), 10)", "left(CAST(at AS TEXT), 10)"]:
-        rows, warnings = ask(broker, f"SELECT {text} FROM t")
-        assert rows == [("2026-05-01",)] and "uses times as text" in warnings, text
+    for text in ["at || ''", "concat(at, '')", "CAST(at AS TEXT)"]:
+        assert ask(broker, f"SELECT {text} FROM t WHERE at < '2026-04-30 23:00'") == ([("2026-04-30 22:30:00+00",)], ""), text
+    rows, warnings = ask(broker, "SELECT left(at, 10) FROM t")
+    assert rows == [("2026-05-01",)] and "uses times as text" in warnings
     with pytest.raises(Refused, match="Divide by zero"):
         broker.sql("SELECT substr(at, 1, 2), 1 / _offset FROM t")
     broker.sql("INSERT INTO t VALUES ('2026-06-01T10:00:00-03:00')")

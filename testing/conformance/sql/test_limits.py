@@ -18,7 +18,7 @@ def test_forms_of_answers(broker):
     with pytest.raises(http.client.IncompleteRead) as broken:
         broker.post(fails_late).read()
     assert "zero" in json.loads(broken.value.partial)["error"]
-    with pytest.raises(Refused, match="was interrupted"):
+    with pytest.raises(Refused, match="Divide by zero"):
         broker.klamm("sql", "--server", broker.http, "-o", "csv", "-c", fails_late)
 
 

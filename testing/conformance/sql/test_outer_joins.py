@@ -1,7 +1,6 @@
 """The columns of outer joins with USING, compared with DuckDB."""
 
 import itertools
-import json
 
 import duckdb
 import pytest
@@ -25,5 +24,6 @@ def test_shared_column_comes_from_the_table_with_a_row(shared_broker, kind):
 
 
 @pytest.mark.parametrize("joins", ["a NATURAL FULL JOIN z", "a FULL JOIN z USING (id) FULL JOIN z AS other USING (id)"])
-def test_other_forms_get_a_warning(shared_broker, joins):
-    assert "join with ON" in " ".join(json.load(shared_broker.post(f"{TABLES} SELECT x FROM {joins}"))["warnings"])
+def test_natural_and_chained_joins_share_their_column(shared_broker, joins):
+    sql = f"{TABLES} SELECT id, x FROM {joins} ORDER BY id"
+    assert shared_broker.sql(sql) == duckdb.sql(sql).fetchall()

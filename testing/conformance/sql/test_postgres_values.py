@@ -297,8 +297,6 @@ def test_any_is_a_lookup(shared_broker):
     assert plan("indexed WHERE id = ANY($1)", [1, 2, 5, 7, 9]) == plan("indexed WHERE id = ANY(ARRAY[1, 2, 5, 7, 9])") == listed
     assert plan("keyed WHERE _key = ANY($1)", ["a", "c"]) == plan("keyed WHERE _key IN ('a', 'c')")
     assert shared_broker.sql("SELECT _key FROM keyed WHERE _key = ANY($1)", parameters=[["a", "c", "d", "e", None]]) == [("a",)]
-    # Stored views have this name for a column without an alias.
-    assert shared_broker.objects("SELECT n = ANY(ARRAY[1]) FROM keyed LIMIT 1") == [{"array_has(make_array(Int64(1)),keyed.n)": True}]
 
 
 def test_two_lists_of_one_column_keep_its_null(klamm, postgres):

@@ -311,3 +311,26 @@ def test_a_backup_has_whole_transactions(start, folder):
     target.klamm("restore", folder / "archive")
     assert target.sql(SURPLUS) == [(0,)]
     assert place_order(target, 0)
+
+
+def test_now_stands_still_in_a_transaction(broker):
+    broker.sql("CREATE TABLE stamped (n INT, at TIMESTAMPTZ DEFAULT now())")
+    with broker.connect(autocommit=False) as connection:
+        (first,) = connection.execute("SELECT now()").fetchone()
+        connection.execute("INSERT INTO stamped (n) VALUES (1)")
+        connection.execute("INSERT INTO stamped VALUES (2, current_timestamp)")
+        assert connection.execute("SELECT DISTINCT at, (SELECT now()) FROM stamped").fetchall() == [(first, first)]
+        connection.commit()
+        assert connection.execute("SELECT now()").fetchone()[0] > first
+
+
+def test_a_table_is_not_replaced_by_a_copy_that_lacks_rows(broker):
+    broker.sql("CREATE TABLE swapped AS SELECT 1 AS n")
+    swap = "CREATE TABLE copied AS SELECT * FROM swapped; DROP TABLE swapped; ALTER TABLE copied RENAME TO swapped"
+    with broker.connect(autocommit=False) as connection:
+        connection.execute(swap)
+        broker.sql("INSERT INTO swapped VALUES (9)")
+        with pytest.raises(psycopg.errors.SerializationFailure):
+            connection.commit()
+        connection.execute(swap)
+    assert broker.sql("SELECT n FROM swapped ORDER BY n") == [(1,), (9,)]

@@ -167,3 +167,15 @@ def test_a_backlog_waits_for_a_silent_partition_within_its_memory(start):
     broker.produce("e", [{"ms": 10**9}], "-p", "1")
     broker.settle("v")
     assert broker.view("v")["late"] == 0
+
+
+def test_a_view_writes_only_to_a_topic_of_results(broker):
+    broker.produce("clicks", [{"n": 1}])
+    broker.produce("orders", [{"id": 7}])
+    with pytest.raises(Refused, match="records that are not a view's"):
+        broker.sql("CREATE MATERIALIZED VIEW orders AS SELECT n FROM clicks")
+    assert len(broker.records("orders")) == 1
+    for copies in [1, 2]:
+        broker.sql("CREATE MATERIALIZED VIEW copied AS SELECT n FROM clicks")
+        eventually(lambda: len(broker.records("copied")), copies)
+        broker.sql("DROP MATERIALIZED VIEW copied")

@@ -174,3 +174,28 @@ def test_a_file_is_loaded_into_a_new_topic(broker):
     with pytest.raises(Refused, match="already"):
         broker.sql(load)
     assert (broker.sql("SELECT * FROM t"), len(broker.records("t"))) == ([(1, "a"), (2, None)], 2)
+
+
+def test_inferred_columns_fill_those_of_their_names(broker):
+    (broker.folder / "files").mkdir(exist_ok=True)
+    (broker.folder / "files/next.csv").write_text("order_id,quantity,cents\n7,8,900\n")
+    (broker.folder / "files/other.csv").write_text("quantity,price,order_id\n1,2,3\n")
+    broker.produce("sales", [{"order_id": 1, "quantity": 2, "cents": 300}])
+    broker.sql("INSERT INTO sales SELECT * FROM 'files/next.csv'")
+    with pytest.raises(Refused, match="neither by position nor by name"):
+        broker.sql("INSERT INTO sales SELECT * FROM 'files/other.csv'")
+    broker.sql("CREATE TABLE kept (order_id INT, quantity INT, cents INT)")
+    broker.sql("INSERT INTO kept SELECT * FROM sales")
+    assert broker.sql("SELECT * FROM kept ORDER BY 1") == [(1, 2, 300), (7, 8, 900)]
+
+
+@pytest.mark.parametrize("suffix", ["parquet", "csv", "json"])
+@pytest.mark.parametrize("failing_row", [1, 90_000])
+def test_a_failed_copy_keeps_the_file(broker, suffix, failing_row):
+    (broker.folder / "files").mkdir(exist_ok=True)
+    broker.sql(f"COPY (SELECT g FROM generate_series(1, 10) g) TO 'files/kept.{suffix}'")
+    for name in ["kept", "new"]:
+        with pytest.raises(Refused, match="zero"):
+            broker.sql(f"COPY (SELECT 1 / (g - {failing_row}) AS g FROM generate_series(1, 100000) g) TO 'files/{name}.{suffix}'")
+    assert broker.sql(f"SELECT sum(g) FROM 'files/kept.{suffix}'") == [(55,)]
+    assert not (broker.folder / f"files/new.{suffix}").exists()

@@ -21,9 +21,7 @@ use datafusion::{
     prelude::{SessionConfig, SessionContext},
 };
 use klamm_sql_core::{
-    Renderer, ResultFormat, Statement, TableSchema, Warnings,
-    exact::OverflowRetry,
-    functions, json, planning,
+    Renderer, ResultFormat, Statement, TableSchema, Warnings, exact::OverflowRetry, functions, json, planning,
 };
 use tokio::runtime::{Builder, Runtime};
 use wasm_bindgen::prelude::*;
@@ -103,9 +101,8 @@ impl Engine {
         let (warnings, widening) = (Arc::default(), OverflowRetry::default());
         let state =
             SessionStateBuilder::new_with_default_features().with_config(config).with_runtime_env(limits);
-        let context = SessionContext::new_with_state(
-            planning::add_rules(state, &warnings, &widening).build(),
-        );
+        let context =
+            SessionContext::new_with_state(planning::add_rules(state, &warnings, &widening).build());
         functions::register(&context, &warnings);
         let runtime = Builder::new_current_thread().build()?;
         Ok(Self { runtime, context, tables: BTreeMap::new(), warnings, widening })

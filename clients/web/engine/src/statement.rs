@@ -14,7 +14,9 @@ use datafusion::{
     prelude::{DataFrame, SQLOptions},
 };
 use klamm_sql_core::{
-    Statement, UpdateOrDelete, exact, legacy::Rules, planning, postgres,
+    Statement, UpdateOrDelete, exact,
+    legacy::Rules,
+    planning, postgres,
     windows::{self, WindowAssigner},
     zones,
 };
@@ -24,10 +26,11 @@ use crate::{Engine, Rows, Write};
 impl Engine {
     pub(crate) async fn run(&self, text: &str) -> Result<(Rows, Option<Write>)> {
         let mut parsed = Statement::one(text)?.parse()?;
-        zones::rewrite_at_time_zone(&mut parsed);
+        zones::rewrite_at_time_zone(&mut parsed, Rules::Postgres);
         exact::rewrite_literals(&mut parsed)?;
         postgres::resolve_joins(&mut parsed, Rules::Postgres, &|name| {
-            let visible = self.table(name).ok()?.schema.fields().iter().map(|field| field.name().clone()).collect();
+            let visible =
+                self.table(name).ok()?.schema.fields().iter().map(|field| field.name().clone()).collect();
             Some(postgres::TableColumns { visible, primary_key: Vec::new() })
         })?;
         windows::expand_windows(&mut parsed, WindowAssigner::Query)?;

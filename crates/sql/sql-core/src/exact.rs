@@ -38,14 +38,13 @@ use datafusion::{
 
 use self::overflow::PrecisionLossReporter;
 pub(crate) use self::{
-    coercion::COMMON_TYPE_FUNCTIONS,
-    literals::rewrite_literals_of,
-    overflow::overflow,
-    unconstrained::{UNCONSTRAINED, unconstrained_operand},
+    coercion::COMMON_TYPE_FUNCTIONS, literals::rewrite_literals_of, overflow::overflow,
+    unconstrained::unconstrained_operand,
 };
 pub use self::{
     literals::{floats_as_reals, rewrite_literals},
     overflow::OverflowRetry,
+    unconstrained::UNCONSTRAINED,
 };
 use crate::{Warnings, rewrite::rewrite_node, windows::SessionRule};
 

@@ -1,13 +1,19 @@
-//! The rules by which earlier releases planned queries. Their materialized views keep them, because their state and their tables have the
-//! resulting types and values (`docs/adr/0066`, `docs/adr/0107`).
+//! The rules by which earlier releases planned queries. Their views keep them, so that their results stay the same, and fit their
+//! stored state (`docs/adr/0066`, `docs/adr/0107`).
 
 use datafusion::{
     common::{
         config::{ConfigExtension, ConfigOptions},
         extensions_options,
+        tree_node::{Transformed, TreeNodeRecursion},
     },
+    error::Result,
+    logical_expr::{LogicalPlan, LogicalPlanBuilder},
     prelude::SessionContext,
 };
+
+/// The alias above the plan of a view with earlier rules. It has a space, which no table's name has.
+const FORMER_VIEW: &str = "former view";
 
 /// The rules by which a session plans its statements, oldest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,4 +52,29 @@ impl Rules {
         let legacy = LegacyRules { labels_zones: self == Self::LabelledZones };
         context.state_ref().write().config_mut().options_mut().extensions.insert(legacy);
     }
+}
+
+/// Marks the plan of a view with earlier rules, so that a statement which reads it leaves its types and casts alone.
+///
+/// # Errors
+/// If the plan's columns have no distinct names.
+pub fn mark_as_former(view: LogicalPlan) -> Result<LogicalPlan> {
+    LogicalPlanBuilder::from(view).alias(FORMER_VIEW)?.build()
+}
+
+/// Rewrites the nodes of a plan and of its subqueries bottom-up, except for those of marked views.
+pub(crate) fn transform_current(
+    plan: LogicalPlan,
+    rule: impl FnMut(LogicalPlan) -> Result<Transformed<LogicalPlan>>,
+) -> Result<Transformed<LogicalPlan>> {
+    let skip_former = |node| {
+        let is_former =
+            matches!(&node, LogicalPlan::SubqueryAlias(view) if view.alias.table() == FORMER_VIEW);
+        Ok(Transformed::new(
+            node,
+            false,
+            if is_former { TreeNodeRecursion::Jump } else { TreeNodeRecursion::Continue },
+        ))
+    };
+    plan.transform_down_up_with_subqueries(skip_former, rule)
 }

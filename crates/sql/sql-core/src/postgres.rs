@@ -11,9 +11,11 @@
 //! 4. After DataFusion's coercion, `casts` replaces conversions from text, `ordering` compares intervals by their length, `guards` keeps the
 //!    optimizer from wrong steps, and `sharing` evaluates only once what might give other rows the second time.
 //!
-//! `interval` and `text` are the pure arithmetic and the text forms of values, and `interval_aggregates` adds intervals up.
+//! `interval` and `text` are the pure arithmetic and the text forms of values, and `interval_aggregates` adds intervals up. `clock` stops
+//! the time for a transaction.
 
 mod casts;
+mod clock;
 mod functions;
 mod guards;
 mod interval;
@@ -42,7 +44,9 @@ use datafusion::{
 };
 
 pub use self::{
-    functions::{OUTPUT_TEXT, TO_TEXT},
+    casts::assign_texts,
+    clock::fix_time,
+    functions::TO_TEXT,
     joins::{TableColumns, resolve_joins},
 };
 pub(crate) use self::{

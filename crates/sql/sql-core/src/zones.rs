@@ -23,6 +23,7 @@ use datafusion::{
 
 use crate::{
     excerpt,
+    legacy::Rules,
     operators::call,
     time::{ParsedTime, to_event_times, unit_nanos},
     visit,
@@ -117,14 +118,17 @@ impl Zone {
 
 /// Rewrites each `time AT TIME ZONE zone` to `timezone(zone, time)`, and returns whether there was any. DataFusion would plan it as a cast
 /// that only labels the instant with the zone.
-pub fn rewrite_at_time_zone(statement: &mut Statement) -> bool {
-    let mut rewriter = AtTimeZoneRewriter::default();
+pub fn rewrite_at_time_zone(statement: &mut Statement, rules: Rules) -> bool {
+    let mut rewriter =
+        AtTimeZoneRewriter { has_local_literals: rules != Rules::Postgres, has_changed: false };
     let _ = visit(statement, &mut rewriter);
     rewriter.has_changed
 }
 
 #[derive(Default)]
 pub(crate) struct AtTimeZoneRewriter {
+    /// Whether a text without an offset is a local time, and not an instant in UTC.
+    has_local_literals: bool,
     has_changed: bool,
 }
 
@@ -140,7 +144,11 @@ impl VisitorMut for AtTimeZoneRewriter {
         {
             let time_of_day = text.trim().get("2026-01-31T".len()..).unwrap_or_default();
             let has_zone = time_of_day.contains(|next: char| !next.is_ascii_digit() && !":. ".contains(next));
-            let zone_info = if has_zone { TimezoneInfo::WithTimeZone } else { TimezoneInfo::None };
+            let zone_info = if has_zone || !self.has_local_literals {
+                TimezoneInfo::WithTimeZone
+            } else {
+                TimezoneInfo::None
+            };
             let data_type = SqlType::Timestamp(None, zone_info);
             time = Expr::Cast {
                 kind: CastKind::Cast,

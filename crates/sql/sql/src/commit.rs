@@ -19,8 +19,6 @@ use klamm_client::{Origin, ProducerOptions};
 use self::publish::Publication;
 pub(crate) use self::recovery::finish_records_when_seen;
 use crate::{
-    ErrorKind,
-    delta::TableChange,
     error::broker_error,
     gc,
     scope::Scope,
@@ -40,7 +38,8 @@ impl Scope {
     }
 
     async fn publish(&self, ended: Transaction) -> Result<()> {
-        let Transaction { changes, pinned, table_lock, .. } = ended;
+        let Transaction { changes, mut pinned, opened, table_lock, .. } = ended;
+        pinned.extend(opened.into_iter().filter(|(id, _)| changes.drops_table(id)));
         let changes_store = changes.changes_store();
         let (temporary, lasting): (Vec<_>, Vec<_>) =
             changes.tables.values().cloned().partition(|table| changes.is_temporary(&table.id));
@@ -53,18 +52,15 @@ impl Scope {
         }
         let (mut dropped, mut committed) = (Vec::new(), Vec::new());
         if changes_store {
-            for table in &tables {
-                // The entries that the transaction changes are checked under their locks.
-                if !entries.contains_key(&table.name) {
-                    self.check_is_not_dropped(table).await?;
-                }
-            }
+            // The entries that the transaction changes are checked under their locks.
+            let named = tables.iter().filter(|table| !entries.contains_key(&table.name));
+            let names = named.map(|table| (table.name.clone(), table.id.clone())).collect();
             let pinned_versions = pinned.iter().map(|(id, table)| (id.clone(), table.version())).collect();
             let only_read: Vec<_> =
                 pinned.into_values().filter(|read| tables.iter().all(|table| table.id != read.id)).collect();
             tables.extend(only_read);
             let audit = Some((self.caller.clone(), audit));
-            let publication = Publication { entries, tables, staged, pinned_versions, audit };
+            let publication = Publication { entries, tables, staged, pinned_versions, names, audit };
             (dropped, committed) =
                 Box::pin(publication.commit(&self.shared, &self.context, table_lock)).await?;
         } else {
@@ -91,14 +87,6 @@ impl Scope {
             Box::pin(gc::sweep(&self.shared)).await;
         }
         Ok(())
-    }
-
-    async fn check_is_not_dropped(&self, table: &TableChange) -> Result<()> {
-        let store = self.shared.store()?;
-        match store.committed_entry(&store.apply_records().await?, &table.name).await? {
-            Some(entry) if entry.table_id() == Some(&table.id) => Ok(()),
-            _ => Err(ErrorKind::conflict_error(&table.name)),
-        }
     }
 
     async fn send_records(&self, topic: &str, held: &[Arc<HeldRecords>]) -> Result<()> {

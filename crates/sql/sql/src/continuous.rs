@@ -36,7 +36,6 @@ use std::{sync::Arc, time::Duration};
 
 use datafusion::{catalog::TableProvider, common::plan_err, error::Result};
 use klamm_client::{Client, Compression, NewTopic, TopicPartition};
-use klamm_model::FormatLevel;
 use klamm_sql_core::{exact, legacy::Rules};
 
 use self::{pipeline::Pipeline, tombstones::is_compacted};
@@ -98,7 +97,6 @@ impl MaterializedView {
         if !scope.shared.runs_views {
             return plan_err!("a materialized view runs in a broker: use `klamm sql --server`");
         }
-        scope.shared.require_level(FormatLevel::POSTGRES_QUERIES, "a new materialized view")?;
         let change_events = Box::pin(scope.bind_change_event_source(&query)).await?;
         let upsert = match (options.text("upsert"), &change_events) {
             (Some("true"), _) | (None, Some(_)) => Some(true),
@@ -134,7 +132,7 @@ impl MaterializedView {
         let view = Self {
             id: scope.shared.new_table_id(name),
             is_paused: false,
-            query: format!("{}{query}", stored_query::PREFIX),
+            query: stored_query::new(&query),
             has_double_floats: true,
             has_standard_rules: true,
             owner: scope.caller.clone(),
@@ -203,10 +201,10 @@ impl MaterializedView {
     }
 
     fn rules(&self) -> Rules {
-        match (self.has_standard_rules, self.query.starts_with(stored_query::PREFIX)) {
+        match (self.has_standard_rules, stored_query::is_former(&self.query)) {
             (false, _) => Rules::LabelledZones,
-            (true, false) => Rules::DataFusion,
-            (true, true) => Rules::Postgres,
+            (true, true) => Rules::DataFusion,
+            (true, false) => Rules::Postgres,
         }
     }
 

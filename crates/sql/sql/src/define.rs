@@ -7,7 +7,6 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use datafusion::{arrow::datatypes::Fields, common::plan_err, error::Result};
 use klamm_client::{ErrorCode, NewTopic};
-
 use klamm_model::FormatLevel;
 
 use crate::{
@@ -62,15 +61,14 @@ impl Scope {
                 _ => return name_conflict_result(name, if_exists, "topic").map(|()| false),
             }
         }
-        if let NewCatalogObject::Materialized { query, .. }
-        | NewCatalogObject::CatalogEntry(CatalogEntry::View { query }) = &object
-        {
-            self.depend_on(name, names_in(query).0).await?;
-        }
-        if let NewCatalogObject::CatalogEntry(CatalogEntry::View { query }) = &object
-            && stored_query::needs_prefix(query)
-        {
-            self.shared.require_level(FormatLevel::POSTGRES_QUERIES, "a view with these operators")?;
+        let query = match &object {
+            NewCatalogObject::Materialized { query, .. } => Some(query.clone()),
+            NewCatalogObject::CatalogEntry(CatalogEntry::View { query }) => Some(stored_query::read(query)),
+            _ => None,
+        };
+        if let Some(query) = query {
+            self.shared.require_level(FormatLevel::POSTGRES_QUERIES, "a new view")?;
+            self.depend_on(name, names_in(&query).0).await?;
         }
         let (entry, table) = self.build_entry(name, object).await?;
         {

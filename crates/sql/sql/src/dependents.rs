@@ -24,7 +24,7 @@ use crate::{
 /// Returns the names that a view resolves whenever it runs. A materialized view is not affected by the definitions of its input topics.
 pub(crate) fn names_read_by(entry: &CatalogEntry) -> BTreeSet<String> {
     match entry {
-        CatalogEntry::View { query } => names_in(query).0,
+        CatalogEntry::View { query } => names_in(&stored_query::read(query)).0,
         CatalogEntry::Materialized(view) => {
             let mut names = names_in(&stored_query::read(&view.query)).0;
             names.retain(|name| {
@@ -62,8 +62,8 @@ pub(crate) fn following_rename(
     if !names_read_by(view).contains(old) {
         return Ok(view.clone());
     }
-    if let CatalogEntry::View { query } = view {
-        let mut parsed = Statement::one(query)?.parse()?;
+    if let CatalogEntry::View { query: stored } = view {
+        let mut parsed = Statement::one(&stored_query::read(stored))?.parse()?;
         let _ = visit(&mut parsed, &mut TableRenamer { old, new });
         let _ = visit(&mut parsed, &mut SchemaRemover(old));
         let query = parsed.to_string();
@@ -73,6 +73,7 @@ pub(crate) fn following_rename(
             && !expressions.contains(old)
             && !expressions.contains(new)
         {
+            let query = if stored_query::is_former(stored) { query } else { stored_query::new(&query) };
             return Ok(CatalogEntry::View { query });
         }
     }

@@ -12,7 +12,10 @@ use datafusion::{
 };
 
 use crate::{
-    Access, Caller, Statement, dependents::names_in, entry::CatalogEntry, table::StoredTable,
+    Access, Caller, Statement,
+    dependents::names_in,
+    entry::{CatalogEntry, stored_query},
+    table::StoredTable,
     topic::TopicTable,
 };
 
@@ -88,7 +91,8 @@ impl Relation {
             Some(CatalogEntry::View { query, .. }) => (RelationKind::View, Some(query)),
             Some(CatalogEntry::Materialized(view)) => (RelationKind::MaterializedView, Some(&view.query)),
         };
-        let sources: Vec<_> = query.into_iter().flat_map(|query| names_in(query).0).collect();
+        let query = query.map(|stored| stored_query::read(stored));
+        let sources: Vec<_> = query.iter().flat_map(|query| names_in(query).0).collect();
         let may_see_query = is_allowed(Access::Read, name)
             && sources.iter().all(|source| is_allowed(Access::Describe, source));
         let columns = table.map(|table| columns(state, table)).unwrap_or_default();
@@ -109,7 +113,7 @@ impl Relation {
             columns,
             primary_key,
             indexes,
-            query: query.filter(|_| may_see_query).cloned(),
+            query: query.filter(|_| may_see_query),
             sources,
             is_temporary: false,
             rights: [Access::Read, Access::Write]

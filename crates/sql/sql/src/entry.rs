@@ -27,7 +27,7 @@ pub(crate) enum CatalogEntry {
         debezium: Option<DebeziumOptions>,
     },
     View {
-        #[serde(with = "stored_query")]
+        /// As in [`stored_query`].
         query: String,
     },
     External {

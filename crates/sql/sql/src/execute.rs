@@ -16,13 +16,13 @@ use datafusion::{
     prelude::DataFrame,
 };
 use futures_util::{TryStreamExt as _, stream};
-use klamm_sql_core::quoted;
+use klamm_sql_core::{postgres, quoted};
 use parking_lot::Mutex;
 
 use crate::{
     Access, Caller, ErrorKind,
     entry::CatalogEntry,
-    lossless,
+    export, lossless,
     plan::{IfExists, NewCatalogObject, PlannedStatement},
     scope::Scope,
     table::StoredTable,
@@ -71,7 +71,10 @@ impl Scope {
     }
 
     async fn write_table(&self, mut write: TableWrite) -> Result<SendableRecordBatchStream> {
-        write.plans_mut().into_iter().try_for_each(|plan| self.check_plan(plan))?;
+        for plan in write.plans_mut() {
+            self.check_plan(plan)?;
+            *plan = postgres::assign_texts(std::mem::take(plan))?;
+        }
         match Box::pin(write.run(self)).await? {
             // `RETURNING` is evaluated now, because its errors must prevent the commit.
             (_, Some(returned)) => buffered(returned).await,
@@ -94,6 +97,9 @@ impl Scope {
             && !matches!(plan, LogicalPlan::Statement(_))
         {
             self.transaction.lock().check_is_autocommit("a write to a file, or in EXPLAIN ANALYZE,")?;
+        }
+        if matches!(plan, LogicalPlan::Copy(_)) {
+            return Box::pin(export::copy_to_file(DataFrame::new(self.context.state(), plan))).await;
         }
         let explains = matches!(plan, LogicalPlan::Explain(_) | LogicalPlan::Analyze(_));
         let rows = self.context.execute_logical_plan(plan).await?.execute_stream().await?;

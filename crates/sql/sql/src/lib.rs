@@ -10,7 +10,7 @@
 //! - The store holds the `delta` tables and each `entry` of the catalog, which changes under a `lock`.
 //! - A [`Session`] runs one caller's statements within the limits, in its `scope`. `resolve` maps names to tables.
 //! - `plan` turns text into an action with `syntax`, `planner` and `parameters`. `execute` runs the action, with `define`, `new_table`,
-//!   `alter`, `rename`, `index`, `write` and `show`. `dependents` finds the names that views read.
+//!   `alter`, `rename`, `index`, `write`, `export` and `show`. `dependents` finds the names that views read.
 //! - A statement's changes collect in the session's `transaction`, which `control` begins and ends, and `commit` publishes. `snapshot` checks
 //!   that a statement sees other transactions whole.
 //! - `start` runs one attempt of a statement, `guess` tracks its assumptions, and `attempts` retries it if the data does not fit the
@@ -35,6 +35,7 @@ mod dialect;
 mod entry;
 mod error;
 mod execute;
+mod export;
 mod file_access;
 mod files;
 mod framed;

@@ -21,8 +21,11 @@ use datafusion::{
     prelude::{cast, ident},
 };
 use klamm_sql_core::{
-    EQUALS_ANY, excerpt, json,
+    EQUALS_ANY,
+    exact::UNCONSTRAINED,
+    excerpt, json,
     number::{Number, parse_non_finite},
+    postgres::TO_TEXT,
 };
 
 use crate::{Description, plan::PlannedStatement};
@@ -223,6 +226,12 @@ fn operand_type_hints<'a>(expr: &'a Expr, schema: &DFSchema) -> Vec<(&'a Expr, O
     };
     match expr {
         Expr::Cast(cast) => vec![(&cast.expr, Some(cast.field.data_type().clone()))],
+        Expr::ScalarFunction(call) if let (TO_TEXT, [value]) = (call.name(), &call.args[..]) => {
+            vec![(value, Some(DataType::Utf8View))]
+        }
+        Expr::ScalarFunction(call) if let (UNCONSTRAINED, [value]) = (call.name(), &call.args[..]) => {
+            vec![(value, Some(DataType::Decimal128(38, 10)))]
+        }
         // `ANY` and `ALL` are planned as calls of these functions, or as comparisons with `array_min` or `array_max`.
         Expr::ScalarFunction(call)
             if let ("array_has" | EQUALS_ANY, [list, item]) = (call.name(), &call.args[..]) =>

@@ -23,6 +23,7 @@ use datafusion::{
 use klamm_sql_core::{json, quoted, windows::WindowAssigner};
 use serde_json::Value;
 
+use crate::entry::stored_query;
 use crate::{
     ErrorKind, Statement,
     alter::NewColumns,
@@ -308,7 +309,7 @@ impl Scope {
                 if !is_query(&self.plan_text(&query).await?) {
                     return plan_err!("a view needs a SELECT");
                 }
-                NewCatalogObject::CatalogEntry(CatalogEntry::View { query })
+                NewCatalogObject::CatalogEntry(CatalogEntry::View { query: stored_query::new(&query) })
             }
         };
         create_action(&view.name, view.or_replace, view.if_not_exists, object)

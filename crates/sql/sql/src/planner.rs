@@ -12,6 +12,7 @@ use datafusion::{
     error::{DataFusionError, Result},
     execution::SessionState,
     logical_expr::{DescribeTable, LogicalPlan, LogicalPlanBuilder, col},
+    prelude::SessionContext,
     sql::{
         parser::{CopyToSource, CopyToStatement, Statement as Parsed},
         sqlparser::{
@@ -26,7 +27,7 @@ use datafusion::{
 };
 use klamm_sql_core::{
     exact,
-    legacy::Rules,
+    legacy::{self, Rules},
     normalized_name, operators, planning,
     postgres::{self, TableColumns},
     visit,
@@ -37,6 +38,7 @@ use klamm_sql_core::{
 use self::insert::Order;
 use crate::{
     Statement,
+    entry::stored_query,
     files::FileTable,
     scope::{Scope, unqualified_name},
     size::{check_cte_expansion, check_plan_size},
@@ -49,6 +51,18 @@ use crate::{
 impl Scope {
     pub(crate) async fn plan_text(&self, text: &str) -> Result<LogicalPlan> {
         Ok(Box::pin(self.plan_parsed(Statement::one(text)?.parse()?, WindowAssigner::Query)).await?.0)
+    }
+
+    /// Plans a plain view by the rules with which it was created.
+    pub(crate) async fn plan_stored_view(&self, stored: &str) -> Result<LogicalPlan> {
+        let (query, state) = (stored_query::read(stored), Box::new(self.context.state()));
+        if !stored_query::is_former(stored) || Rules::of(state.config_options()) != Rules::Postgres {
+            return self.plan_text(&query).await;
+        }
+        let former = SessionContext::new_with_state(*state);
+        planning::use_rules(&former, Rules::DataFusion);
+        let parsed = Statement::one(&query)?.parse()?;
+        legacy::mark_as_former(Box::pin(self.plan_in(&former, parsed, WindowAssigner::Query)).await?.0)
     }
 
     /// Resolves the target of an `INSERT`. A topic's inferred timestamp columns become text, so that strings are written exactly as given.
@@ -178,6 +192,15 @@ impl Scope {
     /// Resolves the statement's table names, and plans it.
     pub(crate) async fn plan_parsed(
         &self,
+        parsed: Parsed,
+        assigner: WindowAssigner,
+    ) -> Result<(LogicalPlan, Vec<WindowCall>)> {
+        self.plan_in(&self.context, parsed, assigner).await
+    }
+
+    async fn plan_in(
+        &self,
+        context: &SessionContext,
         mut parsed: Parsed,
         assigner: WindowAssigner,
     ) -> Result<(LogicalPlan, Vec<WindowCall>)> {
@@ -188,10 +211,10 @@ impl Scope {
         Box::pin(self.name_inserted_columns(&mut parsed)).await?;
         Box::pin(self.plan_insert_source(&mut parsed)).await?;
         Box::pin(self.resolve_file_calls(&mut parsed)).await?;
-        let state = Box::new(self.context.state());
+        let state = Box::new(context.state());
         let rules = Rules::of(state.config_options());
         if rules != Rules::LabelledZones {
-            zones::rewrite_at_time_zone(&mut parsed);
+            zones::rewrite_at_time_zone(&mut parsed, rules);
         }
         exact::rewrite_literals(&mut parsed)?;
         let mut missing = Vec::new();

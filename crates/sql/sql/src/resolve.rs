@@ -8,7 +8,11 @@ use datafusion::{catalog::TableProvider, common::plan_err, datasource::ViewTable
 use futures_util::{FutureExt as _, future::BoxFuture};
 
 use crate::{
-    Access, Relation, debezium::DebeziumTable, entry::CatalogEntry, scope::Scope, table::StoredTable,
+    Access, Relation,
+    debezium::DebeziumTable,
+    entry::{CatalogEntry, stored_query},
+    scope::Scope,
+    table::StoredTable,
     topic::TopicTable,
 };
 
@@ -84,9 +88,10 @@ impl Scope {
             Some(CatalogEntry::Topic { topic, layout, .. }) => {
                 Arc::new(TopicTable::declared(self, name, &topic, layout).await?)
             }
-            Some(CatalogEntry::View { query }) => {
-                Arc::new(ViewTable::new(self.plan_text(&query).await?, Some(query)))
-            }
+            Some(CatalogEntry::View { query }) => Arc::new(ViewTable::new(
+                self.plan_stored_view(&query).await?,
+                Some(stored_query::read(&query)),
+            )),
             Some(CatalogEntry::External { statement }) => {
                 self.external_table(&self.plan_text(&statement).await?).await?
             }

@@ -25,7 +25,7 @@ use crate::{
     framed::DecodeContext,
     shared::Shared,
     store::{PendingEntries, is_valid_name},
-    transaction::Transaction,
+    transaction::{Transaction, TransactionClock},
 };
 
 /// The name of the only database.
@@ -88,7 +88,9 @@ impl Scope {
             .with_runtime_env(Arc::clone(runtime));
         let state =
             klamm_sql_core::planning::add_rules(state, &progress.warnings, progress.guesses.overflow_retry());
-        let state = crate::scans::add_scan_rules(state, &progress.warnings);
+        let mut state = crate::scans::add_scan_rules(state, &progress.warnings);
+        let clock = TransactionClock(Arc::clone(&transaction));
+        state.optimizer().get_or_insert_default().rules.insert(0, Arc::new(clock));
         let context = SessionContext::new_with_state(state.with_query_planner(DeltaPlanner::new()).build());
         klamm_sql_core::functions::register(&context, &progress.warnings);
         if *caller != Caller::PROGRAM {

@@ -128,6 +128,11 @@ impl Scope {
                 if is_serializable && !is_private {
                     self.pin(&latest).await?;
                 }
+                let reads_catalog = self.resolved.lock().has_all_tables;
+                let mut transaction = self.transaction.lock();
+                if !transaction.is_autocommit && !is_private && !reads_catalog {
+                    transaction.opened.entry(id.clone()).or_insert_with(|| latest.clone());
+                }
                 latest
             }
         };

@@ -3,10 +3,17 @@
 //! Contract: every statement runs in a transaction, which is its own if the session has opened none. A transaction holds no lock between
 //! statements, and its size and age are bounded.
 
-use std::{collections::BTreeMap, mem::take, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, mem::take, sync::Arc, time::Duration};
 
-use datafusion::{error::Result, execution::memory_pool::MemoryReservation};
+use datafusion::{
+    common::tree_node::Transformed,
+    error::Result,
+    execution::memory_pool::MemoryReservation,
+    logical_expr::LogicalPlan,
+    optimizer::{OptimizerConfig, OptimizerRule},
+};
 use klamm_client::Record;
+use klamm_sql_core::postgres::fix_time;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
@@ -119,6 +126,12 @@ impl Changes {
         }
     }
 
+    pub(crate) fn drops_table(&self, id: &str) -> bool {
+        let is_table = |entry: &Option<CatalogEntry>| matches!(entry, Some(CatalogEntry::Table(table)) if table.id == id);
+        let changes = || self.entries.values();
+        changes().any(|change| is_table(&change.before)) && !changes().any(|change| is_table(&change.after))
+    }
+
     pub(crate) fn is_temporary(&self, id: &str) -> bool {
         self.temporary.values().any(|(table, _)| table.id == id)
     }
@@ -138,6 +151,11 @@ pub(crate) struct Transaction {
     pub(crate) is_serializable: bool,
     /// In a serializable transaction, the version of each table that it has opened, by id.
     pub(crate) pinned: BTreeMap<String, TableChange>,
+    /// In a transaction of several statements, the first version of each table that it has opened, by id. It may drop a table only in that
+    /// version, because it may have copied the rows.
+    pub(crate) opened: BTreeMap<String, TableChange>,
+    /// The value of `now()`.
+    start_ns: Option<i64>,
     /// True while a statement runs that commits by itself.
     pub(crate) is_autocommit: bool,
     /// The id and the write lock of the table that such a statement rewrites.
@@ -267,5 +285,28 @@ impl Transaction {
             )),
             false => Ok(()),
         }
+    }
+}
+
+/// The optimizer rule by which `now()` is the time of the transaction's first statement.
+pub(crate) struct TransactionClock(pub(crate) Arc<Mutex<Transaction>>);
+
+impl fmt::Debug for TransactionClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl OptimizerRule for TransactionClock {
+    fn name(&self) -> &str {
+        "transaction_clock"
+    }
+
+    fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        let mut transaction = self.0.lock();
+        if transaction.status == TransactionStatus::Idle && !transaction.has_written() {
+            return Ok(Transformed::no(plan));
+        }
+        fix_time(plan, config, &mut transaction.start_ns)
     }
 }

@@ -9,10 +9,7 @@ use datafusion::{
     error::Result,
     logical_expr::{Cast, Expr, ExprSchemable as _, LogicalPlan, TryCast, utils::merge_schema},
 };
-use klamm_sql_core::{
-    postgres::{OUTPUT_TEXT, TO_TEXT},
-    windows::{WINDOW_END_COLUMN, WINDOW_START_COLUMN},
-};
+use klamm_sql_core::windows::{WINDOW_END_COLUMN, WINDOW_START_COLUMN};
 
 use crate::topic::hidden;
 
@@ -25,7 +22,8 @@ pub(crate) fn uses_whole_structs_or_lists(plan: &LogicalPlan) -> Result<bool> {
     })
 }
 
-/// Returns whether the analyzed plan converts a timestamp column to text. That text is in UTC, so it differs from the text in the records.
+/// Returns whether the analyzed plan converts a timestamp column to text where PostgreSQL would refuse. Such a statement means the text in
+/// the records.
 pub(crate) fn uses_timestamps_as_text(plan: &LogicalPlan) -> Result<bool> {
     any_expr(plan, |expr, schema| {
         let is_time = |expr: &Expr| {
@@ -36,8 +34,7 @@ pub(crate) fn uses_timestamps_as_text(plan: &LogicalPlan) -> Result<bool> {
                 is_time(inner) && expr.get_type(schema).is_ok_and(|to| to.is_string())
             }
             Expr::ScalarFunction(call) => {
-                [TO_TEXT, "concat", "concat_ws", OUTPUT_TEXT].contains(&call.name())
-                    && call.args.iter().any(is_time)
+                ["concat", "concat_ws"].contains(&call.name()) && call.args.iter().any(is_time)
             }
             _ => false,
         };

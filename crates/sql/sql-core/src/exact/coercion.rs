@@ -45,18 +45,14 @@ impl AnalyzerRule for ExactCoercionRule {
     fn analyze(&self, plan: LogicalPlan, options: &ConfigOptions) -> Result<LogicalPlan> {
         let is_wide = self.0.widening.is_wide();
         let writes = plan.exists(|node| Ok(matches!(node, LogicalPlan::Dml(_))))?;
-        let is_update_or_delete =
-            matches!(&plan, LogicalPlan::Dml(write) if matches!(write.op, WriteOp::Update | WriteOp::Delete));
         let division = (Rules::of(options) != Rules::LabelledZones).then(DivisionRewriter::default);
         let has_changed = Cell::new(false);
         let changed = transform_inputs_first(plan, &|node: LogicalPlan| {
-            let is_dml_condition = is_update_or_delete && matches!(node, LogicalPlan::Filter(_));
             let context = CoercionContext {
                 reporter: &self.0,
                 rules: Rules::of(options),
                 is_wide,
                 keeps_default_types: !is_wide && !writes,
-                is_dml_condition,
                 writes,
                 has_quotient: &|expr| division.as_ref().is_some_and(|division| division.has_quotient(expr)),
             };
@@ -150,8 +146,7 @@ fn coerce_operands<'e>(
 
 impl CoercionContext<'_> {
     fn coerce_for_comparison(&self, operands: &[Operand]) -> Option<Vec<Expr>> {
-        numbers::coerce_for_comparison(operands, self)
-            .or_else(|| times::coerce_for_comparison(operands, self))
+        numbers::coerce_for_comparison(operands).or_else(|| times::coerce_for_comparison(operands, self))
     }
 
     fn coerce_to_common_type(&self, operands: &[Operand]) -> Option<Vec<Expr>> {

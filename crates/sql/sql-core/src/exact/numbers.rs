@@ -103,10 +103,7 @@ fn have_mixed_numeric_types(operands: &[Operand]) -> bool {
 }
 
 /// Coerces the operands of a comparison such as `=`, `<` or `IN`.
-pub(super) fn coerce_for_comparison(
-    operands: &[Operand],
-    context: &CoercionContext<'_>,
-) -> Option<Vec<Expr>> {
+pub(super) fn coerce_for_comparison(operands: &[Operand]) -> Option<Vec<Expr>> {
     if !have_mixed_numeric_types(operands) {
         return None;
     }
@@ -119,12 +116,6 @@ pub(super) fn coerce_for_comparison(
         Some(digits) => {
             let has_large_float = any(&|operand| operand.data_type.is_floating())
                 && any(&|operand| literal_value(&operand.expr).is_some() && exceeds(operand, DOUBLE_DIGITS));
-            let whole = if context.is_dml_condition {
-                digits.whole.min(38_u32.saturating_sub(digits.scale))
-            } else {
-                digits.whole
-            };
-            let digits = Digits { whole, ..digits };
             (has_decimal || has_integer && has_large_float).then(|| cast_all(operands, &digits.data_type()))
         }
         None if has_decimal && !any(&|operand| operand.data_type == DataType::Float64) => {
@@ -239,8 +230,7 @@ pub(super) fn coerce_for_arithmetic(
                     DataType::Decimal256(digits.precision().min(76) as u8, digits.scale as i8),
                 ))
             };
-            let is_small =
-                context.is_dml_condition || left.digits()?.precision() + right.digits()?.precision() < 38;
+            let is_small = left.digits()?.precision() + right.digits()?.precision() < 38;
             return operands
                 .iter()
                 .map(|operand| if is_small { operand.as_decimal() } else { wide(operand) })

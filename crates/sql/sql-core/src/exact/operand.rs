@@ -10,7 +10,6 @@ use super::{digits::Digits, literal_value, overflow::PrecisionLossReporter};
 use crate::number::Number;
 
 /// The properties of a statement that determine how its operands are coerced.
-#[expect(clippy::struct_excessive_bools, reason = "the properties are independent")]
 pub(super) struct CoercionContext<'a> {
     pub(super) reporter: &'a PrecisionLossReporter,
     pub(super) rules: crate::legacy::Rules,
@@ -19,9 +18,6 @@ pub(super) struct CoercionContext<'a> {
     /// Whether the results must have DataFusion's types. The values of an `INSERT` or an `UPDATE` are cast to their columns, so they may
     /// have any type.
     pub(super) keeps_default_types: bool,
-    /// Whether the expression is the condition of an `UPDATE` or a `DELETE`. Delta's log stores that condition as text, and can't represent
-    /// decimals beyond 38 digits.
-    pub(super) is_dml_condition: bool,
     /// Whether the statement is an `INSERT`, an `UPDATE` or a `DELETE`.
     pub(super) writes: bool,
     /// Returns whether an expression derives from a quotient or an average of decimals.

@@ -10,7 +10,7 @@ use super::{
 };
 
 /// The name of the function that marks the operand.
-pub(crate) const UNCONSTRAINED: &str = "as_numeric";
+pub const UNCONSTRAINED: &str = "as_numeric";
 /// The digits of a float or a text that does not fit the default ones.
 const WIDE_DIGITS: Digits = Digits { whole: 40, scale: 36 };
 

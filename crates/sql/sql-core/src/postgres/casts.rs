@@ -14,7 +14,10 @@ use datafusion::{
         compute::cast,
         datatypes::{DataType, Field, FieldRef, IntervalMonthDayNanoType, IntervalUnit, TimeUnit},
     },
-    common::{DFSchema, ScalarValue, exec_err, tree_node::Transformed},
+    common::{
+        DFSchema, ScalarValue, exec_err,
+        tree_node::{Transformed, TreeNode as _, TreeNodeRecursion},
+    },
     error::Result,
     logical_expr::{
         Cast, ColumnarValue, Expr, ExprSchemable as _, LogicalPlan, ReturnFieldArgs, ScalarFunctionArgs,
@@ -22,16 +25,47 @@ use datafusion::{
     },
 };
 
-use super::{functions::Kind, interval, text};
+use super::{
+    functions::{Kind, TEXT},
+    interval, text,
+};
 use crate::{
     excerpt,
+    legacy::transform_current,
     rewrite::rewrite_node,
     time::{DAY_NANOS, unit_nanos},
     zones::Zone,
 };
 
 pub(super) fn replace(plan: LogicalPlan) -> Result<LogicalPlan> {
-    Ok(plan.transform_up_with_subqueries(|node| rewrite_node(node, replace_cast))?.data)
+    Ok(transform_current(plan, |node| rewrite_node(node, replace_cast))?.data)
+}
+
+/// Makes an `INSERT` or an `UPDATE` store PostgreSQL's text for a value that is assigned to a column of texts.
+///
+/// # Errors
+/// If the plan is invalid.
+pub fn assign_texts(write: LogicalPlan) -> Result<LogicalPlan> {
+    let print = |mut expr: Expr, schema: &DFSchema| match &mut expr {
+        Expr::Cast(Cast { expr: value, field })
+            if field.data_type().is_string()
+                && value
+                    .get_type(schema)
+                    .is_ok_and(|from| !matches!(Kind::of(&from), Kind::Text | Kind::Any)) =>
+        {
+            **value = TEXT.call(vec![std::mem::take(value)]);
+            Ok(Transformed::yes(expr))
+        }
+        _ => Ok(Transformed::no(expr)),
+    };
+    let assigned = write.transform_down(|node| match node {
+        LogicalPlan::Dml(_) => Ok(Transformed::no(node)),
+        LogicalPlan::Projection(_) | LogicalPlan::Values(_) => {
+            Ok(Transformed::yes(rewrite_node(node, print)?.data))
+        }
+        _ => Ok(Transformed::new(node, false, TreeNodeRecursion::Jump)),
+    });
+    Ok(assigned?.data)
 }
 
 fn replace_cast(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
@@ -132,12 +166,23 @@ fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
     })
 }
 
+/// Returns the offset of an abbreviation that is also the name of a zone with summer time. PostgreSQL takes it for the abbreviation.
+pub(super) fn abbreviated_offset(name: &str) -> Option<&'static str> {
+    match &*name.to_ascii_uppercase() {
+        "WET" => Some("+00:00"),
+        "CET" | "MET" => Some("+01:00"),
+        "EET" => Some("+02:00"),
+        _ => None,
+    }
+}
+
 /// Reads a timestamp. A type without a zone ignores the zone in the text.
 fn read_timestamp(text: &str, has_zone: bool) -> Option<i128> {
     let reading = text::parse_timestamp(text)?;
     let offset_s = match reading.zone {
         "" | "Z" | "z" => 0,
         zone => {
+            let zone = abbreviated_offset(zone).unwrap_or(zone);
             // An offset may have an hour of one digit.
             let zone = if zone.starts_with(['+', '-']) && zone.split(':').next()?.len() == 2 {
                 format!("{}0{}", &zone[..1], &zone[1..])
@@ -180,11 +225,7 @@ impl Conversion {
                 excerpt(given.as_bytes())
             )));
         }
-        exec_err!(
-            "can't cast the text '{}' to {}; TRY_CAST gives NULL for such values",
-            excerpt(given.as_bytes()),
-            self.to
-        )
+        exec_err!("can't cast the text '{given:.100}' to {}; TRY_CAST gives NULL for such values", self.to)
     }
 }
 

@@ -12,7 +12,7 @@ mod times;
 
 use datafusion::{execution::FunctionRegistry as _, prelude::SessionContext};
 
-pub use self::strings::{OUTPUT_TEXT, TO_TEXT};
+pub use self::strings::TO_TEXT;
 pub(super) use self::{
     lists::LIST_KEY,
     numbers::{FLOAT_DIGITS, ROUND_FLOAT, SINGLE_ROW},

@@ -142,6 +142,7 @@ fn as_number(operand: Expr, other: &DataType) -> Expr {
 /// Converts an operand whose text in Arrow is not PostgreSQL's.
 fn as_text(operand: Expr, schema: &DFSchema) -> Expr {
     match operand.get_type(schema).map(|found| Kind::of(&found)) {
+        _ if matches!(operand, Expr::Placeholder(_)) => TEXT.call(vec![operand]),
         Ok(Kind::Text | Kind::Any) | Err(_) => operand,
         Ok(_) => TEXT.call(vec![operand]),
     }

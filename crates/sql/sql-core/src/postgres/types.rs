@@ -8,26 +8,28 @@ mod class;
 use std::{cell::LazyCell, sync::Arc};
 
 use datafusion::{
-    arrow::datatypes::DataType,
+    arrow::datatypes::{DataType, Field, TimeUnit},
     common::{DFSchema, ScalarValue, tree_node::Transformed},
     error::Result,
     functions::math::expr_fn::round,
     logical_expr::{
         BinaryExpr, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Projection, Union, WindowFrame,
-        WindowFrameBound, WindowFrameUnits, cast, lit,
+        WindowFrameBound, WindowFrameUnits, cast, expr::Placeholder, lit,
     },
 };
 
 use self::class::{Class, Classes};
 use super::{
-    casts::is_readable_as,
+    casts::{abbreviated_offset, is_readable_as},
     functions::{FLOAT_DIGITS, Kind, OUTPUT, ROUND_FLOAT},
 };
 use crate::{
     exact::{COMMON_TYPE_FUNCTIONS, unconstrained_operand},
+    legacy::transform_current,
     marker::marker,
     number::{Number, decimal_type},
     rewrite::{columns, is_comparison, rewrite_node},
+    zones::TIMEZONE,
 };
 
 const WHOLE_DECIMAL: DataType = DataType::Decimal128(20, 0);
@@ -39,7 +41,7 @@ const DOUBLE_FUNCTIONS: [&str; 24] = [
 
 pub(crate) fn apply(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut has_changed = false;
-    let applied = plan.transform_up_with_subqueries(|node| {
+    let applied = transform_current(plan, |node| {
         let inputs: Vec<_> = node.inputs().into_iter().cloned().collect();
         let classes = LazyCell::new(|| Classes::of_inputs(&Vec::from_iter(&inputs)));
         let node = match node {
@@ -109,6 +111,13 @@ fn unify(mut operands: Vec<&mut Expr>, types: &[DataType], meeting: Meeting) -> 
         Meeting::Operator if typed().any(|found| *found != float) => DataType::Float64,
         _ => float,
     });
+    // DataFusion drops the zone of a timestamp that meets a date.
+    let zoned = typed().find_map(|found| match found {
+        DataType::Timestamp(_, zone @ Some(_)) if meeting == Meeting::Column => {
+            Some(DataType::Timestamp(TimeUnit::Microsecond, zone.clone()))
+        }
+        _ => None,
+    });
     let mut has_changed = false;
     for (operand, found) in operands.iter_mut().zip(types) {
         let to = match text_of(operand) {
@@ -129,6 +138,7 @@ fn unify(mut operands: Vec<&mut Expr>, types: &[DataType], meeting: Meeting) -> 
                         && is_readable_as(&text, to)
                 })
             }
+            None if *found == DataType::Date32 => zoned.clone(),
             None => float.clone().filter(|float| found != float && !found.is_null()),
         };
         if let Some(to) = to {
@@ -165,6 +175,16 @@ impl Rewriter<'_> {
         unify(operands, &types, meeting)
     }
 
+    /// Makes a parameter a decimal if it has its integer type from what PostgreSQL calls numeric. A driver would cut off its fraction.
+    fn widen_parameter(&self, operand: &mut Expr, other: &Expr) -> bool {
+        let Expr::Placeholder(Placeholder { field: Some(field), .. }) = operand else { return false };
+        let is_narrow = field.data_type().is_integer() && (self.class)(other) == Class::Numeric;
+        if is_narrow {
+            *field = Arc::new(Field::new(field.name(), DataType::Decimal128(38, 10), true));
+        }
+        is_narrow
+    }
+
     /// Casts the arguments for whose type `to` returns another.
     fn cast_each(&self, arguments: &mut [Expr], to: impl Fn(&DataType) -> Option<DataType>) -> bool {
         let casts = arguments.iter_mut().filter_map(|argument| {
@@ -178,7 +198,9 @@ impl Rewriter<'_> {
             Expr::BinaryExpr(BinaryExpr { left, op, right })
                 if op.is_numerical_operators() || is_comparison(*op) =>
             {
-                let has_changed = self.unify([&mut **left, &mut **right], Meeting::Operator);
+                let has_changed = self.widen_parameter(left, right)
+                    | self.widen_parameter(right, left)
+                    | self.unify([&mut **left, &mut **right], Meeting::Operator);
                 let are_integers = *op == Operator::Divide
                     && self.type_of(left).is_integer()
                     && self.type_of(right).is_integer();
@@ -244,6 +266,14 @@ impl Rewriter<'_> {
                     .iter_mut()
                     .filter(|argument| !matches!(Kind::of(&self.type_of(argument)), Kind::Text | Kind::Any));
                 values.map(|value| *value = OUTPUT.call(vec![std::mem::take(value)])).count() > 0
+            }
+            (TIMEZONE, [zone, time]) => {
+                let offset = zone.as_literal().and_then(|zone| abbreviated_offset(zone.try_as_str()??));
+                let instant = DataType::Timestamp(TimeUnit::Microsecond, Some("+00:00".into()));
+                offset.map(|offset| *zone = lit(offset)).is_some()
+                    | self.cast_each(std::slice::from_mut(time), |from| {
+                        (*from == DataType::Date32).then(|| instant.clone())
+                    })
             }
             ("to_hex", [value])
                 if self.type_of(value).is_integer() && (self.class)(value) == Class::Narrow =>

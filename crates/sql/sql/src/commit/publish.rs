@@ -34,6 +34,8 @@ pub(super) struct Publication {
     pub(super) staged: BTreeMap<String, Arc<StagedDataGuard>>,
     /// The versions that tables must still have, by id.
     pub(super) pinned_versions: BTreeMap<String, u64>,
+    /// The names that tables must still have, and their ids.
+    pub(super) names: Vec<(String, String)>,
     /// The caller, and its changes of definitions. They are audited with the commit, which a cancellation does not stop.
     pub(super) audit: Option<(Caller, Vec<AuditEvent>)>,
 }
@@ -69,6 +71,8 @@ impl Publication {
                     return Err(table.conflict_error());
                 }
             }
+            // This follows the choice of versions, because a transaction that drops a table may take one.
+            self.check_names(shared).await?;
             let attempt = Box::pin(self.clone().attempt(Arc::clone(shared)));
             if let Some(dropped) = with_locks(shared, &names, attempt).await? {
                 return Ok((dropped, self.tables));
@@ -82,6 +86,17 @@ impl Publication {
         }
         Err(ErrorKind::Conflict
             .with_message("other transactions have committed first too often; run this one again"))
+    }
+
+    async fn check_names(&self, shared: &Shared) -> Result<()> {
+        let store = shared.store()?;
+        for (name, id) in &self.names {
+            let entry = store.committed_entry(&store.apply_records().await?, name).await?;
+            if entry.is_none_or(|entry| entry.table_id() != Some(id)) {
+                return Err(ErrorKind::conflict_error(name));
+            }
+        }
+        Ok(())
     }
 
     /// Returns `None` if nothing was committed, and another attempt may succeed. The caller must hold the locks of the entries.

@@ -14,6 +14,7 @@ use datafusion::{
     physical_plan::ExecutionPlan,
 };
 use klamm_client::{At, Client};
+use klamm_sql_core::legacy::Rules;
 use klamm_sql_core::{Statement, Warnings, functions::time_type, zones};
 use serde_json::{Value, json};
 
@@ -124,7 +125,10 @@ impl TableWithWarnings {
             self.warnings.note(&format!("the view {} {problem}; see SHOW QUERIES", view_name(&self.view.id)));
         }
         if !self.view.has_standard_rules
-            && zones::rewrite_at_time_zone(&mut Statement::one(&self.view.query)?.parse()?)
+            && zones::rewrite_at_time_zone(
+                &mut Statement::one(&self.view.current_query()?)?.parse()?,
+                Rules::DataFusion,
+            )
         {
             self.warnings.note(&format!(
                 "the view {} is from an earlier release, so its times and windows are in UTC despite AT TIME ZONE; drop it and create it again",

@@ -273,13 +273,19 @@ impl WritePlanner<'_> {
             return plan_err!("WITH stands either before INSERT or before its query");
         }
         source.with = source.with.take().or_else(|| self.with.clone());
-        let SetExpr::Values(values) = &mut *source.body else { return Ok(()) };
         // As in PostgreSQL, the columns after a short row get their defaults.
-        let width = values.rows.first().map_or(0, |row| row.content.len());
+        let is_value =
+            |item: &SelectItem| matches!(item, SelectItem::UnnamedExpr(_) | SelectItem::ExprWithAlias { .. });
+        let width = match &*source.body {
+            SetExpr::Values(values) => values.rows.first().map_or(0, |row| row.content.len()),
+            SetExpr::Select(select) if select.projection.iter().all(is_value) => select.projection.len(),
+            _ => return Ok(()),
+        };
         if insert.columns.is_empty() && width < self.schema.fields().len() {
             let named = |field: &Arc<Field>| Ident::with_quote('"', field.name()).into();
             insert.columns = self.schema.fields()[..width].iter().map(named).collect();
         }
+        let SetExpr::Values(values) = &mut *source.body else { return Ok(()) };
         for row in &mut values.rows {
             for (index, value) in row.content.iter_mut().enumerate().filter(|(_, value)| is_default(value)) {
                 let column = insert.columns.get(index).map_or(Ok(index), |name| self.column_index(name))?;

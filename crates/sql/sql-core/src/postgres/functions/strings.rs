@@ -16,8 +16,6 @@ use crate::postgres::text;
 
 /// The name of the function that a cast to text and `||` apply to a value of another type.
 pub const TO_TEXT: &str = "to_text";
-/// The name of the function that `concat` applies to a value of another type.
-pub const OUTPUT_TEXT: &str = "{}";
 /// The largest width in a pattern of `format`.
 const WIDTH_MAX: usize = 10_000;
 
@@ -79,7 +77,7 @@ pub(in crate::postgres) const TEXT: Function = Function {
 
 /// The text in which a value is sent. Unlike the cast, it has `t` and `f` for booleans.
 pub(in crate::postgres) const OUTPUT: Function = Function {
-    name: OUTPUT_TEXT,
+    name: "{}",
     overloads: &[Overload(&[Any], Text, |row| Ok(output(row, 0)?.map_or(Value::Null, Value::Text)))],
 };
 

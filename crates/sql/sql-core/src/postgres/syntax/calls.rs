@@ -17,16 +17,14 @@ use crate::{
     operators::{call, is_json_call},
 };
 
-const OTHER_NAMES: [(&str, &str); 11] = [
+const OTHER_NAMES: [(&str, &str); 9] = [
     ("array_remove", "array_remove_all"),
     ("array_replace", "array_replace_all"),
     ("ceiling", "ceil"),
-    ("clock_timestamp", "now"),
     ("every", "bool_and"),
     ("gen_random_uuid", "uuid"),
     ("log10", "log"),
     ("pow", "power"),
-    ("statement_timestamp", "now"),
     ("transaction_timestamp", "now"),
     ("variance", "var_samp"),
 ];
@@ -56,6 +54,12 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
         return plan_err!("the window of {name} refers to one that the query does not define");
     }
     if let FunctionArguments::List(list) = &mut function.args {
+        // DataFusion takes it for `*`, and so counts the rows that an outer join has padded.
+        if let [FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(table))] = &list.args[..] {
+            return plan_err!(
+                "{name}({table}.*) is not supported; name a column of {table} that is never NULL"
+            );
+        }
         list.clauses.retain_mut(drop_needless_keys);
         if let [FunctionArg::Unnamed(FunctionArgExpr::Expr(argument))] = &mut list.args[..]
             && let Expr::Tuple(fields) = argument

@@ -81,13 +81,20 @@ pub(super) fn select(select: &mut Select) -> Result<()> {
     Ok(())
 }
 
-/// Returns the name of a cast of a column, by which `ORDER BY` and outer queries refer to it.
+/// Returns the name of a subquery or of a cast of a column, by which `ORDER BY` and outer queries refer to it.
 fn implied_name(expr: &Expr) -> Option<Ident> {
     let mut operand = expr;
     while let Expr::Cast { expr, .. } | Expr::Nested(expr) = operand {
         operand = expr;
     }
     match operand {
+        Expr::Subquery(query) => match &query.body.as_select()?.projection[..] {
+            [SelectItem::ExprWithAlias { alias, .. }] => Some(alias.clone()),
+            [SelectItem::UnnamedExpr(Expr::Identifier(name))] => Some(name.clone()),
+            [SelectItem::UnnamedExpr(Expr::CompoundIdentifier(parts))] => parts.last().cloned(),
+            [SelectItem::UnnamedExpr(Expr::Function(call))] => call.name.0.last()?.as_ident().cloned(),
+            _ => None,
+        },
         _ if call_of(expr).is_some_and(|(name, _)| name == SERIES) => Some(Ident::new(SERIES)),
         _ if !matches!(expr, Expr::Cast { .. }) => None,
         Expr::Identifier(name) => Some(name.clone()),

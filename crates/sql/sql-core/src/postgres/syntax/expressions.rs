@@ -32,7 +32,9 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
             value: Value::UnicodeStringLiteral(text) | Value::NationalStringLiteral(text),
             ..
         }) => string(&**text),
-        Expr::Value(literal) => return write_out_exponent(literal),
+        Expr::Value(ValueWithSpan { value: Value::Number(text, _), .. }) if text.contains(['e', 'E']) => {
+            write_out_exponent(text)
+        }
         Expr::Interval(literal) => return write_out_interval(literal),
         Expr::Cast { .. } => return cast(expr),
         Expr::Collate { expr, collation } => match collation.0.last().and_then(|name| name.as_ident()) {
@@ -143,18 +145,15 @@ fn like_any(test: &Expr) -> Option<Expr> {
 }
 
 /// Writes a number with an exponent in plain digits, so that it is a decimal. One that needs more than 38 digits is a double.
-fn write_out_exponent(literal: &mut ValueWithSpan) -> Result<()> {
-    if let Value::Number(text, _) = &mut literal.value
-        && text.contains(['e', 'E'])
-        && let Some(number) =
-            Number::parse(text).filter(|number| number.whole_digits() + number.scale() <= 38)
-        && let Some((digits, _)) = number.scaled(number.scale() as i8)
-    {
+fn write_out_exponent(text: &str) -> Expr {
+    let decimal = || {
+        let number = Number::parse(text).filter(|number| number.whole_digits() + number.scale() <= 38)?;
+        let (digits, _) = number.scaled(number.scale() as i8)?;
         let digits = format!("{:0>width$}", digits.to_string(), width = number.scale() as usize + 1);
         let (whole, fraction) = digits.split_at(digits.len() - number.scale() as usize);
-        *text = format!("{whole}.{fraction}");
-    }
-    Ok(())
+        Some(Expr::value(Value::Number(format!("{whole}.{fraction}"), false)))
+    };
+    decimal().unwrap_or_else(|| template::expr("CAST(_0 AS DOUBLE)", &[string(text)]))
 }
 
 /// Writes an interval in the units that Arrow's parser takes as they are.
@@ -208,13 +207,11 @@ fn cast(cast: &mut Expr) -> Result<()> {
                 *cast = template::expr(&format!("left(_0, {length})"), &[take(cast)]);
             }
         }
-        DataType::Text | DataType::String(_) if !is_parameter && literal.is_none() => {
+        DataType::Text | DataType::String(_) if literal.is_none() => {
             **value = call(TO_TEXT, vec![take(value)])
         }
         DataType::Bytea if !is_parameter => **value = template::expr("to_bytes(_0)", &[take(value)]),
-        DataType::Numeric(ExactNumberInfo::None) | DataType::Decimal(ExactNumberInfo::None)
-            if !is_parameter =>
-        {
+        DataType::Numeric(ExactNumberInfo::None) | DataType::Decimal(ExactNumberInfo::None) => {
             **value = template::expr(&format!("{UNCONSTRAINED}(_0)"), &[take(value)]);
         }
         // Arrow's cast would cut off the rest.
