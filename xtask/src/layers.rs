@@ -212,6 +212,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-schema",
             "klamm-sql-core",
             "klamm-client",
+            "klamm-model",
             "klamm-env",
         ],
     ),

@@ -23,7 +23,7 @@ def test_parameters_warnings_and_views(broker):
     def warnings(sql):
         return " ".join(json.load(broker.post(sql)).get("warnings", []))
 
-    assert "rounded to the 10 decimals of NUMERIC" in warnings("SELECT (count / 7.0::float8)::numeric FROM prices")
+    assert broker.sql("SELECT (count / 7.0::float8)::numeric = 0.428571428571429 FROM prices") == [(True,)]
     assert warnings("SELECT (count / 4.0)::numeric FROM prices") == ""
     assert "lose digits as DOUBLE" in warnings(f"CREATE TABLE halves AS SELECT v + 0.5 AS v FROM (VALUES ({BIGINT_MAX})) AS t(v)")
     assert "quotients lose digits as DOUBLE" in warnings("SELECT 98765432109876543.21 / 2")
