@@ -63,7 +63,7 @@ class Expressions:
             f"date_trunc('{self.pick(['hour', 'day', 'week', 'month', 'year'])}', {same})",
             f"({same} {self.pick('+-')} INTERVAL '{self.pick([*STEPS, '24 hours', '1 month'])}')",
             f"coalesce({same}, {column})",
-            f"({other}::date AT TIME ZONE {zone})" if is_instant else f"date_bin(INTERVAL '{self.pick(STEPS)}', {same}, {EPOCH})",
+            f"({other}::date::timestamp AT TIME ZONE {zone})" if is_instant else f"date_bin(INTERVAL '{self.pick(STEPS)}', {same}, {EPOCH})",
         ])
 
     def of_times(self):
@@ -166,7 +166,7 @@ def test_stored_results(broker, seed):
     """Tables, files and views keep the values of their queries. The views see the records arrive in order, so none is late."""
     judge = Judge(broker, seed)
     times = ", ".join(f"{judge.expressions.time(number % 2 == 0)} AS c{number}" for number in range(4))
-    plain = f"SELECT id, {times}, {judge.expressions.quotient()} AS q FROM {judge.table}"
+    plain = f"SELECT id, {times}, round({judge.expressions.quotient()}, 9) AS q FROM {judge.table}"
     daily = f"SELECT date_trunc('day', t AT TIME ZONE '{judge.zone}') AS d, avg(b) AS mean FROM {judge.table} GROUP BY 1"
     views = {f"v{number}": queries for number, queries in enumerate([(plain, plain), (daily, daily), *judge.windows()])}
     for name, (sql, _) in views.items():

@@ -25,7 +25,8 @@ def test_parameters_warnings_and_views(broker):
 
     assert broker.sql("SELECT (count / 7.0::float8)::numeric = 0.428571428571429 FROM prices") == [(True,)]
     assert warnings("SELECT (count / 4.0)::numeric FROM prices") == ""
-    assert "lose digits as DOUBLE" in warnings(f"CREATE TABLE halves AS SELECT v + 0.5 AS v FROM (VALUES ({BIGINT_MAX})) AS t(v)")
+    assert broker.sql(f"SELECT (v + 0.5)::text FROM (VALUES ({BIGINT_MAX})) AS t(v)") == [(f"{BIGINT_MAX}.5",)]
+    broker.sql("CREATE TABLE halves (v DOUBLE)")
     assert "quotients lose digits as DOUBLE" in warnings("SELECT 98765432109876543.21 / 2")
     broker.sql("CREATE TABLE ids (id DOUBLE) WITH (format = 'json')")
     broker.produce("ids", [{"id": 2**53 + 1}])

@@ -199,3 +199,12 @@ def test_a_failed_copy_keeps_the_file(broker, suffix, failing_row):
             broker.sql(f"COPY (SELECT 1 / (g - {failing_row}) AS g FROM generate_series(1, 100000) g) TO 'files/{name}.{suffix}'")
     assert broker.sql(f"SELECT sum(g) FROM 'files/kept.{suffix}'") == [(55,)]
     assert not (broker.folder / f"files/new.{suffix}").exists()
+
+
+@pytest.mark.parametrize("query", ["SELECT id FROM a NATURAL JOIN all_b", "SELECT id FROM a WHERE EXISTS (SELECT 1 FROM b WHERE name = 'x')"])
+def test_a_new_column_does_not_change_a_views_rows(broker, query):
+    for statement in ["TABLE a AS SELECT 1 AS id, 'x' AS name", "TABLE b AS SELECT 1 AS id", "VIEW all_b AS SELECT * FROM b", f"VIEW v AS {query}"]:
+        broker.sql(f"CREATE {statement}")
+    with pytest.raises(Refused, match="the view v"):
+        broker.sql("ALTER TABLE b ADD COLUMN name TEXT")
+    assert broker.sql("SELECT * FROM v") == [(1,)]

@@ -6,8 +6,8 @@
 //!
 //! 1. On the syntax tree, [`resolve_joins`] writes out `USING` and decides what shadowed names mean, and `syntax` rewrites or refuses forms.
 //! 2. While DataFusion plans it, `operators` and `functions` choose among overloads by the types of the operands.
-//! 3. On the plan, `types` applies PostgreSQL's rules for types, `sets` writes out `EXCEPT ALL` and `DISTINCT ON`, `sorted_input` passes on
-//!    the order of subqueries, and `subqueries` makes joins of them.
+//! 3. On the plan, `types` and `fractions` apply PostgreSQL's rules for types, `sets` writes out `EXCEPT ALL` and `DISTINCT ON`,
+//!    `sorted_input` passes on the order of subqueries, and `subqueries` makes joins of them.
 //! 4. After DataFusion's coercion, `casts` replaces conversions from text, `ordering` compares intervals by their length, `guards` keeps the
 //!    optimizer from wrong steps, and `sharing` evaluates only once what might give other rows the second time.
 //!
@@ -16,6 +16,7 @@
 
 mod casts;
 mod clock;
+mod fractions;
 mod functions;
 mod guards;
 mod interval;
@@ -86,7 +87,7 @@ pub(crate) fn remove_rules(context: &SessionContext) {
 
 /// Applies the third stage to a new plan. It is no analyzer rule, because it must not mistake the analyzer's casts for the user's.
 pub(crate) fn correct_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let plan = types::apply(interval_aggregates::choose_averages(plan)?)?;
+    let plan = fractions::widen_new_columns(types::apply(interval_aggregates::choose_averages(plan)?)?)?;
     subqueries::unnest(sorted_input::inherit_order(sets::write_out(plan)?)?)
 }
 

@@ -3,7 +3,7 @@
 //! Contract: a table receives all new columns, their defaults and their values in one commit. Its rows are rewritten only if a new column
 //! has a default or is `NOT NULL`. A topic's declared columns are part of its catalog entry.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use datafusion::{
     arrow::datatypes::{Field, Schema},
@@ -19,6 +19,7 @@ use datafusion::{
 
 use crate::{
     Access, ErrorKind, delta,
+    dependents::may_bind,
     entry::{CatalogEntry, TopicLayout, ValueFormat},
     new_table::ColumnClauses,
     scope::Scope,
@@ -112,6 +113,28 @@ impl Scope {
         Ok(())
     }
 
+    /// Fails if a view might take a new column for another one. Its names are bound whenever it runs.
+    async fn check_views_stay_bound(&self, table: &str, added: &[Arc<Field>]) -> Result<()> {
+        let (mut widened, mut seen) = (vec![table.to_owned()], BTreeSet::new());
+        while let Some(source) = widened.pop() {
+            for (name, view) in self.dependents(&source).await? {
+                if let Some(column) = added.iter().find(|column| may_bind(&view, column.name())) {
+                    return Err(ErrorKind::HasDependents.with_message(format!(
+                        "a new column {} could change the rows of {}; drop it first",
+                        column.name(),
+                        self.describe_dependent(&name)
+                    )));
+                }
+                if matches!(&view, CatalogEntry::View { query } if query.contains('*'))
+                    && seen.insert(name.clone())
+                {
+                    widened.push(name);
+                }
+            }
+        }
+        Ok(())
+    }
+
     async fn add_to_table(&self, table: &StoredTable, new: &NewColumns) -> Result<()> {
         new.clauses.check_for_table()?;
         let (old, mut properties) = (table.stored_schema()?, table.properties.clone());
@@ -119,6 +142,7 @@ impl Scope {
         if added.is_empty() {
             return Ok(());
         }
+        self.check_views_stay_bound(&new.table, &added).await?;
         let rows = table.rows(self)?;
         let mut fields = old.fields().to_vec();
         let mut values: Vec<_> = fields.iter().map(|field| ident(field.name())).collect();

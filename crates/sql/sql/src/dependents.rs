@@ -52,6 +52,28 @@ pub(crate) fn names_in(query: &str) -> (BTreeSet<String>, BTreeSet<String>) {
     (names(tables), names(expressions))
 }
 
+/// Returns true if a new column of this name could change which columns the view's query means.
+pub(crate) fn may_bind(view: &CatalogEntry, column: &str) -> bool {
+    let CatalogEntry::View { query } = view else { return false };
+    let Ok(statement) = Statement::one(&stored_query::read(query)) else { return false };
+    let names_column = |mut parsed| visit(&mut parsed, &mut NameFinder(column)).is_break();
+    statement.words().contains(&"natural") || statement.parse().is_ok_and(names_column)
+}
+
+/// Breaks at a column of this name that has no qualifier.
+struct NameFinder<'a>(&'a str);
+
+impl VisitorMut for NameFinder<'_> {
+    type Break = ();
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        match expr {
+            Expr::Identifier(name) if normalized_name(name) == self.0 => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        }
+    }
+}
+
 /// Returns the view `name` as it must be after `old` is renamed to `new`.
 pub(crate) fn following_rename(
     name: &str,

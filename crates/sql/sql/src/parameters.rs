@@ -232,6 +232,13 @@ fn operand_type_hints<'a>(expr: &'a Expr, schema: &DFSchema) -> Vec<(&'a Expr, O
         Expr::ScalarFunction(call) if let (UNCONSTRAINED, [value]) = (call.name(), &call.args[..]) => {
             vec![(value, Some(DataType::Decimal128(38, 10)))]
         }
+        Expr::ScalarFunction(call) if matches!(call.name(), "coalesce" | "nullif" | "greatest" | "least") => {
+            let known = call
+                .args
+                .iter()
+                .find_map(|value| value.get_type(schema).ok().filter(|found| !found.is_null()));
+            call.args.iter().map(|value| (value, known.clone())).collect()
+        }
         // `ANY` and `ALL` are planned as calls of these functions, or as comparisons with `array_min` or `array_max`.
         Expr::ScalarFunction(call)
             if let ("array_has" | EQUALS_ANY, [list, item]) = (call.name(), &call.args[..]) =>

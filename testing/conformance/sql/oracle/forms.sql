@@ -72,8 +72,23 @@ INSERT INTO texts SELECT ts, f * 10, ts - d FROM p
 INSERT INTO texts VALUES (TIMESTAMP '2024-01-31 10:30', 1::float8, true, INTERVAL '2 hours')
 UPDATE texts SET d = TIMESTAMPTZ '2024-01-31 10:30Z' WHERE a IS NULL
 SELECT * FROM texts
+INSERT INTO p (id, name, tags) VALUES ((SELECT max(id) + 1 FROM p), 'next', DEFAULT)
+SELECT id, name FROM p
+
+-- Decimals without a fixed scale.
+SELECT floor(29 / 100.0 * 100), ceil(7 / 100.0 * 100), round((201 / 200.0 - 1) * 100), 7 / 100.0 * 100 > 7, floor(100 * (1 - 71 / 100.0))
+SELECT count(*) FROM generate_series(1, 2000) g WHERE floor(g / 100.0 * 100) <> g
+WITH RECURSIVE r (n, x) AS (SELECT 1, 1000.00 UNION ALL SELECT n + 1, x * 1.04 FROM r WHERE n < 9) SELECT n, x FROM r
+WITH RECURSIVE r (n, x) AS (SELECT 1, 100::numeric UNION ALL SELECT n + 1, x / 2 FROM r WHERE n < 5) SELECT n, x FROM r
+WITH RECURSIVE r (n, x) AS (VALUES (0, 0.0) UNION ALL SELECT r.n + 1, x + price FROM r JOIN p ON id = r.n + 1) SELECT n, x FROM r
+WITH RECURSIVE r (n, x) AS (SELECT 1, price FROM p WHERE id = 1 UNION ALL SELECT n + 1, (x * 1.04)::numeric(8, 2) FROM r WHERE n < 5) SELECT n, x FROM r
+CREATE TABLE open AS SELECT id::numeric AS a, 0::numeric AS b, NULL::numeric AS c, rate, price FROM p, (VALUES (0.5), (1.5)) v (rate)
+UPDATE open SET a = 1.5, b = 0.49, c = 0.075, rate = rate + 12.075, price = 1.005
+SELECT * FROM open
 
 -- Forms that must not be misread.
+? WITH RECURSIVE r (n, x) AS (SELECT 1, price * 1 FROM p WHERE id = 1 UNION ALL SELECT n + 1, x * 1.04 FROM r WHERE n < 5) SELECT n, x FROM r
+? SELECT ('{"a": 1}'::jsonb || '{"z": 1}')::text
 ? SELECT a.id, count(b.*) FROM p a LEFT JOIN p b ON b.id = a.id + 1 GROUP BY 1
 ? SELECT regexp_matches('ab12','\d','g')
 ? SELECT g FROM generate_series(0.5, 2, 0.5) g

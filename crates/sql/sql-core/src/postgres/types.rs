@@ -21,6 +21,7 @@ use datafusion::{
 use self::class::{Class, Classes};
 use super::{
     casts::{abbreviated_offset, is_readable_as},
+    fractions::{WHOLE_DECIMAL, check_recursion, divide_last},
     functions::{FLOAT_DIGITS, Kind, OUTPUT, ROUND_FLOAT},
 };
 use crate::{
@@ -32,7 +33,6 @@ use crate::{
     zones::TIMEZONE,
 };
 
-const WHOLE_DECIMAL: DataType = DataType::Decimal128(20, 0);
 /// The functions that PostgreSQL computes with doubles, also for a `REAL`.
 const DOUBLE_FUNCTIONS: [&str; 24] = [
     "acos", "acosh", "asin", "asinh", "atan", "atan2", "atanh", "cbrt", "ceil", "cos", "cosh", "cot",
@@ -46,6 +46,10 @@ pub(crate) fn apply(plan: LogicalPlan) -> Result<LogicalPlan> {
         let classes = LazyCell::new(|| Classes::of_inputs(&Vec::from_iter(&inputs)));
         let node = match node {
             LogicalPlan::Union(union) => unify_columns(union)?,
+            LogicalPlan::RecursiveQuery(query) => {
+                check_recursion(&query)?;
+                Transformed::no(LogicalPlan::RecursiveQuery(query))
+            }
             node => rewrite_node(node, |mut expr, schema| {
                 let has_changed = Rewriter { schema, class: &|expr| classes.of(expr) }.rewrite(&mut expr);
                 Ok(Transformed::new_transformed(expr, has_changed))
@@ -195,6 +199,10 @@ impl Rewriter<'_> {
 
     fn rewrite(&self, expr: &mut Expr) -> bool {
         match expr {
+            Expr::BinaryExpr(operation) if let Some(quotient) = divide_last(operation, self.schema) => {
+                *expr = quotient;
+                true
+            }
             Expr::BinaryExpr(BinaryExpr { left, op, right })
                 if op.is_numerical_operators() || is_comparison(*op) =>
             {

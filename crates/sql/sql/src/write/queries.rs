@@ -3,7 +3,7 @@
 //! `UPDATE` and `DELETE` select the ids of their rows. `ON CONFLICT` is an update from the proposed rows, and an insert of those that match
 //! no stored row.
 
-use std::sync::Arc;
+use std::{ops::ControlFlow, sync::Arc};
 
 use datafusion::{
     arrow::datatypes::{Field, SchemaRef},
@@ -19,7 +19,7 @@ use datafusion::{
                 Assignment, AssignmentTarget, ConflictTarget, Delete, Expr, FromTable, Ident, Insert,
                 ObjectName, OnConflict, OnConflictAction, OnInsert, Query, Select, SelectItem, SetExpr,
                 SqliteOnConflict, Statement as Ansi, TableFactor, TableObject, TableWithJoins, Update,
-                UpdateTableFromKind, VisitMut as _, With,
+                UpdateTableFromKind, VisitMut as _, With, visit_expressions,
             },
             dialect::GenericDialect,
             parser::Parser,
@@ -293,6 +293,22 @@ impl WritePlanner<'_> {
                     *value = self.default_of(column)?;
                 }
             }
+        }
+        // DataFusion evaluates `VALUES` before it runs subqueries.
+        let find_subquery = |expr: &Expr| match expr {
+            Expr::Subquery(_) | Expr::Exists { .. } | Expr::InSubquery { .. } => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        };
+        if let [row] = &values.rows[..]
+            && visit_expressions(&row.content, find_subquery).is_break()
+            && let SetExpr::Select(mut select) = *parser("SELECT 1")?.parse_query()?.body
+        {
+            let named = |(index, expr)| SelectItem::ExprWithAlias {
+                expr,
+                alias: Ident::new(format!("value{index}")),
+            };
+            select.projection = row.content.iter().cloned().enumerate().map(named).collect();
+            *source.body = SetExpr::Select(select);
         }
         Ok(())
     }

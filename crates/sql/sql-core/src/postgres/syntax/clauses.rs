@@ -6,10 +6,10 @@ use datafusion::{
     common::{not_impl_err, plan_err},
     error::Result,
     sql::sqlparser::ast::{
-        BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr, GroupByExpr, Ident, Interval,
-        LimitClause, NamedWindowDefinition, NamedWindowExpr, Query, Select, SelectItem, SetExpr, TableAlias,
-        TableAliasColumnDef, TableFactor, TableFunctionArgs, TypedString, Value, VisitMut, WindowSpec,
-        WindowType, visit_expressions, visit_expressions_mut,
+        BinaryOperator, DataType, ExactNumberInfo, Expr, FunctionArg, FunctionArgExpr, GroupByExpr, Ident,
+        Interval, LimitClause, NamedWindowDefinition, NamedWindowExpr, Query, Select, SelectItem, SetExpr,
+        TableAlias, TableAliasColumnDef, TableFactor, TableFunctionArgs, TypedString, Value, VisitMut,
+        WindowSpec, WindowType, visit_expressions, visit_expressions_mut,
     },
 };
 
@@ -47,9 +47,52 @@ pub(super) fn query(query: &mut Query) -> Result<()> {
             _ => return plan_err!("a query has LIMIT or FETCH, and not both"),
         }
     }
+    for table in query.with.iter_mut().filter(|with| with.recursive).flat_map(|with| &mut with.cte_tables) {
+        if let SetExpr::SetOperation { left, right, .. } = &mut *table.query.body {
+            results(left).into_iter().for_each(widen_first_value);
+            // This tells the user's casts from those that DataFusion adds.
+            for value in results(right).into_iter().filter(|value| matches!(value, Expr::Cast { .. })) {
+                *value = template::expr("coalesce(_0, NULL)", &[take(value)]);
+            }
+        }
+    }
     match &*query.body {
         SetExpr::Select(select) => resolve_windows(&mut query.order_by, &select.named_window),
         _ => Ok(()),
+    }
+}
+
+fn results(body: &mut SetExpr) -> Vec<&mut Expr> {
+    let value = |item| match item {
+        &mut (SelectItem::UnnamedExpr(ref mut expr) | SelectItem::ExprWithAlias { ref mut expr, .. }) => {
+            Some(expr)
+        }
+        _ => None,
+    };
+    match body {
+        SetExpr::Select(select) => select.projection.iter_mut().filter_map(value).collect(),
+        SetExpr::Values(values) => values.rows.iter_mut().flat_map(|row| &mut row.content).collect(),
+        SetExpr::Query(query) => results(&mut query.body),
+        _ => Vec::new(),
+    }
+}
+
+/// Leaves room for the digits of later rounds in a decimal of a recursion's first term, whose type they get.
+fn widen_first_value(value: &mut Expr) {
+    match value {
+        Expr::UnaryOp { expr, .. } | Expr::Nested(expr) => widen_first_value(expr),
+        Expr::Value(literal) if matches!(&literal.value, Value::Number(text, _) if text.contains('.')) => {
+            *value = template::expr("CAST(_0 AS NUMERIC(38, 18))", &[take(value)]);
+        }
+        Expr::Cast {
+            data_type:
+                DataType::Numeric(digits @ ExactNumberInfo::None)
+                | DataType::Decimal(digits @ ExactNumberInfo::None),
+            ..
+        } => {
+            *digits = ExactNumberInfo::PrecisionAndScale(38, 18);
+        }
+        _ => {}
     }
 }
 

@@ -67,7 +67,9 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
                 Op::Lt | Op::LtEq | Op::Gt | Op::GtEq if is_json(left) || is_json(right) => {
                     return not_impl_err!("JSON is text here, and has no order; compare ->> cast to a type");
                 }
-                Op::Eq | Op::NotEq | Op::StringConcat if is_json(left) && is_json(right) => {
+                Op::Eq | Op::NotEq | Op::StringConcat
+                    if combines_json(left, right) || combines_json(right, left) =>
+                {
                     return not_impl_err!(
                         "JSON is text here, and {op} would not mean what it does for jsonb; cast it to TEXT"
                     );
@@ -142,6 +144,14 @@ fn like_any(test: &Expr) -> Option<Expr> {
         one
     });
     rows::join(&BinaryOperator::Or, tests.collect())
+}
+
+/// Returns true if PostgreSQL would take both operands for `jsonb`, and they may be objects or lists.
+fn combines_json(one: &Expr, other: &Expr) -> bool {
+    let is_parameter =
+        matches!(other, Expr::Value(literal) if matches!(literal.value, Value::Placeholder(_)));
+    let is_nested = text_of(other).is_some_and(|text| text.trim_start().starts_with(['{', '[']));
+    is_json(one) && (is_json(other) || is_parameter || is_nested)
 }
 
 /// Writes a number with an exponent in plain digits, so that it is a decimal. One that needs more than 38 digits is a double.

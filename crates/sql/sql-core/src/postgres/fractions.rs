@@ -1,0 +1,131 @@
+//! Keeps the fractions of decimals where PostgreSQL's `NUMERIC` has no fixed scale, and Arrow's decimals have one.
+
+use std::sync::Arc;
+
+use datafusion::{
+    arrow::datatypes::DataType,
+    common::{DFSchema, plan_err},
+    error::Result,
+    logical_expr::{
+        BinaryExpr, Cast, DdlStatement, Expr, ExprSchemable as _, LogicalPlan, Operator, Projection,
+        RecursiveQuery, cast,
+    },
+};
+
+use crate::{exact::unconstrained_operand, rewrite::columns};
+
+pub(super) const WHOLE_DECIMAL: DataType = DataType::Decimal128(20, 0);
+/// The places of a column that is declared as `NUMERIC`.
+const DEFAULT_SCALE: i8 = 10;
+/// Rounding to this many places loses no more than a double does.
+const INEXACT_SCALE_MIN: i8 = 16;
+
+fn scale(data_type: &DataType) -> Option<i8> {
+    match data_type {
+        DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => Some(*scale),
+        other => other.is_integer().then_some(0),
+    }
+}
+
+/// Turns `a / b * c` into `a * c / b`, and `a / b + c` into `(a + c * b) / b`. A quotient of decimals is a double, so `29 / 100.0 * 100`
+/// would be just below 29.
+pub(super) fn divide_last(BinaryExpr { left, op, right }: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
+    let is_exact = |expr: &Expr| expr.get_type(schema).is_ok_and(|found| scale(&found).is_some());
+    let as_decimal = |expr: &Expr| match expr.get_type(schema) {
+        Ok(found) if found.is_integer() => cast(expr.clone(), WHOLE_DECIMAL),
+        _ => expr.clone(),
+    };
+    let parts = |expr: &Expr| match expr {
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Divide, right })
+            if is_exact(left)
+                && is_exact(right)
+                && !right.is_volatile()
+                && expr.get_type(schema).ok()?.is_decimal() =>
+        {
+            Some((as_decimal(left), as_decimal(right)))
+        }
+        _ => None,
+    };
+    if !matches!(op, Operator::Multiply | Operator::Plus | Operator::Minus) {
+        return None;
+    }
+    let ((dividend, divisor), other, is_first) = match (parts(left), parts(right)) {
+        (Some(quotient), None) if is_exact(right) => (quotient, as_decimal(right), true),
+        (None, Some(quotient)) if is_exact(left) => (quotient, as_decimal(left), false),
+        _ => return None,
+    };
+    let other = if *op == Operator::Multiply { other } else { other * divisor.clone() };
+    let (left, right) = if is_first { (dividend, other) } else { (other, dividend) };
+    Some(Expr::BinaryExpr(BinaryExpr::new(left.into(), *op, right.into())) / divisor)
+}
+
+/// Fails if each round would be rounded to the few places of the first term.
+pub(super) fn check_recursion(query: &RecursiveQuery) -> Result<()> {
+    let LogicalPlan::Projection(round) = &*query.recursive_term else { return Ok(()) };
+    for value in &round.expr {
+        if let Expr::Cast(Cast { expr, field }) = value.clone().unalias()
+            && let Some(kept) = scale(field.data_type()).filter(|kept| *kept < INEXACT_SCALE_MIN)
+            && let from = expr.get_type(round.input.schema())?
+            && (from.is_floating() || scale(&from).is_some_and(|places| places > kept))
+        {
+            return plan_err!(
+                "the first term of {} has too few places for {expr}; cast its value to NUMERIC or DOUBLE PRECISION",
+                query.name
+            );
+        }
+    }
+    Ok(())
+}
+
+/// In `CREATE TABLE … AS`, makes a column of literals, or of casts to `NUMERIC`, as wide as one that is declared as `NUMERIC`.
+pub(super) fn widen_new_columns(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let LogicalPlan::Ddl(DdlStatement::CreateMemoryTable(mut table)) = plan else { return Ok(plan) };
+    let widen = |(at, column): (usize, Expr)| match table.input.schema().qualified_field(at) {
+        (qualifier, field)
+            if let DataType::Decimal128(precision, _) = field.data_type()
+                && let Some(places) = open_scale(&table.input, at)
+                && (*precision == 38 || i16::from(*precision) + i16::from(DEFAULT_SCALE) <= 38) =>
+        {
+            cast(column, DataType::Decimal128(38, places.max(DEFAULT_SCALE)))
+                .alias_qualified(qualifier.cloned(), field.name())
+        }
+        _ => column,
+    };
+    let values: Vec<_> = columns(&table.input).into_iter().enumerate().map(widen).collect();
+    if values.iter().any(|value| value.try_as_col().is_none()) {
+        table.input = Arc::new(LogicalPlan::Projection(Projection::try_new(values, table.input)?));
+    }
+    Ok(LogicalPlan::Ddl(DdlStatement::CreateMemoryTable(table)))
+}
+
+/// Returns the places of a column that comes from literals or from a cast to `NUMERIC`.
+fn open_scale(plan: &LogicalPlan, at: usize) -> Option<i8> {
+    let own = scale(plan.schema().fields().get(at)?.data_type());
+    match plan {
+        LogicalPlan::Projection(projection) => match projection.expr[at].clone().unalias() {
+            Expr::Column(column) => {
+                open_scale(&projection.input, projection.input.schema().maybe_index_of_column(&column)?)
+            }
+            Expr::Literal(..) => own,
+            other => match unconstrained_operand(&other)?.get_type(projection.input.schema()).ok()? {
+                DataType::Null => Some(0),
+                operand => scale(&operand).filter(|places| *places <= 18),
+            },
+        },
+        LogicalPlan::Values(_) => own,
+        LogicalPlan::Union(union) => union
+            .inputs
+            .iter()
+            .filter_map(|input| open_scale(input, at))
+            .max()
+            .map(|places| places.max(own.unwrap_or(0))),
+        LogicalPlan::SubqueryAlias(alias) => open_scale(&alias.input, at),
+        other => {
+            let column = other.schema().qualified_field(at).into();
+            other
+                .inputs()
+                .into_iter()
+                .find_map(|input| open_scale(input, input.schema().maybe_index_of_column(&column)?))
+        }
+    }
+}
