@@ -416,3 +416,9 @@ SELECT ts::date, count(*) FROM (SELECT timestamp '2025-01-01' + id * interval '1
 
 -- An empty scalar subquery of a NOT NULL column is NULL.
 SELECT id FROM item WHERE (SELECT id FROM part WHERE id > 99) IS NULL
+
+-- A filter above an outer join of tables with columns of one name.
+SELECT * FROM part a RIGHT JOIN item b USING (id) WHERE a.v IS NULL
+SELECT * FROM item a LEFT JOIN part b USING (id) WHERE b.g IS NULL
+SELECT * FROM item a LEFT JOIN part b ON a.id = b.id WHERE b.id IS NULL
+SELECT b.*, a.* FROM item a FULL JOIN part b ON a.id = b.id WHERE a.v IS NULL

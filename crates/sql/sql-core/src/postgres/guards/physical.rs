@@ -6,7 +6,7 @@ use datafusion::{
     common::{
         NullEquality,
         config::ConfigOptions,
-        tree_node::{Transformed, TreeNode as _},
+        tree_node::{Transformed, TreeNode as _, TreeNodeRecursion},
     },
     error::Result,
     logical_expr::{WindowFrameBound, WindowFrameUnits},
@@ -28,11 +28,12 @@ use super::fence;
 type Plan = Arc<dyn ExecutionPlan>;
 type Guard = fn(&dyn PhysicalOptimizerRule, Plan, &ConfigOptions) -> Result<Plan>;
 
-const GUARDS: [(&str, Guard); 3] = [
+const GUARDS: [(&str, Guard); 4] = [
     ("aggregate_statistics", answer_from_statistics),
     ("EnsureRequirements", |rule, plan, options| {
         buffer_range_frames(rule.optimize(fence::insert(plan, false)?, options)?)
     }),
+    ("FilterPushdown", push_filters),
     ("FilterPushdown(Post)", push_dynamic_filters),
 ];
 
@@ -94,6 +95,20 @@ fn buffer_range_frames(plan: Plan) -> Result<Plan> {
     Ok(buffered?.data)
 }
 
+fn repeats_name(node: &Plan) -> bool {
+    let schema = node.schema();
+    schema.fields().iter().map(|field| field.name()).collect::<BTreeSet<_>>().len() < schema.fields().len()
+}
+
+/// A filter finds its column by the name, and so may reach the wrong side of a join.
+fn push_filters(rule: &dyn PhysicalOptimizerRule, plan: Plan, options: &ConfigOptions) -> Result<Plan> {
+    let pushed = plan.transform_down(|node| match any(&node, repeats_name) {
+        true => Ok(Transformed::no(node)),
+        false => Ok(Transformed::new(rule.optimize(node, options)?, true, TreeNodeRecursion::Jump)),
+    });
+    Ok(pushed?.data)
+}
+
 /// By dynamic filters, joins and sorts tell their scans which rows they can still use.
 fn push_dynamic_filters(
     rule: &dyn PhysicalOptimizerRule,
@@ -101,11 +116,6 @@ fn push_dynamic_filters(
     options: &ConfigOptions,
 ) -> Result<Plan> {
     // A filter finds its column by the name, and would keep what it saw in an earlier round of a recursion.
-    let repeats_name = |node: &Plan| {
-        let schema = node.schema();
-        schema.fields().iter().map(|field| field.name()).collect::<BTreeSet<_>>().len()
-            < schema.fields().len()
-    };
     if any(&plan, |node| repeats_name(node) || node.is::<RecursiveQueryExec>()) {
         return Ok(plan);
     }
