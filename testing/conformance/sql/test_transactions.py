@@ -334,3 +334,13 @@ def test_a_table_is_not_replaced_by_a_copy_that_lacks_rows(broker):
             connection.commit()
         connection.execute(swap)
     assert broker.sql("SELECT n FROM swapped ORDER BY n") == [(1,), (9,)]
+
+
+@pytest.mark.parametrize("setting", ["search_path=staging", "datestyle=ISO,DMY", "standard_conforming_strings=off"])
+def test_settings_that_change_a_statements_meaning_are_refused(broker, setting):
+    with pytest.raises(psycopg.OperationalError, match="can't be set"):
+        broker.connect(options=f"-c {setting}")
+    with broker.connect(options="-c search_path=staging,public -c datestyle=ISO") as connection:
+        connection.execute("""SET search_path TO "$user", public""")
+        with pytest.raises(psycopg.errors.FeatureNotSupported):
+            connection.execute(f"SET {setting}")

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use klamm_sql::TransactionModes;
 use pgwire::error::PgWireResult;
 
-use crate::wire::user_error;
+use crate::{settings, wire::user_error};
 
 const SESSION_SETTING: &str = "default_transaction_read_only";
 const TRANSACTION_SETTING: &str = "transaction_read_only";
@@ -76,15 +76,11 @@ pub(crate) struct AccessMode {
 }
 
 impl AccessMode {
-    /// Takes the mode from the parameters of a login, or from the settings in their `options`.
+    /// Takes the mode from the parameters of a login, and refuses the settings that can't be ignored.
     pub(crate) fn of_login(parameters: &BTreeMap<String, String>) -> PgWireResult<Self> {
-        let options = parameters.get("options").into_iter().flat_map(|options| options.split_whitespace());
-        let options = options
-            .filter_map(|option| option.trim_start_matches("-c").trim_start_matches("--").split_once('='));
         let mut login = TransactionModes { is_read_only: Some(false), is_serializable: Some(false) };
-        for (name, value) in
-            options.chain(parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())))
-        {
+        for (name, value) in settings::of_login(parameters) {
+            settings::check(name, value)?;
             match &*name.replace('-', "_").to_lowercase() {
                 SESSION_SETTING => login = read_only_mode(value)?.or(login),
                 SESSION_ISOLATION => login = isolation_mode(value).or(login),

@@ -8,7 +8,7 @@ use pgwire::error::PgWireResult;
 use crate::{
     access_mode::ModeChange,
     copy::CopyStatement,
-    settings::{REPORTED_SETTINGS, unapplied_warning},
+    settings::{self, REPORTED_SETTINGS, unapplied_warning},
     wire::{sql_to_wire_error, user_error},
 };
 
@@ -66,8 +66,10 @@ impl Command {
             }
             ["close", "all"] => Self::Close(None),
             ["close", name] => Self::Close(Some((*name).to_owned())),
-            ["set", ..] if let Some(warning) = unapplied_set_warning(&statement.to_string()) => {
-                Self::UnappliedSet(warning)
+            ["set", ..] if let Some((name, value)) = assignment(&statement.to_string()) => {
+                settings::check(&name, &value)?;
+                unapplied_warning(&name, &value)
+                    .map_or_else(|| Self::Ignored("SET".to_owned()), Self::UnappliedSet)
             }
             ["set" | "reset" | "unlisten", ..] => Self::Ignored(command_tag(&statement, 0)),
             ["show", words @ ..]
@@ -83,7 +85,8 @@ impl Command {
     }
 }
 
-fn unapplied_set_warning(text: &str) -> Option<String> {
+/// Returns the name and the value in a `SET`.
+fn assignment(text: &str) -> Option<(String, String)> {
     let is = |word: &str, known: &str| word.eq_ignore_ascii_case(known);
     let words = text
         .split(|character: char| character.is_whitespace() || character == '=')
@@ -95,9 +98,9 @@ fn unapplied_set_warning(text: &str) -> Option<String> {
         .collect::<Vec<_>>()[..]
     {
         [time, zone, value @ ..] if is(time, "time") && is(zone, "zone") => {
-            unapplied_warning("TimeZone", &value.join(" "))
+            Some(("TimeZone".to_owned(), value.join(" ")))
         }
-        [name, value @ ..] => unapplied_warning(name.trim_matches('"'), &value.join(" ")),
+        [name, value @ ..] => Some((name.trim_matches('"').to_owned(), value.join(" "))),
         [] => None,
     }
 }

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use crate::{
     Server,
     access_mode::AccessMode,
-    settings::{REPORTED_SETTINGS, unapplied_warning},
+    settings::{self, REPORTED_SETTINGS, unapplied_warning},
     wire::{ClientConnection, MESSAGE_BYTES_MAX, user_error},
 };
 
@@ -134,7 +134,7 @@ impl Server {
                 )))
                 .await?;
         }
-        for (name, value) in &startup.parameters {
+        for (name, value) in settings::of_login(&startup.parameters) {
             if let Some(warning) = unapplied_warning(name, value) {
                 wire.output.warn(&warning).await?;
             }

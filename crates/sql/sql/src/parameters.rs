@@ -224,6 +224,11 @@ fn operand_type_hints<'a>(expr: &'a Expr, schema: &DFSchema) -> Vec<(&'a Expr, O
         let item = item.get_type(schema).ok().filter(|item| !item.is_null());
         Some(DataType::new_list(item.unwrap_or(DataType::Utf8), true))
     };
+    let of_one_type = |values: Vec<&'a Expr>| {
+        let known =
+            values.iter().find_map(|value| value.get_type(schema).ok().filter(|found| !found.is_null()));
+        values.into_iter().map(|value| (value, known.clone())).collect()
+    };
     match expr {
         Expr::Cast(cast) => vec![(&cast.expr, Some(cast.field.data_type().clone()))],
         Expr::ScalarFunction(call) if let (TO_TEXT, [value]) = (call.name(), &call.args[..]) => {
@@ -233,12 +238,11 @@ fn operand_type_hints<'a>(expr: &'a Expr, schema: &DFSchema) -> Vec<(&'a Expr, O
             vec![(value, Some(DataType::Decimal128(38, 10)))]
         }
         Expr::ScalarFunction(call) if matches!(call.name(), "coalesce" | "nullif" | "greatest" | "least") => {
-            let known = call
-                .args
-                .iter()
-                .find_map(|value| value.get_type(schema).ok().filter(|found| !found.is_null()));
-            call.args.iter().map(|value| (value, known.clone())).collect()
+            of_one_type(call.args.iter().collect())
         }
+        Expr::Case(case) => of_one_type(
+            case.when_then_expr.iter().map(|(_, then)| &**then).chain(case.else_expr.as_deref()).collect(),
+        ),
         // `ANY` and `ALL` are planned as calls of these functions, or as comparisons with `array_min` or `array_max`.
         Expr::ScalarFunction(call)
             if let ("array_has" | EQUALS_ANY, [list, item]) = (call.name(), &call.args[..]) =>

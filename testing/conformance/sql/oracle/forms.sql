@@ -78,6 +78,8 @@ SELECT id, name FROM p
 -- Decimals without a fixed scale.
 SELECT floor(29 / 100.0 * 100), ceil(7 / 100.0 * 100), round((201 / 200.0 - 1) * 100), 7 / 100.0 * 100 > 7, floor(100 * (1 - 71 / 100.0))
 SELECT count(*) FROM generate_series(1, 2000) g WHERE floor(g / 100.0 * 100) <> g
+SELECT round(100.0 * 3 / 4, 1) || '%', round(0.6 / 2, 2) - 0.1 = 0.2, round(avg(price), 4)::text, round(avg(id), 2)::text, round(min(f)::numeric, 2)::text FROM p
+SELECT g FROM generate_series('2024-01-31'::date, '2024-04-30', INTERVAL '1 month') g
 WITH RECURSIVE r (n, x) AS (SELECT 1, 1000.00 UNION ALL SELECT n + 1, x * 1.04 FROM r WHERE n < 9) SELECT n, x FROM r
 WITH RECURSIVE r (n, x) AS (SELECT 1, 100::numeric UNION ALL SELECT n + 1, x / 2 FROM r WHERE n < 5) SELECT n, x FROM r
 WITH RECURSIVE r (n, x) AS (VALUES (0, 0.0) UNION ALL SELECT r.n + 1, x + price FROM r JOIN p ON id = r.n + 1) SELECT n, x FROM r

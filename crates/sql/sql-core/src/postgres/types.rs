@@ -301,16 +301,35 @@ impl Rewriter<'_> {
                     unconstrained_operand(value).filter(|operand| self.type_of(operand).is_floating()) =>
             {
                 *value = float.clone();
+                self.make_decimal(expr);
                 true
             }
             ("round" | "trunc", [value, ..]) if self.type_of(value).is_integer() => {
                 self.cast_each(std::slice::from_mut(value), |_| Some(WHOLE_DECIMAL))
+            }
+            ("round", [value, _])
+                if (self.class)(value) == Class::Numeric || self.type_of(value).is_decimal() =>
+            {
+                self.make_decimal(expr)
             }
             (name, arguments) if DOUBLE_FUNCTIONS.contains(&name) => {
                 self.cast_each(arguments, |from| (*from == DataType::Float32).then_some(DataType::Float64))
             }
             _ => false,
         }
+    }
+
+    /// Makes `round(x, n)` a decimal with `n` places, also if `x` is or becomes a double, as a quotient does.
+    fn make_decimal(&self, rounded: &mut Expr) -> bool {
+        let Expr::ScalarFunction(call) = &*rounded else { return false };
+        let Some(ScalarValue::Int64(Some(places @ 0..=12))) = call.args[1].as_literal() else { return false };
+        let to = match self.type_of(rounded) {
+            own @ DataType::Decimal128(_, scale) if i64::from(scale) == *places => own,
+            DataType::Float64 => DataType::Decimal128(38, *places as i8),
+            _ => return false,
+        };
+        *rounded = Expr::Cast(Cast::new(Box::new(std::mem::take(rounded)), to));
+        true
     }
 
     fn rewrite_cast(&self, expr: &mut Expr) -> bool {

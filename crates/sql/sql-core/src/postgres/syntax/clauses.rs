@@ -252,7 +252,8 @@ pub(super) fn type_series(table: &mut TableFactor) {
                 | Expr::TypedString(TypedString { data_type: DataType::Date, .. })
         )
     };
-    if is_date(start) && is_date(end) {
+    let is_untyped = |bound: &Expr| template::text_of(bound).is_some();
+    if is_date(start) && (is_date(end) || is_untyped(end)) || is_untyped(start) && is_date(end) {
         [start, end]
             .into_iter()
             .for_each(|bound| *bound = template::expr("CAST(_0 AS TIMESTAMPTZ)", &[take(bound)]));
