@@ -233,6 +233,9 @@ SELECT id FROM item WHERE s = '8' AND '8' = s
 SELECT id, id & -id, id | -id, id # -id FROM item
 SELECT id, -(id & g), -(id | g) FROM item
 
+-- An exclusive or of NULL with itself.
+SELECT id, g # g, g # (g # v), (g # v) # g FROM item
+
 -- The remainder of a decimal by one.
 SELECT p FROM price WHERE p = 7654321.17
 SELECT p % 1 FROM price

@@ -28,6 +28,7 @@ use crate::{
 };
 
 const OPAQUE: &str = "opaque";
+const OPAQUE_TOO: &str = "opaque_too";
 const COMPACT: &str = "compact";
 
 pub(in crate::postgres) fn protect(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -38,10 +39,14 @@ pub(in crate::postgres) fn protect(plan: LogicalPlan) -> Result<LogicalPlan> {
 
 /// Hides what a value is computed from, and returns whether it was visible.
 fn hide(value: &mut Expr) -> bool {
+    hide_as(OPAQUE, value)
+}
+
+fn hide_as(name: &'static str, value: &mut Expr) -> bool {
     let is_visible =
-        value.any_column_refs() && !matches!(value, Expr::ScalarFunction(call) if call.name() == OPAQUE);
+        value.any_column_refs() && !matches!(value, Expr::ScalarFunction(call) if call.name() == name);
     if is_visible {
-        *value = marker(OPAQUE).call(vec![take(value)]);
+        *value = marker(name).call(vec![take(value)]);
     }
     is_visible
 }
@@ -63,6 +68,10 @@ fn expression(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
         // `x % 1` is taken for 0.
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Modulo, .. }) if type_of(left).is_decimal() => {
             hide(left)
+        }
+        // `x # x` is taken for 0, even if `x` is NULL. Under two names, the operands are never alike.
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::BitwiseXor, right }) => {
+            hide(left) | hide_as(OPAQUE_TOO, right)
         }
         // These casts are taken to keep the order of their values.
         Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field }) => {
