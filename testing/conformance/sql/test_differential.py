@@ -7,7 +7,7 @@ from differential.search import Options, search
 from differential.verdicts import Outcome
 
 SEEDS = range(6)
-REFUSED_SHARE_MAX = 0.05
+REFUSED_SHARE_MAX = 0.03
 SKIPPED_SHARE_MAX = 0.10
 
 BOOLEAN, BIGINT, INT, TEXT, DOUBLE, DATE, TIMESTAMP, INTERVAL, NUMERIC = 16, 20, 23, 25, 701, 1082, 1114, 1186, 1700

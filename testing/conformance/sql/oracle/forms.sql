@@ -11,6 +11,7 @@ SELECT array_length(ARRAY[]::int[],1), cardinality(ARRAY[]::int[]), array_remove
 SELECT string_to_array('', ','), string_to_array('a,b', NULL), array_to_string(ARRAY[1.5::float8,2],','), array_to_string(ARRAY[true],','), array_append(NULL::int[],1), array_cat(NULL::int[],ARRAY[1])
 SELECT ARRAY[1,2] < ARRAY[1,NULL], ARRAY['a b','']::text, '{1,2}'::int[] || 3
 SELECT substr('hello',-1,4), substring('hello' from 2 for 2), substring('hello' from 'l+'), left('hello',-1), right('hello',-1), split_part('a,b',',',-1), overlay('hello' placing 'X' from 2), position('' in 'a'), lpad('hello',3), translate('abc','ab','x'), initcap('o''neil mc_x 2nd'), repeat('a',-1), replace('abc','','x'), ascii('é'), md5('a'), reverse('é日')
+SELECT substr(name, id::smallint, 2), substring(name FROM 2 FOR id::smallint) FROM p
 SELECT trim(E'\t a '), btrim('xax','x'), length('é'), octet_length('é'), to_hex(255), starts_with('ab','a'), strpos('ab','b'), concat_ws(',',1,NULL,true,2.50,DATE '2020-01-01'), format('%s %I %L %5s|', 1, 'a b', 'it''s', 'x')
 SELECT name LIKE 'A%', name ILIKE 'a%', name ~ '^[a-z]', name ~* '^a', name SIMILAR TO '(A|B)%', 'a%' LIKE 'a!%' ESCAPE '!', name LIKE ANY (ARRAY['A%']) FROM p
 SELECT regexp_replace('abc','(b)','$1\1'), regexp_replace('abab','a|ab','X','g'), regexp_match('ab12','([a-z]+)(\d+)'), regexp_split_to_array('a  b','\s+'), regexp_count('aaa','a')

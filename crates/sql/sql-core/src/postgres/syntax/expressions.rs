@@ -104,8 +104,8 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<()> {
             }
             return Ok(());
         }
-        Expr::Substring { expr, substring_from: Some(from), substring_for: None, .. } => {
-            call("substr", vec![take(expr), take(from)])
+        Expr::Substring { expr, substring_from: Some(from), substring_for: length, .. } => {
+            call("substr", [expr, from].into_iter().chain(length).map(|argument| take(argument)).collect())
         }
         Expr::CompoundFieldAccess { access_chain, .. } => {
             for access in access_chain {
