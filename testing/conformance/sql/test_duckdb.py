@@ -63,7 +63,8 @@ class Expressions:
             f"date_trunc('{self.pick(['hour', 'day', 'week', 'month', 'year'])}', {same})",
             f"({same} {self.pick('+-')} INTERVAL '{self.pick([*STEPS, '24 hours', '1 month'])}')",
             f"coalesce({same}, {column})",
-            f"({other}::date::timestamp AT TIME ZONE {zone})" if is_instant else f"date_bin(INTERVAL '{self.pick(STEPS)}', {same}, {EPOCH})",
+            f"({other}::date::timestamp AT TIME ZONE {zone})" if is_instant
+            else f"date_bin(INTERVAL '{self.pick(STEPS)}', {same}, {EPOCH})",
         ])
 
     def of_times(self):

@@ -201,10 +201,11 @@ def test_a_failed_copy_keeps_the_file(broker, suffix, failing_row):
     assert not (broker.folder / f"files/new.{suffix}").exists()
 
 
-@pytest.mark.parametrize("query", ["SELECT id FROM a NATURAL JOIN all_b", "SELECT id FROM a WHERE EXISTS (SELECT 1 FROM b WHERE name = 'x')"])
-def test_a_new_column_does_not_change_a_views_rows(broker, query):
-    for statement in ["TABLE a AS SELECT 1 AS id, 'x' AS name", "TABLE b AS SELECT 1 AS id", "VIEW all_b AS SELECT * FROM b", f"VIEW v AS {query}"]:
+@pytest.mark.parametrize("clause", ["NATURAL JOIN all_b", "WHERE EXISTS (SELECT 1 FROM b WHERE name = 'x')"])
+def test_a_new_column_does_not_change_a_views_rows(broker, clause):
+    for statement in ["TABLE a AS SELECT 1 AS id, 'x' AS name", "TABLE b AS SELECT 1 AS id", "VIEW all_b AS SELECT * FROM b"]:
         broker.sql(f"CREATE {statement}")
+    broker.sql(f"CREATE VIEW v AS SELECT id FROM a {clause}")
     with pytest.raises(Refused, match="the view v"):
         broker.sql("ALTER TABLE b ADD COLUMN name TEXT")
     assert broker.sql("SELECT * FROM v") == [(1,)]
