@@ -37,7 +37,7 @@ struct BufferedPlan {
     rows: Arc<MemTable>,
 }
 
-/// What happens if several proposed rows have one key.
+/// The treatment of several proposed rows with one key.
 #[derive(Clone, Copy)]
 enum RepeatedKeys {
     KeepFirst,

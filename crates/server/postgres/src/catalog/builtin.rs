@@ -1,4 +1,4 @@
-//! What is the same in every PostgreSQL: its types, its keywords and the columns of its catalog. `datafusion-pg-catalog` has this data,
+//! The fixed data of every PostgreSQL: its types, its keywords and the columns of its catalog. `datafusion-pg-catalog` has this data,
 //! as an export of an empty database.
 
 use std::{

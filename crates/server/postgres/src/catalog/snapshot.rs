@@ -27,7 +27,7 @@ const OBJECT_OIDS: std::ops::Range<Oid> = 20_000..i32::MAX as Oid;
 pub(super) const PRIVILEGES: [(&str, char); 4] =
     [("INSERT", 'a'), ("SELECT", 'r'), ("UPDATE", 'w'), ("DELETE", 'd')];
 
-/// What does not change during a connection.
+/// The facts that hold for a whole connection.
 #[derive(Debug)]
 pub(super) struct Login {
     pub(super) user: String,

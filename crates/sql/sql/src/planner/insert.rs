@@ -5,7 +5,7 @@
 
 use datafusion::{arrow::datatypes::Fields, common::plan_err, error::Result, sql::sqlparser::ast::Ident};
 
-/// Who chose the order of the columns on one side of the statement.
+/// The origin of the order of the columns on one side of the statement.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Order {
     Declared,

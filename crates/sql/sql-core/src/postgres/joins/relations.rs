@@ -26,7 +26,7 @@ use crate::{
 /// The names of the columns that `*` has for a table.
 pub(super) type Columns = Vec<String>;
 
-/// What the catalog knows about a table.
+/// The definition of a table in the catalog.
 pub struct TableColumns {
     /// The columns that `*` has.
     pub visible: Vec<String>,
