@@ -122,11 +122,12 @@ def test_warnings_and_tags(klamm, shared_broker):
     for statement in [
         "SET TIME ZONE 'UTC'",
         "SET client_encoding TO 'utf-8'",
-        "SET TIME ZONE 'Europe/Berlin'",
         "SET SESSION client_encoding=LATIN1",
     ]:
         klamm.execute(statement)
-    assert [warning.split()[0] for warning in klamm.warnings] == ["TimeZone", "client_encoding"]
+    assert [warning.split()[0] for warning in klamm.warnings] == ["client_encoding"]
+    with pytest.raises(psycopg.errors.FeatureNotSupported, match="use AT TIME ZONE"):
+        klamm.execute("SET TIME ZONE 'Europe/Berlin'")
     shared_broker.klamm("produce", "torn", input='{"a": 1}\n{"a": 2}\n{"a":\n')
     for statement in ["SELECT a FROM torn", "CREATE TABLE mended AS SELECT a FROM torn"]:
         klamm.warnings.clear()

@@ -32,7 +32,7 @@ use crate::{
     access_mode::AccessMode,
     cursor::Cursor,
     decode,
-    local::Command,
+    local::{Command, shown_setting},
     reflection, types,
     upload::{CopyUpload, UPLOAD_BYTES_MAX},
     wire::{
@@ -352,6 +352,11 @@ impl QueryHandler {
             Command::Sql(statement) => self
                 .session
                 .describe(statement.clone(), declared_arrow_types)
+                .await
+                .map_err(sql_to_wire_error)?,
+            Command::ShowMode(name) => self
+                .session
+                .describe(shown_setting(name, "")?, Vec::new())
                 .await
                 .map_err(sql_to_wire_error)?,
             _ => Description::default(),

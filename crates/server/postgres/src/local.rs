@@ -6,7 +6,7 @@ use klamm_sql::{Statement, TransactionControl, quoted};
 use pgwire::error::PgWireResult;
 
 use crate::{
-    access_mode::ModeChange,
+    access_mode::{MODE_SETTINGS, ModeChange},
     copy::CopyStatement,
     settings::{self, REPORTED_SETTINGS, unapplied_warning},
     wire::{sql_to_wire_error, user_error},
@@ -20,8 +20,8 @@ pub(crate) enum Command {
     Copy(Box<CopyStatement>),
     Empty,
     Control(TransactionControl),
-    /// Sets `statement_timeout`. `None` removes the limit.
-    SetTimeout(Option<Duration>),
+    /// `SHOW` of one of [`MODE_SETTINGS`].
+    ShowMode(&'static str),
     SetMode(ModeChange),
     /// `RESET ALL`, or `DISCARD ALL`, which also drops the prepared statements.
     Reset {
@@ -54,10 +54,16 @@ impl Command {
         let setting =
             |name: &str| REPORTED_SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         Ok(match &statement.words()[..] {
-            ["set", "statement_timeout", ..] | ["set", "session", "statement_timeout", ..] => {
-                Self::SetTimeout(parse_timeout(&statement.to_string())?)
+            ["set", "statement_timeout", ..] | ["set", "session" | "local", "statement_timeout", ..] => {
+                let is_local = statement.words()[1] == "local";
+                Self::SetMode(ModeChange::Timeout {
+                    time_max: parse_timeout(&statement.to_string())?,
+                    is_local,
+                })
             }
-            ["reset", "statement_timeout"] => Self::SetTimeout(None),
+            ["reset", "statement_timeout"] => {
+                Self::SetMode(ModeChange::Timeout { time_max: None, is_local: false })
+            }
             [verb @ ("reset" | "discard"), "all"] => Self::Reset { discards: *verb == "discard" },
             ["deallocate", .., "all"] => Self::Deallocate(None),
             ["deallocate", .., name] => Self::Deallocate(Some((*name).to_owned())),
@@ -73,16 +79,25 @@ impl Command {
             }
             ["set" | "reset" | "unlisten", ..] => Self::Ignored(command_tag(&statement, 0)),
             ["show", words @ ..]
+                if let Some(name) = MODE_SETTINGS
+                    .into_iter()
+                    .find(|name| *name == words.join("_").trim_end_matches("_level")) =>
+            {
+                Self::ShowMode(name)
+            }
+            ["show", words @ ..]
                 if let Some((name, value)) = setting(words.join("_").trim_end_matches("_level")) =>
             {
-                Self::Sql(
-                    Statement::one(&format!("SELECT '{value}' AS {}", quoted(name)))
-                        .map_err(sql_to_wire_error)?,
-                )
+                Self::Sql(shown_setting(name, value)?)
             }
             _ => Self::Sql(statement),
         })
     }
+}
+
+/// Returns the query that answers a `SHOW`.
+pub(crate) fn shown_setting(name: &str, value: &str) -> PgWireResult<Statement> {
+    Statement::one(&format!("SELECT '{value}' AS {}", quoted(name))).map_err(sql_to_wire_error)
 }
 
 /// Returns the name and the value in a `SET`.

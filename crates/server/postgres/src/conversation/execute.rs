@@ -14,7 +14,7 @@ use crate::{
     access_mode::{AccessMode, ModeChange},
     copy::{CopyFormat, CopyStatement},
     cursor::Cursor,
-    local::{Command, command_tag},
+    local::{Command, command_tag, shown_setting},
     upload::CopyUpload,
     wire::{MessageWriter, sql_to_wire_error, user_error},
 };
@@ -36,6 +36,9 @@ impl QueryHandler {
         }
         if let Some(cursor) = &mut portal.cursor {
             return cursor.send(&portal.formats, rows_max, output).await;
+        }
+        if let Command::ShowMode(name) = portal.command {
+            portal.command = Command::Sql(shown_setting(name, self.mode.show(name))?);
         }
         let tag = match &portal.command {
             Command::Sql(statement) => {
@@ -68,16 +71,13 @@ impl QueryHandler {
                 return output.enqueue(BackendMessage::EmptyQueryResponse(EmptyQueryResponse::new())).await;
             }
             Command::Control(control) => self.control(control, output).await?,
-            Command::SetTimeout(time_max) => {
-                self.session.limit_time(*time_max);
-                "SET"
-            }
+            Command::ShowMode(_) => unreachable!("it has become a query"),
             Command::SetMode(change) => {
                 self.change_mode(|mode| mode.change(*change));
                 "SET"
             }
             Command::Reset { discards } => {
-                self.session.limit_time(None);
+                self.change_mode(|mode| mode.change(ModeChange::Timeout { time_max: None, is_local: false }));
                 self.change_mode(|mode| mode.change(ModeChange::Reset { access: true, isolation: true }));
                 self.statements.retain(|_, _| !discards);
                 if *discards { "DISCARD ALL" } else { "RESET" }
@@ -112,7 +112,7 @@ impl QueryHandler {
             RollbackTo(_) => ("ROLLBACK", control.clone()),
         };
         if matches!(control, Commit | Rollback) {
-            self.change_mode(AccessMode::end);
+            self.change_mode(|mode| mode.end(control == Commit));
             self.portals.clear();
         }
         if let Some(warning) = self.session.control(control).await.map_err(sql_to_wire_error)? {
@@ -124,6 +124,7 @@ impl QueryHandler {
     fn change_mode(&mut self, change: impl FnOnce(&mut AccessMode)) {
         change(&mut self.mode);
         self.session.set_modes(self.mode.current());
+        self.session.limit_time(self.mode.time_max());
     }
 
     /// Runs a statement that is not a query to completion, and sends its command tag. `format_tag` receives the number of rows written.
