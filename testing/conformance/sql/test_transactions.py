@@ -344,3 +344,37 @@ def test_settings_that_change_a_statements_meaning_are_refused(broker, setting):
         connection.execute("""SET search_path TO "$user", public""")
         with pytest.raises(psycopg.errors.FeatureNotSupported):
             connection.execute(f"SET {setting}")
+
+
+@pytest.mark.parametrize("rows", [30_000, 300_000], ids=["in memory", "spilled"])
+def test_a_failed_insert_leaves_no_records(broker, rows):
+    broker.klamm("topic", "create", "lines", "--partitions", "2", "--config", "max.message.bytes=700000")
+    broker.sql("CREATE TABLE lines (n INT, pad TEXT) WITH (format = 'json')")
+    last = f"CASE WHEN g = {rows} THEN {{}} ELSE {{}} END"
+    for column, value, message in [
+        ("n", f"1 / ({rows} - g)", "zero"),
+        ("pad", f"repeat('x', {last.format(800_000, 1)})", "larger than the max.message.bytes"),
+        ("_partition", last.format(2, 0), "partition 2"),
+    ]:
+        with pytest.raises(Refused, match=message):
+            broker.sql(f"INSERT INTO lines (_key, {column}) SELECT 'key', {value} FROM generate_series(1, {rows}) g")
+    assert broker.sql("SELECT count(*) FROM lines") == [(0,)]
+    broker.sql(f"INSERT INTO lines (_partition, n) SELECT 0, g FROM generate_series(1, {rows}) g")
+    assert broker.sql("SELECT count(*), bool_and(n = _offset + 1) FROM lines") == [(rows, True)]
+
+
+def test_settings_follow_the_transaction(broker):
+    def modes():
+        return [rows(connection, f"SHOW {name}")[0][0] for name in ("transaction_isolation", "transaction_read_only")]
+
+    with broker.connect() as connection:
+        connection.execute("BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY")
+        assert modes() == ["serializable", "on"]
+        connection.execute("SET default_transaction_read_only = on; ROLLBACK")
+        assert modes() == ["read committed", "off"]
+        connection.execute("BEGIN; SET default_transaction_read_only = on; SET LOCAL statement_timeout = 50")
+        with pytest.raises(errors.QueryCanceled):
+            connection.execute("SELECT count(*) FROM generate_series(1, 100000000000) g WHERE g % 7 = 0")
+        connection.execute("ROLLBACK; BEGIN; SET default_transaction_read_only = on; COMMIT")
+        assert modes() == ["read committed", "on"]
+        assert rows(connection, "SELECT count(*) FROM generate_series(1, 3000000) g WHERE g % 7 = 0") == [(428_571,)]

@@ -14,15 +14,13 @@ mod upkeep;
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use datafusion::error::Result;
-use klamm_client::{Origin, ProducerOptions};
 
 use self::publish::Publication;
 pub(crate) use self::recovery::finish_records_when_seen;
 use crate::{
-    error::broker_error,
     gc,
     scope::Scope,
-    topic::producer,
+    topic::RecordSender,
     transaction::{Changes, HeldRecords, Transaction},
 };
 
@@ -90,11 +88,14 @@ impl Scope {
     }
 
     async fn send_records(&self, topic: &str, held: &[Arc<HeldRecords>]) -> Result<()> {
-        let (mut producer, failed) = producer(self.client()?.apart(), ProducerOptions::default()).await?;
-        for (partition, record) in held.iter().flat_map(|held| &held.records) {
-            producer.send(topic, *partition, record, Origin::default()).await.map_err(broker_error)?;
-        }
-        producer.finish().await.map_err(broker_error)?;
-        failed.check()
+        let mut sender = RecordSender::start(self.client()?, topic).await?;
+        let sent = async {
+            for held in held {
+                sender.send(&held.records).await?;
+            }
+            Ok(())
+        };
+        let sent = sent.await;
+        sender.finish(sent).await.map(drop)
     }
 }

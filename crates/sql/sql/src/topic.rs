@@ -14,6 +14,7 @@ mod misfits;
 mod registry;
 mod sample;
 mod scan;
+mod sender;
 mod unseen;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
@@ -46,9 +47,9 @@ use self::{
 pub(crate) use self::{
     decode::{DecodedRecords, Decoder, record_location},
     format::{column_as_bytes, to_text_array},
-    insert::{FirstDeliveryError, producer},
     layout::with_microsecond_timestamps,
     registry::has_schemas,
+    sender::{FirstDeliveryError, RecordSender, producer},
 };
 use crate::{
     Access,
@@ -366,6 +367,7 @@ impl TableProvider for TopicTable {
         let sink = TopicSink {
             registry: is_framed.then(|| self.registry.clone()),
             client: self.client.clone(),
+            internal_client: self.shared.internal_client()?,
             topic: self.name.clone(),
             layout: self.layout.clone(),
             schema: self.schema(),

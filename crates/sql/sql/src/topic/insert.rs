@@ -1,8 +1,8 @@
 //! Implements `INSERT INTO` for topics.
 //!
 //! Contract: a row's fields are encoded as a value in the topic's format, or as a tombstone if all are NULL. If `_value` is given, it is
-//! used instead. `_key`, `_headers`, `_partition` and `_timestamp` set those parts of the record. Either every row is written once, or the
-//! statement fails, in which case some rows may have been written. A topic with schemas in a registry accepts only values that have a
+//! used instead. `_key`, `_headers`, `_partition` and `_timestamp` set those parts of the record. No record is sent before all rows
+//! are computed and checked. A topic with schemas in a registry accepts only values that have a
 //! schema id. In a transaction, the records go to its `RecordCollector`.
 
 use std::{fmt, sync::Arc};
@@ -18,28 +18,34 @@ use datafusion::{
     datasource::sink::DataSink,
     error::Result,
     execution::{SendableRecordBatchStream, TaskContext},
-    physical_plan::{DisplayAs, DisplayFormatType},
+    physical_plan::{
+        DisplayAs, DisplayFormatType, SpillManager,
+        metrics::{ExecutionPlanMetricsSet, SpillMetrics},
+    },
 };
-use futures_util::StreamExt as _;
-use klamm_client::{Client, Delivery, Origin, Producer, ProducerOptions, Record};
+use futures_util::TryStreamExt as _;
+use klamm_client::{Client, Record};
 use klamm_registry_client::RegistryClient;
 use klamm_schema::Side;
-use parking_lot::Mutex;
 
 use super::{
     format::{column_as_bytes, to_text_array},
     hidden,
     registry::{Encoder, framed},
+    sender::{PlacedRecord, RecordLimits, RecordSender, payload_bytes},
 };
 use crate::{
     ErrorKind,
     entry::{TopicLayout, ValueFormat},
-    error::broker_error,
     transaction::{HELD_BYTES_MAX, RecordCollector},
 };
 
+/// An `INSERT` keeps this much of its records in memory, and the further rows in a temporary file.
+const UNSPILLED_BYTES_MAX: usize = 8 << 20;
+
 pub(super) struct TopicSink {
     pub(super) client: Client,
+    pub(super) internal_client: Client,
     /// The client for encoding values with a schema id. `None` if the topic does not use a schema registry.
     pub(super) registry: Option<RegistryClient>,
     pub(super) topic: String,
@@ -50,31 +56,6 @@ pub(super) struct TopicSink {
 impl fmt::Debug for TopicSink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.fmt_as(DisplayFormatType::Default, f)
-    }
-}
-
-/// Starts a producer, and returns it with a handle that records its first delivery error.
-pub(crate) async fn producer(
-    client: Client,
-    options: ProducerOptions,
-) -> Result<(Producer, FirstDeliveryError)> {
-    let failed = FirstDeliveryError::default();
-    let first_error = Arc::clone(&failed.0);
-    let on_delivery = move |delivery: Delivery<'_>| {
-        if let Err(error) = delivery.outcome {
-            first_error.lock().get_or_insert_with(|| error.clone());
-        }
-    };
-    let options = ProducerOptions { create: false, ..options };
-    Ok((Producer::start(client, options, on_delivery).await.map_err(broker_error)?, failed))
-}
-
-#[derive(Default)]
-pub(crate) struct FirstDeliveryError(Arc<Mutex<Option<klamm_client::Error>>>);
-
-impl FirstDeliveryError {
-    pub(crate) fn check(&self) -> Result<()> {
-        self.0.lock().take().map(broker_error).map_or(Ok(()), Err)
     }
 }
 
@@ -95,26 +76,45 @@ impl DataSink for TopicSink {
         mut rows: SendableRecordBatchStream,
         context: &Arc<TaskContext>,
     ) -> Result<u64> {
+        let limits = RecordLimits::of(&self.internal_client, &self.topic).await?;
         if let Some(collector) = context.session_config().get_extension::<RecordCollector>() {
-            return self.hold_all(rows, &collector).await;
+            return self.hold_all(rows, &limits, &collector).await;
         }
-        let (mut producer, failed) = producer(self.client.apart(), ProducerOptions::default()).await?;
-        let mut encoder = None;
-        while let Some(batch) = rows.next().await {
-            let batch = batch?;
-            let partitions = batch[hidden::PARTITION].as_primitive::<Int32Type>();
-            let records = self.records(&batch, &mut encoder).await?;
-            for (partition, record) in partitions.iter().zip(records) {
-                producer
-                    .send(&self.topic, partition, &record, Origin::default())
-                    .await
-                    .map_err(broker_error)?;
+        let metrics = SpillMetrics::new(&ExecutionPlanMetricsSet::new(), 0);
+        let spills = SpillManager::new(context.runtime_env(), metrics, rows.schema());
+        let (mut first, mut first_bytes, mut file, mut encoder) = (Vec::new(), 0, None, None);
+        while let Some(batch) = rows.try_next().await? {
+            let records = self.checked_records(&batch, &limits, &mut encoder).await?;
+            if first_bytes < UNSPILLED_BYTES_MAX {
+                first_bytes += memory_size(&records);
+                first.extend(records);
+                continue;
             }
-            failed.check()?;
+            let file = match &mut file {
+                Some(file) => file,
+                None => file.insert(spills.create_in_progress_file("the rows of an INSERT")?),
+            };
+            file.append_batch(&batch)?;
         }
-        let written = producer.finish().await.map_err(broker_error)?.records;
-        failed.check().map(|()| written)
+        let file = file.map(|mut file| file.finish()).transpose()?.flatten();
+        let mut sender = RecordSender::start(&self.client, &self.topic).await?;
+        let sent = async {
+            sender.send(&std::mem::take(&mut first)).await?;
+            let Some(file) = file else { return Ok(()) };
+            let mut rest = spills.read_spill_as_stream(file, None)?;
+            while let Some(batch) = rest.try_next().await? {
+                sender.send(&self.checked_records(&batch, &limits, &mut encoder).await?).await?;
+            }
+            Ok(())
+        };
+        let sent = sent.await;
+        sender.finish(sent).await
     }
+}
+
+fn memory_size(records: &[PlacedRecord]) -> usize {
+    let size = |(_, record): &PlacedRecord| size_of_val(&*record.headers) + payload_bytes(record);
+    size_of_val(records) + records.iter().map(size).sum::<usize>()
 }
 
 /// Converts binary columns to the text form that the JSON and CSV readers decode as bytes, since those formats have no binary type.
@@ -130,21 +130,13 @@ impl TopicSink {
     async fn hold_all(
         &self,
         mut rows: SendableRecordBatchStream,
+        limits: &RecordLimits,
         collector: &RecordCollector,
     ) -> Result<u64> {
         let mut encoder = None;
-        while let Some(batch) = rows.next().await {
-            let batch = batch?;
-            let records = self.records(&batch, &mut encoder).await?;
-            let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
-            let size = |record: &Record| {
-                let headers = record
-                    .headers
-                    .iter()
-                    .map(|header| size_of_val(header) + header.0.len() + length(&header.1));
-                size_of_val(record) + length(&record.key) + length(&record.value) + headers.sum::<usize>()
-            };
-            let (bytes, mut held) = (records.iter().map(size).sum::<usize>(), collector.held.lock());
+        while let Some(batch) = rows.try_next().await? {
+            let records = self.checked_records(&batch, limits, &mut encoder).await?;
+            let (bytes, mut held) = (memory_size(&records), collector.held.lock());
             if held.memory.size() + bytes > collector.bytes_max {
                 return Err(ErrorKind::OutOfMemory.with_message(format!(
                     "a transaction holds up to {} MiB for a topic; commit in parts, or turn on autocommit",
@@ -152,9 +144,21 @@ impl TopicSink {
                 )));
             }
             held.memory.try_grow(bytes)?;
-            held.records.extend(batch[hidden::PARTITION].as_primitive::<Int32Type>().iter().zip(records));
+            held.records.extend(records);
         }
         Ok(collector.held.lock().records.len() as u64)
+    }
+
+    async fn checked_records(
+        &self,
+        rows: &RecordBatch,
+        limits: &RecordLimits,
+        encoder: &mut Option<Encoder>,
+    ) -> Result<Vec<PlacedRecord>> {
+        let partitions = rows[hidden::PARTITION].as_primitive::<Int32Type>();
+        let records = Vec::from_iter(partitions.iter().zip(self.records(rows, encoder).await?));
+        records.iter().try_for_each(|record| limits.check(record))?;
+        Ok(records)
     }
 
     /// Encodes rows as records. `encoder` is created only when a row has fields to encode, so that copying `_value` works without a
