@@ -27,7 +27,8 @@ def test_parameters_warnings_and_views(broker):
     assert warnings("SELECT (count / 4.0)::numeric FROM prices") == ""
     assert broker.sql(f"SELECT (v + 0.5)::text FROM (VALUES ({BIGINT_MAX})) AS t(v)") == [(f"{BIGINT_MAX}.5",)]
     broker.sql("CREATE TABLE halves (v DOUBLE)")
-    assert "quotients lose digits as DOUBLE" in warnings("SELECT 98765432109876543.21 / 2")
+    assert broker.sql("SELECT (98765432109876543.21 / 2)::text, 10 / 3.0") == [("49382716054938271.61", 10 / 3)]
+    assert "quotients lose digits" in warnings("SELECT 1 / 3e25")
     broker.sql("CREATE TABLE ids (id DOUBLE) WITH (format = 'json')")
     broker.produce("ids", [{"id": 2**53 + 1}])
     assert "was rounded" in warnings("SELECT id FROM ids")

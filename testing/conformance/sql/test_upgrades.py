@@ -55,3 +55,15 @@ def test_a_view_of_an_earlier_release_keeps_its_meaning(broker):
         assert broker.sql("SELECT * FROM later") == [(100, 3.5, 2, 202.4, "a$0$0c")]
         assert broker.sql("SELECT 2 ^ earlier.b, 7 / 2.0 FROM earlier") == [(8, 3.5)]
         broker.sql("ALTER TABLE IF EXISTS facts RENAME TO renamed")
+
+
+def test_a_default_of_an_earlier_release_keeps_its_meaning(broker):
+    broker.sql("CREATE TABLE flags (id INT, earlier INT DEFAULT 0, later INT DEFAULT 2 ^ 3)")
+    broker.kill()
+    (entry,) = broker.folder.glob("**/flags.json")
+    stored = json.loads(entry.read_text())
+    stored["defaults"]["earlier"] = "2 ^ 3"
+    entry.write_text(json.dumps(stored))
+    broker.start()
+    broker.sql("INSERT INTO flags (id) VALUES (1)")
+    assert broker.sql("SELECT earlier, later FROM flags") == [(1, 8)]

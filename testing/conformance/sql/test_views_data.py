@@ -47,6 +47,7 @@ def test_a_column_widens_or_its_view_stops(broker):
         "FROM TUMBLE(drift, ms, INTERVAL '1 minute') "
         "WHERE value > 0 GROUP BY user_id, window_start",
         "passed": "SELECT value FROM drift",
+        "shares": "SELECT round(avg(value), 1), sum(value * 1.5), sum(value) / 4.0, avg(value * 0.5) FROM drift",
     }
     stopping = {
         "halves": ("SELECT avg(value / 2) FROM drift", "other results"),
@@ -55,7 +56,9 @@ def test_a_column_widens_or_its_view_stops(broker):
     for name, query in (widening | {name: query for name, (query, _) in stopping.items()}).items():
         create(broker, name, query)
     eventually(lambda: broker.sql("SELECT * FROM mean"), [("u", 1, 0, 1.0, 2, 1)])
+    eventually(lambda: broker.sql("SELECT * FROM shares"), [(1, 1.5, 0.25, 0.5)])
     broker.produce("drift", [record(99.5, 7)])
+    eventually(lambda: broker.sql("SELECT * FROM shares"), [(50.3, 150.75, 25.125, 25.125)])
     eventually(lambda: broker.sql("SELECT * FROM mean"), [("u", 2, 1, 50.25, 102.5, 1.0)])
     assert warnings(broker, "SELECT * FROM mean") == ""
     for name, (_, why) in stopping.items():

@@ -16,7 +16,7 @@ use datafusion::arrow::{
     error::ArrowError,
     temporal_conversions::date32_to_datetime,
 };
-use klamm_sql::unsupported_columns_as_text;
+use klamm_sql::{format_clock, format_interval, trim_quotient, unsupported_columns_as_text};
 use pgwire::{api::Type, error::PgWireResult};
 
 use crate::{
@@ -204,7 +204,12 @@ fn decimal_writer(values: &ArrayRef, is_binary: bool) -> Result<ValueWriter, Arr
     let text: Box<dyn Fn(usize) -> String> = match *values.data_type() {
         DataType::UInt64 => Box::new(move |row| numbers.as_primitive::<UInt64Type>().value(row).to_string()),
         DataType::Decimal128(_, scale) => Box::new(move |row| {
-            numeric::format_decimal(&numbers.as_primitive::<Decimal128Type>().value(row).to_string(), scale)
+            let mut text = numeric::format_decimal(
+                &numbers.as_primitive::<Decimal128Type>().value(row).to_string(),
+                scale,
+            );
+            text.truncate(trim_quotient(&text, numbers.data_type()).len());
+            text
         }),
         DataType::Decimal256(_, scale) => Box::new(move |row| {
             numeric::format_decimal(&numbers.as_primitive::<Decimal256Type>().value(row).to_string(), scale)
@@ -272,17 +277,17 @@ fn time_writer(
         let micros = nanos.div_euclid(1000);
         match (&pg_type, is_binary) {
             (&Type::TIME, true) => out.put_i64(micros.try_into().ok()?),
-            (&Type::TIME, false) => append_bytes(out, format_clock_time(micros))?,
+            (&Type::TIME, false) => append_bytes(out, format_clock(micros * 1000))?,
             (&Type::INTERVAL, true) => {
                 out.put_i64(micros.try_into().ok()?);
                 out.put_i32(days);
                 out.put_i32(months);
             }
-            (&Type::INTERVAL, false) => append_bytes(out, format_interval(months, days, micros))?,
+            (&Type::INTERVAL, false) => append_bytes(out, format_interval(months, days, micros * 1000))?,
             (_, true) => out.put_i64((micros - i128::from(EPOCH_MICROS)).try_into().ok()?),
             (_, false) => {
                 let zone = if pg_type == Type::TIMESTAMPTZ { "+00" } else { "" };
-                let time_suffix = format!(" {}{zone}", format_clock_time(micros.rem_euclid(DAY_MICROS)));
+                let time_suffix = format!(" {}{zone}", format_clock(micros.rem_euclid(DAY_MICROS) * 1000));
                 write_date(micros.div_euclid(DAY_MICROS).try_into().ok()?, &time_suffix, out)?;
             }
         }
@@ -298,32 +303,6 @@ fn write_date(days: i32, time_suffix: &str, out: &mut Vec<u8>) -> Option<()> {
         year @ 1.. => write!(out, "{year:04}{rest}{time_suffix}").ok(),
         year => write!(out, "{:04}{rest}{time_suffix} BC", 1 - year).ok(),
     }
-}
-
-fn format_clock_time(micros: i128) -> String {
-    let (sign, seconds, fraction) =
-        (if micros < 0 { "-" } else { "" }, micros.abs() / 1_000_000, micros.abs() % 1_000_000);
-    let text =
-        format!("{sign}{:02}:{:02}:{:02}.{fraction:06}", seconds / 3600, seconds / 60 % 60, seconds % 60);
-    text.trim_end_matches('0').trim_end_matches('.').to_owned()
-}
-
-/// Formats an interval in the `postgres` IntervalStyle, in which a positive part after a negative one has an explicit `+`.
-fn format_interval(months: i32, days: i32, micros: i128) -> String {
-    let counted = [(months / 12, "year"), (months % 12, "mon"), (days, "day")]
-        .into_iter()
-        .filter(|(count, _)| *count != 0);
-    let mut parts: Vec<_> =
-        counted.map(|(count, unit)| format!("{count} {unit}{}", if count == 1 { "" } else { "s" })).collect();
-    if micros != 0 || parts.is_empty() {
-        parts.push(format_clock_time(micros));
-    }
-    for at in (1..parts.len()).rev() {
-        if parts[at - 1].starts_with('-') && !parts[at].starts_with('-') {
-            parts[at].insert(0, '+');
-        }
-    }
-    parts.join(" ")
 }
 
 fn array_writer(

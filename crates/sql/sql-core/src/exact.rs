@@ -6,7 +6,8 @@
 //! Code map: `literals` rewrites the parsed statement. `coercion` runs before DataFusion's type coercion, and chooses the common types of
 //! operands with the rules in `numbers` and `times`. `checks` runs after it, and substitutes the checked versions in `operation`, `convert`
 //! and `sum`, which fail instead of wrapping. `average` is an `avg` that adds exactly, and `overflow` decides how an overflow is handled.
-//! `division` has the rules for quotients and averages of decimals, and `quotient` their arithmetic.
+//! `division` has the rules for quotients and averages, which are first `planned`. `numeric` is their arithmetic, and `quotient` that of
+//! views from earlier releases.
 //! `operand` has the inputs of the coercion rules, and `digits` counts the digits of numbers and types. `unconstrained` has
 //! the casts to `NUMERIC` without a precision, and `rounding` the types of rounded decimals.
 
@@ -18,9 +19,11 @@ mod digits;
 mod division;
 mod literals;
 mod numbers;
+mod numeric;
 mod operand;
 mod operation;
 mod overflow;
+pub(crate) mod planned;
 mod quotient;
 mod rounding;
 mod sum;
@@ -43,6 +46,7 @@ pub(crate) use self::{
 };
 pub use self::{
     literals::{floats_as_reals, rewrite_literals},
+    numeric::{is_quotient_type, trim_quotient},
     overflow::OverflowRetry,
     unconstrained::UNCONSTRAINED,
 };

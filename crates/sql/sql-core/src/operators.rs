@@ -49,7 +49,7 @@ impl VisitorMut for JsonOperatorRewriter {
 }
 
 /// Builds the syntax tree of a function call.
-pub(crate) fn call(name: &str, arguments: Vec<Expr>) -> Expr {
+pub fn call(name: &str, arguments: Vec<Expr>) -> Expr {
     let args = arguments.into_iter().map(|argument| FunctionArg::Unnamed(argument.into())).collect();
     Expr::Function(Function {
         name: Ident::new(name).into(),

@@ -48,6 +48,7 @@ pub use self::{
     casts::assign_texts,
     clock::fix_time,
     functions::TO_TEXT,
+    interval::{format_clock, format_interval},
     joins::{TableColumns, resolve_joins},
 };
 pub(crate) use self::{

@@ -13,8 +13,8 @@ use datafusion::{
         parser::{self, CopyToSource, DFParser},
         sqlparser::{
             ast::{
-                DollarQuotedString, Expr, Ident, JoinConstraint, JoinOperator, Value, VisitMut as _,
-                VisitorMut,
+                BinaryOperator, DollarQuotedString, Expr, Ident, JoinConstraint, JoinOperator, Value,
+                VisitMut as _, VisitorMut, visit_expressions_mut,
             },
             keywords::Keyword,
             parser::ParserError,
@@ -116,6 +116,30 @@ impl Statement {
         }
         let _ = visit(&mut former, &mut Parenthesizer);
         Self::one(&former.to_string())
+    }
+
+    /// Like [`Self::migrated`], for the text of an expression. One that can't be parsed is left for its first use to report.
+    pub fn migrated_expression(text: &str) -> String {
+        let migrated = Self::one(&format!("SELECT {text}")).and_then(Self::migrated).ok();
+        migrated
+            .and_then(|query| Some(query.text.strip_prefix("SELECT ")?.to_owned()))
+            .unwrap_or_else(|| text.to_owned())
+    }
+
+    /// Returns a text for an expression that [`Self::migrated_expression`] leaves as it is, and that earlier releases read alike.
+    pub fn portable_expression(expr: &Expr) -> String {
+        let (mut expr, text) = (expr.clone(), expr.to_string());
+        if Self::migrated_expression(&text) == text {
+            return text;
+        }
+        let _ = visit_expressions_mut(&mut expr, |expr| {
+            if let Expr::BinaryOp { left, op: BinaryOperator::PGExp, right } = expr {
+                *expr = crate::operators::call("power", vec![Expr::clone(left), Expr::clone(right)]);
+            }
+            ControlFlow::<()>::Continue(())
+        });
+        let _ = expr.visit(&mut Parenthesizer);
+        expr.to_string()
     }
 
     fn parse_by(&self, grammar: Grammar) -> Result<parser::Statement> {

@@ -266,6 +266,8 @@ fn nearest_delta_type(data_type: &DataType) -> DataType {
         DataType::Null | DataType::Utf8View | DataType::LargeUtf8 => DataType::Utf8,
         DataType::UInt8 | DataType::UInt16 | DataType::UInt32 | DataType::UInt64 => DataType::Int64,
         DataType::Decimal256(digits, scale @ 0..=38) => DataType::Decimal128(38.min(*digits), *scale),
+        // A product of quotients, whose further places are noise.
+        DataType::Decimal256(_, 39..) => DataType::Decimal128(38, 20),
         DataType::Dictionary(_, values) => nearest_delta_type(values),
         DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) => {
             DataType::List(field(item))

@@ -144,7 +144,7 @@ impl Relation {
     }
 }
 
-/// Returns the columns of `SELECT *`. A view's types are final only after the analyzer, which makes quotients of decimals doubles.
+/// Returns the columns of `SELECT *`. A view's types are final only after the analyzer.
 fn columns(state: &SessionState, table: &dyn TableProvider) -> Fields {
     if let Some(topic) = table.downcast_ref::<TopicTable>() {
         return topic.fields();

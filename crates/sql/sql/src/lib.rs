@@ -84,7 +84,11 @@ pub use host::{Access, Caller, ClientHost, Host};
 pub use json_parameter::{ParameterError, parameter, raw_parameter};
 pub use klamm_sql_core::{
     ColumnSchema, Renderer, ResultFormat, Statement, TableSchema, UnknownResultFormat,
-    json::values as json_rows, quoted, terminal, unsupported_columns_as_text,
+    exact::trim_quotient,
+    json::values as json_rows,
+    operators::call as call_expression,
+    postgres::{format_clock, format_interval},
+    quoted, terminal, unsupported_columns_as_text,
 };
 pub use parameters::{InexactNumber, parse_exact_numbers};
 pub use progress::Progress;

@@ -16,7 +16,7 @@ use datafusion::{
     logical_expr::{ColumnarValue, ExprSchemable as _, LogicalPlan, Volatility, create_udf},
     prelude::{DataFrame, Expr, cast},
 };
-use klamm_sql_core::Warnings;
+use klamm_sql_core::{Warnings, exact::is_quotient_type};
 
 use crate::delta::stored_type;
 
@@ -26,6 +26,7 @@ pub(crate) fn add_new_table_checks(rows: DataFrame, warnings: &Arc<Warnings>) ->
         let (name, to, warnings) = (field.name().clone(), stored_type(field)?, Arc::clone(warnings));
         let check = move |values: &ArrayRef, to: &DataType| {
             if to.is_numeric()
+                && !is_quotient_type(to)
                 && let Some((_, example)) = lossy_values(values, to)?
             {
                 return exec_err!(
@@ -116,7 +117,8 @@ fn add_cast_check(value: &mut Expr, input: &DFSchema, topic: &str, column: &Fiel
         _ => return Ok(()),
     };
     let (from, to) = (given.get_type(input)?, column.data_type());
-    if from == *to || !(from.is_numeric() || from.is_nested()) {
+    if from == *to || !(from.is_numeric() || from.is_nested()) || is_quotient_type(&from) && to.is_floating()
+    {
         return Ok(());
     }
     let (topic, name) = (topic.to_owned(), column.name().clone());

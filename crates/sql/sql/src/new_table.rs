@@ -19,7 +19,7 @@ use datafusion::{
         ArrayElemTypeDef, CharacterLength, ColumnDef, ColumnOption, DataType, TableConstraint,
     },
 };
-use klamm_sql_core::normalized_name;
+use klamm_sql_core::{Statement, normalized_name};
 
 use crate::{
     delta::{self, FileChanges, FileWriter, TableProperties},
@@ -58,7 +58,7 @@ impl ColumnClauses {
             for option in column.options.iter().map(|one| &one.option) {
                 match option {
                     ColumnOption::Default(value) => {
-                        _ = clauses.defaults.insert(name.clone(), value.to_string())
+                        _ = clauses.defaults.insert(name.clone(), Statement::portable_expression(value))
                     }
                     ColumnOption::NotNull => _ = clauses.not_null.insert(name.clone()),
                     ColumnOption::Null => {}

@@ -287,8 +287,11 @@ impl Scope {
     }
 
     async fn plan_view(&self, view: &ast::CreateView) -> Result<PlannedStatement> {
-        let (query, options) =
-            (view.query.to_string(), Options::take(&mut view.options.clone(), continuous::VIEW_OPTIONS)?);
+        let options = Options::take(&mut view.options.clone(), continuous::VIEW_OPTIONS)?;
+        let query = match Vec::from_iter(view.columns.iter().map(ToString::to_string)) {
+            names if names.is_empty() => view.query.to_string(),
+            names => format!("SELECT * FROM ({}) AS renamed ({})", view.query, names.join(", ")),
+        };
         let has_other_clauses = view.or_alter
             || view.secure
             || view.temporary
@@ -298,7 +301,8 @@ impl Scope {
             || view.to.is_some()
             || view.params.is_some()
             || !view.cluster_by.is_empty();
-        if !view.columns.is_empty() || has_other_clauses || !view.materialized && !options.is_empty() {
+        if has_other_clauses || if view.materialized { !view.columns.is_empty() } else { !options.is_empty() }
+        {
             return plan_err!(
                 "expected CREATE VIEW name AS SELECT …, or CREATE MATERIALIZED VIEW name WITH (…) AS SELECT …"
             );

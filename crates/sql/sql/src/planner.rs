@@ -153,7 +153,7 @@ impl Scope {
         Ok(())
     }
 
-    /// Plans `DESCRIBE SELECT …`. DataFusion would show the types from before the analyzer, which makes quotients of decimals doubles.
+    /// Plans `DESCRIBE SELECT …`. DataFusion would show the types from before the analyzer.
     async fn plan_describe(&self, parsed: &Parsed) -> Result<Option<LogicalPlan>> {
         let Parsed::Statement(statement) = parsed else { return Ok(None) };
         match &**statement {

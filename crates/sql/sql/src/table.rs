@@ -21,7 +21,7 @@ use futures_util::TryStreamExt as _;
 use parking_lot::Mutex;
 
 use crate::{
-    Access, Error,
+    Access, Error, Statement,
     delta::{self, FileChanges, TableChange, TableProperties},
     entry::TableDefinition,
     scope::Scope,
@@ -57,6 +57,7 @@ impl StoredTable {
             (delta::table_provider(&delta, &state).await?, TableProperties::of(&delta)?);
         let mut default_texts = definition.defaults;
         default_texts.extend(properties.defaults.clone());
+        default_texts.values_mut().for_each(|text| *text = Statement::migrated_expression(text));
         let default = |(column, sql): (&String, &String)| Ok((column.clone(), scope.default_value(sql)?));
         Ok(Self {
             defaults: default_texts.iter().map(default).collect::<Result<_>>()?,

@@ -125,6 +125,7 @@ FORMS = {
 2 -{decimal} ; abs({decimal})
 7 round({decimal}, {places}) ; round({decimal}) ; trunc({decimal}, {places}) ; floor({decimal}) ; ceil({decimal}) ; round({int}, {places})
 0.5 sign({decimal}) ; trunc({decimal})
+2 round({decimal} / {divisor}, {places}) ; floor({exact} / {factor} * 100) ; ({int!} / 7.0 * 7)::int::numeric
 4 {exact}::{scale} ; CAST({decimal} AS {scale}) ; {double!}::{scale} ; {real!}::{scale} ; {exact}::numeric
 1 {decimal_text}::numeric ; {decimal}::text::{scale} ; {decimal} + {decimal_text}
 1.5 coalesce({integer}, {decimal}) ; CASE WHEN {bool} THEN {decimal} ELSE {integer} END ; greatest({decimal}, {integer})

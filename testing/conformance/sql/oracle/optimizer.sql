@@ -425,3 +425,6 @@ SELECT * FROM part a RIGHT JOIN item b USING (id) WHERE a.v IS NULL
 SELECT * FROM item a LEFT JOIN part b USING (id) WHERE b.g IS NULL
 SELECT * FROM item a LEFT JOIN part b ON a.id = b.id WHERE b.id IS NULL
 SELECT b.*, a.* FROM item a FULL JOIN part b ON a.id = b.id WHERE a.v IS NULL
+CREATE TABLE lefts AS SELECT g AS id, g % 5 AS k, g % 7 AS f FROM generate_series(1, 50) g
+CREATE TABLE rights AS SELECT g AS id, g % 3 AS n FROM generate_series(3, 9) g
+SELECT l.id, l.k FROM lefts l FULL JOIN rights r ON l.k = r.id ORDER BY 1 NULLS FIRST, r.n NULLS FIRST, l.f, l.id, r.id DESC

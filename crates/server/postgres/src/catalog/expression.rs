@@ -1,13 +1,12 @@
 //! Builds and inspects the nodes of a syntax tree.
 
 use datafusion::sql::sqlparser::{
-    ast::{
-        Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident, Query,
-        Value,
-    },
+    ast::{Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Query, Value},
     dialect::GenericDialect,
     parser::Parser,
 };
+
+pub(super) use klamm_sql::call_expression as call;
 
 /// Returns a name in lower case, unless it is quoted.
 pub(super) fn folded(name: &Ident) -> String {
@@ -30,24 +29,6 @@ pub(super) fn take(expr: &mut Expr) -> Expr {
 
 pub(super) fn text(text: &str) -> Expr {
     Expr::value(Value::SingleQuotedString(text.to_owned()))
-}
-
-pub(super) fn call(name: &str, arguments: Vec<Expr>) -> Expr {
-    let args = arguments.into_iter().map(|argument| FunctionArg::Unnamed(argument.into())).collect();
-    Expr::Function(Function {
-        name: Ident::new(name).into(),
-        uses_odbc_syntax: false,
-        parameters: FunctionArguments::None,
-        args: FunctionArguments::List(FunctionArgumentList {
-            duplicate_treatment: None,
-            args,
-            clauses: Vec::new(),
-        }),
-        filter: None,
-        null_treatment: None,
-        over: None,
-        within_group: Vec::new(),
-    })
 }
 
 /// Returns the name of the function that an expression calls, in lower case.

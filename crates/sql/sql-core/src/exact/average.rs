@@ -1,9 +1,9 @@
-//! An `avg` of 64-bit integers or of decimals that computes their sum exactly, and returns a double. DataFusion's adds integers as doubles,
-//! which loses the last digits of each, and cuts the average of decimals off.
+//! An `avg` of 64-bit integers or of decimals that computes their sum exactly. DataFusion's adds integers as doubles, which loses the last
+//! digits of each, and cuts the average of decimals off.
 //!
-//! Its accumulator state differs from DataFusion's, so materialized views use it only for decimals.
+//! Its accumulator state differs from DataFusion's, so materialized views of earlier releases use it only for decimals.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use datafusion::{
     arrow::{
@@ -11,8 +11,9 @@ use datafusion::{
             Array as _, ArrayRef, AsArray as _, BooleanArray, Decimal128Array, Float64Array, Int64Array,
         },
         datatypes::{DataType, Decimal128Type, Field, FieldRef, Int64Type},
+        error::ArrowError,
     },
-    common::ScalarValue,
+    common::{ScalarValue, utils::SingleRowListArrayBuilder},
     error::Result,
     logical_expr::{
         Accumulator, AggregateUDF, AggregateUDFImpl, EmitTo, GroupsAccumulator, ReversedUDAF, Signature,
@@ -23,7 +24,8 @@ use datafusion::{
 };
 
 use super::{
-    overflow::{PrecisionLossReporter, overflow},
+    numeric::divide,
+    overflow::{PrecisionLossReporter, is_within_precision, overflow, sql_name},
     quotient::double_quotient,
 };
 
@@ -32,10 +34,11 @@ const SUM_TYPE: DataType = DataType::Decimal128(38, 0);
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct ExactAverage(Signature, Option<Arc<DecimalInput>>);
 
-/// The argument of an average of decimals.
+/// The argument and the result of an average that is a decimal, or is of decimals.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct DecimalInput {
     scale: u32,
+    to: DataType,
     /// The names of the argument's columns, formatted for messages.
     columns: String,
     reporter: PrecisionLossReporter,
@@ -45,13 +48,14 @@ pub(super) fn exact_average_udaf() -> Arc<AggregateUDF> {
     Arc::new(ExactAverage(Signature::exact(vec![DataType::Int64], Volatility::Immutable), None).into())
 }
 
-/// Creates the average of a `Decimal128` with this scale.
+/// Creates the average of an `Int64`, or of a `Decimal128` with this scale. `to` is a decimal, or a double in a view of an earlier release.
 pub(super) fn decimal_average_udaf(
     scale: u32,
+    to: DataType,
     columns: String,
     reporter: &PrecisionLossReporter,
 ) -> Arc<AggregateUDF> {
-    let input = DecimalInput { scale, columns, reporter: reporter.clone() };
+    let input = DecimalInput { scale, to, columns, reporter: reporter.clone() };
     Arc::new(ExactAverage(Signature::any(1, Volatility::Immutable), Some(Arc::new(input))).into())
 }
 
@@ -69,21 +73,27 @@ impl AggregateUDFImpl for ExactAverage {
     }
 
     fn return_type(&self, _: &[DataType]) -> Result<DataType> {
-        Ok(DataType::Float64)
+        Ok(self.1.as_ref().map_or(DataType::Float64, |input| input.to.clone()))
     }
 
     fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
         let field =
             |part, data_type| Arc::new(Field::new(format_state_name(args.name, part), data_type, true));
-        Ok(vec![field("count", DataType::Int64), field("sum", SUM_TYPE)])
+        if args.is_distinct {
+            return Ok(vec![field("values", DataType::new_list(SUM_TYPE, true))]);
+        }
+        Ok(vec![field("count", DataType::Int64), field("sum", sum_type(self.1.as_deref()))])
     }
 
-    fn accumulator(&self, _: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
-        Ok(Box::new(SingleMean(MeanAccumulator::default(), self.1.clone())))
+    fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        Ok(match args.is_distinct {
+            true => Box::new(DistinctMean(HashSet::new(), self.1.clone())),
+            false => Box::new(SingleMean(MeanAccumulator::default(), self.1.clone())),
+        })
     }
 
-    fn groups_accumulator_supported(&self, _: AccumulatorArgs<'_>) -> bool {
-        true
+    fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
+        !args.is_distinct
     }
 
     fn create_groups_accumulator(&self, _: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>> {
@@ -115,8 +125,8 @@ impl MeanAccumulator {
         Ok(())
     }
 
-    fn value(self, decimals: Option<&DecimalInput>) -> Option<f64> {
-        let Some(DecimalInput { scale, columns, reporter }) = decimals.filter(|_| self.count > 0) else {
+    fn to_double(self, decimals: Option<&DecimalInput>) -> Option<f64> {
+        let Some(DecimalInput { scale, columns, reporter, .. }) = decimals.filter(|_| self.count > 0) else {
             return (self.count > 0).then(|| self.sum as f64 / self.count as f64);
         };
         let (mean, has_lost_digits) = double_quotient(self.sum, self.count.into(), -scale.cast_signed());
@@ -126,6 +136,31 @@ impl MeanAccumulator {
             ));
         }
         Some(mean)
+    }
+}
+
+fn evaluate(means: &[MeanAccumulator], input: Option<&DecimalInput>) -> Result<ArrayRef> {
+    let Some(DecimalInput { scale, to, columns, reporter }) = input.filter(|input| input.to.is_decimal())
+    else {
+        return Ok(Arc::new(means.iter().map(|mean| mean.to_double(input)).collect::<Float64Array>()));
+    };
+    let sums = Decimal128Array::from_iter_values(means.iter().map(|mean| mean.sum));
+    let sums: ArrayRef = Arc::new(sums.with_precision_and_scale(38, *scale as i8)?);
+    let counts: Int64Array = means.iter().map(|mean| (mean.count > 0).then_some(mean.count)).collect();
+    let name = sql_name(to);
+    match divide(&sums, &(Arc::new(counts) as ArrayRef), to) {
+        Ok((values, has_lost_digits)) if is_within_precision(&values) => {
+            if has_lost_digits {
+                reporter.report_lost_digits(format!(
+                    "averages{columns} lose digits as {name}; CAST the argument to DOUBLE"
+                ))?;
+            }
+            Ok(values)
+        }
+        Ok(_) | Err(ArrowError::ArithmeticOverflow(_)) => Err(overflow(format!(
+            "an average{columns} is out of range for {name}; CAST its argument to DOUBLE"
+        ))),
+        Err(other) => Err(other.into()),
     }
 }
 
@@ -158,9 +193,19 @@ fn means_from_states(states: &[ArrayRef]) -> impl Iterator<Item = MeanAccumulato
         .map(|(count, sum)| MeanAccumulator { count: count.unwrap_or(0), sum: sum.unwrap_or(0) })
 }
 
-fn to_states(means: impl Iterator<Item = MeanAccumulator>) -> Vec<ArrayRef> {
+/// The sum of a decimal average has its true scale, so that a view can convert it if its argument becomes a double.
+fn sum_type(input: Option<&DecimalInput>) -> DataType {
+    input
+        .filter(|input| input.to.is_decimal())
+        .map_or(SUM_TYPE, |input| DataType::Decimal128(38, input.scale as i8))
+}
+
+fn to_states(means: impl Iterator<Item = MeanAccumulator>, input: Option<&DecimalInput>) -> Vec<ArrayRef> {
     let (counts, sums): (Vec<_>, Vec<_>) = means.map(|mean| (mean.count, mean.sum)).unzip();
-    vec![Arc::new(Int64Array::from(counts)), Arc::new(Decimal128Array::from(sums).with_data_type(SUM_TYPE))]
+    vec![
+        Arc::new(Int64Array::from(counts)),
+        Arc::new(Decimal128Array::from(sums).with_data_type(sum_type(input))),
+    ]
 }
 
 /// The accumulator of an average without groups.
@@ -186,15 +231,48 @@ impl Accumulator for SingleMean {
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        to_states([self.0].into_iter()).iter().map(|part| ScalarValue::try_from_array(part, 0)).collect()
+        to_states([self.0].into_iter(), self.1.as_deref())
+            .iter()
+            .map(|part| ScalarValue::try_from_array(part, 0))
+            .collect()
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        Ok(self.0.value(self.1.as_deref()).into())
+        ScalarValue::try_from_array(&evaluate(&[self.0], self.1.as_deref())?, 0)
     }
 
     fn size(&self) -> usize {
         size_of_val(self)
+    }
+}
+
+/// The accumulator of `avg(DISTINCT …)`, with the unscaled values.
+#[derive(Debug)]
+struct DistinctMean(HashSet<i128>, Option<Arc<DecimalInput>>);
+
+impl Accumulator for DistinctMean {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.0.extend(means_from_rows(&values[0], None).filter(|row| row.count > 0).map(|row| row.sum));
+        Ok(())
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
+        states[0].as_list::<i32>().iter().flatten().try_for_each(|values| self.update_batch(&[values]))
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        let values = Decimal128Array::from_iter_values(self.0.iter().copied()).with_data_type(SUM_TYPE);
+        Ok(vec![SingleRowListArrayBuilder::new(Arc::new(values)).build_list_scalar()])
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        let mut total = MeanAccumulator::default();
+        self.0.iter().try_for_each(|value| total.add(MeanAccumulator { count: 1, sum: *value }))?;
+        ScalarValue::try_from_array(&evaluate(&[total], self.1.as_deref())?, 0)
+    }
+
+    fn size(&self) -> usize {
+        size_of_val(self) + self.0.capacity() * size_of::<i128>()
     }
 }
 
@@ -229,16 +307,15 @@ impl GroupsAccumulator for GroupedMeans {
     }
 
     fn evaluate(&mut self, emit: EmitTo) -> Result<ArrayRef> {
-        let means = emit.take_needed(&mut self.0).into_iter().map(|mean| mean.value(self.1.as_deref()));
-        Ok(Arc::new(means.collect::<Float64Array>()))
+        evaluate(&emit.take_needed(&mut self.0), self.1.as_deref())
     }
 
     fn state(&mut self, emit: EmitTo) -> Result<Vec<ArrayRef>> {
-        Ok(to_states(emit.take_needed(&mut self.0).into_iter()))
+        Ok(to_states(emit.take_needed(&mut self.0).into_iter(), self.1.as_deref()))
     }
 
     fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
-        Ok(to_states(means_from_rows(&values[0], filter)))
+        Ok(to_states(means_from_rows(&values[0], filter), self.1.as_deref()))
     }
 
     fn size(&self) -> usize {

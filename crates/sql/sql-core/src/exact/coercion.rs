@@ -12,8 +12,8 @@ use datafusion::{
     config::ConfigOptions,
     error::Result,
     logical_expr::{
-        Between, BinaryExpr, Expr, ExprSchemable as _, LogicalPlan, Operator, Projection, Union, Values,
-        WindowFunctionDefinition, WriteOp, cast, expr_rewriter::coerce_plan_expr_for_schema,
+        AggregateUDF, Between, BinaryExpr, Expr, ExprSchemable as _, LogicalPlan, Operator, Projection,
+        Union, Values, WindowFunctionDefinition, WriteOp, cast, expr_rewriter::coerce_plan_expr_for_schema,
         expr_schema::cast_subquery,
     },
     optimizer::{AnalyzerRule, analyzer::type_coercion::TypeCoercionRewriter},
@@ -164,8 +164,9 @@ impl CoercionContext<'_> {
                 operands.iter().map(|operand| numbers::widen_aggregate_argument(operand, name)).collect()
             })
         };
-        let is_average = |name: &str, args: &[Expr]| {
-            name == "avg"
+        let is_average = |function: &AggregateUDF, args: &[Expr]| {
+            function.name() == "avg"
+                && !average::is_decimal_average(function)
                 && self.reporter.widening.is_query()
                 && matches!(args, [arg] if arg.get_type(schema).is_ok_and(|data_type| data_type == DataType::Int64))
         };
@@ -233,13 +234,15 @@ impl CoercionContext<'_> {
                 }
             }
             Expr::AggregateFunction(call)
-                if !call.params.distinct && is_average(call.func.name(), &call.params.args) =>
+                if !call.params.distinct && is_average(&call.func, &call.params.args) =>
             {
                 call.func = average::exact_average_udaf();
                 true
             }
             Expr::WindowFunction(call)
-                if !call.params.distinct && is_average(call.fun.name(), &call.params.args) =>
+                if let WindowFunctionDefinition::AggregateUDF(function) = &call.fun
+                    && !call.params.distinct
+                    && is_average(function, &call.params.args) =>
             {
                 call.fun = WindowFunctionDefinition::AggregateUDF(average::exact_average_udaf());
                 true

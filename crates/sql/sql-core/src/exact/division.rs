@@ -1,7 +1,7 @@
-//! The coercion rules for quotients, averages and remainders of decimals. `quotient` has the arithmetic.
+//! The coercion rules for quotients, averages and remainders of decimals. `numeric` and `quotient` have the arithmetic.
 //!
-//! Contract: a quotient or an average is a double. It is a decimal if an operand has more than 38 digits, if the statement is an `INSERT`
-//! or an `UPDATE`, or if it is retried with wider types.
+//! Contract: a `planned` quotient or average of exact numbers is a decimal. It has more than 38 digits if an operand has, if the statement
+//! is an `INSERT` or an `UPDATE`, or if it is retried with wider types. Otherwise, in a view of an earlier release, it is a double.
 //!
 //! Invariant: a second rewrite changes no result, because views and statements that write are analyzed more than once.
 
@@ -13,6 +13,7 @@ use datafusion::{
         DFSchema, ScalarValue,
         tree_node::{TreeNode as _, TreeNodeRecursion},
     },
+    functions_aggregate::average::avg_udaf,
     logical_expr::{
         AggregateUDF, BinaryExpr, Expr, LogicalPlan, Operator, WindowFunctionDefinition, binary_expr, cast,
     },
@@ -22,11 +23,14 @@ use super::{
     average::{decimal_average_udaf, is_decimal_average},
     digits::Digits,
     literal_value,
+    numeric::{NARROW_SCALE_MAX, quotient_type},
     operand::{CoercionContext, Operand},
     operation::{CheckedOperation, OperationKind},
     overflow::describe_columns,
+    planned,
     quotient::{QUOTIENT_SCALE, decimal_quotient_type},
 };
+use crate::legacy::Rules;
 
 /// The number of places that DataFusion's average of decimals adds to its argument's.
 const AVERAGE_ADDED_SCALE: u32 = 4;
@@ -42,6 +46,11 @@ impl DivisionRewriter {
     /// Rewrites an expression if a rule applies to it, and returns whether one did.
     pub(super) fn rewrite(&self, expr: &mut Expr, schema: &DFSchema, context: &CoercionContext<'_>) -> bool {
         let new = match expr {
+            _ if let Some([dividend, divisor]) = planned::quotient_operands(expr) => {
+                Operand::new(dividend, schema)
+                    .zip(Operand::new(divisor, schema))
+                    .map(|(dividend, divisor)| numeric_quotient(&dividend, &divisor, context))
+            }
             Expr::BinaryExpr(BinaryExpr {
                 left,
                 op: op @ (Operator::Divide | Operator::Modulo | Operator::Multiply),
@@ -53,7 +62,7 @@ impl DivisionRewriter {
                     _ if !left.data_type.is_decimal() && !right.data_type.is_decimal() => None,
                     Operator::Divide => quotient(&left, &right, context),
                     Operator::Modulo => remainder(&left, &right),
-                    _ => self.product(&left, &right),
+                    _ => self.product(&left, &right, context),
                 })
             }
             // A rewritten `round` has the same name, but its places are no longer an argument.
@@ -108,14 +117,21 @@ impl DivisionRewriter {
     }
 
     /// Multiplies a decimal quotient. A product of quotients is first rounded to the places of one, or the places would add up beyond 76.
-    fn product(&self, left: &Operand, right: &Operand) -> Option<Expr> {
+    fn product(&self, left: &Operand, right: &Operand, context: &CoercionContext<'_>) -> Option<Expr> {
         let is_quotient =
             |operand: &Operand| operand.data_type.is_decimal() && self.has_quotient(&operand.expr);
         if !is_quotient(left) && !is_quotient(right) {
             return None;
         }
-        let is_too_long =
-            left.digits()?.scale + right.digits()?.scale > 2 * QUOTIENT_SCALE + AVERAGE_ADDED_SCALE;
+        let scale = left.digits()?.scale + right.digits()?.scale;
+        if context.rules == Rules::Postgres
+            && scale <= NARROW_SCALE_MAX
+            && !is_decimal_result(left, context)
+            && !is_decimal_result(right, context)
+        {
+            return None;
+        }
+        let is_too_long = scale > 2 * QUOTIENT_SCALE + AVERAGE_ADDED_SCALE;
         let factor = |operand: &Operand| {
             let mut digits = operand.digits()?;
             if is_too_long && is_quotient(operand) {
@@ -159,6 +175,16 @@ fn is_decimal_result(operand: &Operand, context: &CoercionContext<'_>) -> bool {
     !context.keeps_default_types || matches!(operand.data_type, DataType::Decimal256(..))
 }
 
+fn numeric_quotient(dividend: &Operand, divisor: &Operand, context: &CoercionContext<'_>) -> Expr {
+    match quotient_type(&dividend.data_type, &divisor.data_type, !context.keeps_default_types) {
+        Some(to) => {
+            let operands = vec![dividend.expr.clone(), divisor.expr.clone()];
+            CheckedOperation::call(OperationKind::NumericQuotient, operands, &to, context.reporter)
+        }
+        None => dividend.cast(&DataType::Float64) / divisor.cast(&DataType::Float64),
+    }
+}
+
 fn quotient(dividend: &Operand, divisor: &Operand, context: &CoercionContext<'_>) -> Option<Expr> {
     let digits = (Digits::of_type(&dividend.data_type)?, Digits::of_type(&divisor.data_type)?);
     if divisor.is_literal_exceeding_double() {
@@ -183,6 +209,30 @@ fn remainder(left: &Operand, right: &Operand) -> Option<Expr> {
         .then(|| binary_expr(left.cast(&common), Operator::Modulo, right.cast(&common)))
 }
 
+/// Casts an exact argument for its average, and returns that function. `None` leaves the call to DataFusion's.
+fn numeric_average(
+    argument: &mut Expr,
+    schema: &DFSchema,
+    context: &CoercionContext<'_>,
+) -> Option<Arc<AggregateUDF>> {
+    let operand = Operand::new(argument, schema)?;
+    let to = quotient_type(&operand.data_type, &DataType::Int64, !context.keeps_default_types)?;
+    let digits = Digits::of_type(&operand.data_type)?;
+    // The sum may not fit 128 bits.
+    if digits.precision() > if context.is_wide { 28 } else { 38 } {
+        let scale = (Digits::of_type(&to)?.scale - AVERAGE_ADDED_SCALE).max(digits.scale);
+        *argument = operand.cast(&Digits { scale, ..digits }.decimal256_type());
+        return None;
+    }
+    let columns = describe_columns(std::slice::from_ref(argument));
+    *argument = operand.cast(&if operand.data_type.is_signed_integer() {
+        DataType::Int64
+    } else {
+        digits.data_type()
+    });
+    Some(decimal_average_udaf(digits.scale, to, columns, context.reporter))
+}
+
 /// Rewrites the call of an aggregate if it is an average of decimals, and returns whether it is.
 fn average(
     function: &mut Arc<AggregateUDF>,
@@ -192,6 +242,10 @@ fn average(
     context: &CoercionContext<'_>,
 ) -> bool {
     let [argument] = arguments else { return false };
+    if planned::is_average(function) {
+        *function = numeric_average(argument, schema, context).unwrap_or_else(avg_udaf);
+        return true;
+    }
     let is_average = function.name() == "avg" && !is_decimal_average(function);
     let operand = is_average
         .then(|| Operand::new(argument, schema))
@@ -208,6 +262,7 @@ fn average(
     } else {
         *function = decimal_average_udaf(
             digits.scale,
+            DataType::Float64,
             describe_columns(std::slice::from_ref(argument)),
             context.reporter,
         );

@@ -250,7 +250,8 @@ pub(super) fn coerce_for_arithmetic(
         .then(|| operands.iter().map(Operand::as_decimal256).collect())
 }
 
-/// Plans a product of decimals as `Decimal256` if its scale exceeds 38. DataFusion would refuse to plan it.
+/// Plans a product of decimals as `Decimal256` if its scale exceeds 38. DataFusion would refuse to plan it. Only views of earlier releases
+/// get this far.
 #[derive(Debug)]
 pub(super) struct DecimalProductPlanner;
 

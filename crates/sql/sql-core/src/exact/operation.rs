@@ -39,7 +39,9 @@ use crate::excerpt;
 pub(super) enum OperationKind {
     /// A chain of operators between the arguments, applied from left to right. Nested calls would take cubic time to plan.
     Arithmetic(Vec<Operator>),
-    /// A division of exact numbers, at least one of which is a decimal.
+    /// A division of exact numbers, to PostgreSQL's places.
+    NumericQuotient,
+    /// A division of decimals in a view of an earlier release.
     Quotient,
     /// Rounds a double that derives from a `Quotient` to this many places.
     RoundQuotient(u8),
@@ -111,22 +113,29 @@ impl CheckedOperation {
 
     pub(super) fn is_quotient(expr: &Expr) -> bool {
         let Expr::ScalarFunction(call) = expr else { return false };
-        matches!(call.func.inner().downcast_ref(), Some(Self { kind: OperationKind::Quotient, .. }))
+        matches!(
+            call.func.inner().downcast_ref(),
+            Some(Self { kind: OperationKind::Quotient | OperationKind::NumericQuotient, .. })
+        )
     }
 
     fn quotient(&self, dividends: &ArrayRef, divisors: &ArrayRef) -> Result<ArrayRef> {
+        let is_numeric = self.kind == OperationKind::NumericQuotient;
+        let divide = if is_numeric { super::numeric::divide } else { divide };
         let (values, has_lost_digits) = match divide(dividends, divisors, &self.to) {
             Ok((values, has_lost_digits)) if is_within_precision(&values) => (values, has_lost_digits),
             Ok(_) | Err(ArrowError::ArithmeticOverflow(_)) => return Err(self.out_of_range("a quotient", "")),
             Err(other) => return Err(other.into()),
         };
-        // This is no reason for a retry with wider types, which would fail a prepared statement because its columns change.
         if has_lost_digits {
             let remedy = if self.to.is_decimal() { "DOUBLE" } else { "a DECIMAL of more than 38 digits" };
             let (columns, to) = (&self.columns, sql_name(&self.to));
-            self.reporter
-                .warnings
-                .note(&format!("quotients{columns} lose digits as {to}; CAST an operand to {remedy}"));
+            let message = format!("quotients{columns} lose digits as {to}; CAST an operand to {remedy}");
+            match is_numeric {
+                true => self.reporter.report_lost_digits(message)?,
+                // A retry with wider types would fail a prepared statement, because a double would become a decimal.
+                false => self.reporter.warnings.note(&message),
+            }
         }
         Ok(values)
     }
@@ -236,6 +245,7 @@ impl ScalarUDFImpl for CheckedOperation {
     fn name(&self) -> &str {
         match self.kind {
             OperationKind::Arithmetic(_) => "checked_arithmetic",
+            OperationKind::NumericQuotient => "numeric_quotient",
             OperationKind::Quotient => "checked_quotient",
             OperationKind::RoundQuotient(_) => "round",
             OperationKind::Negate => "checked_negation",
@@ -254,7 +264,9 @@ impl ScalarUDFImpl for CheckedOperation {
             OperationKind::Arithmetic(ops) => {
                 ops.iter().zip(names).fold(first, |all, (op, name)| all + &format!(" {op} {name}"))
             }
-            OperationKind::Quotient => names.fold(first, |all, name| format!("({all}) / ({name})")),
+            OperationKind::Quotient | OperationKind::NumericQuotient => {
+                names.fold(first, |all, name| format!("({all}) / ({name})"))
+            }
             OperationKind::RoundQuotient(places) => format!("round({first}, {places})"),
             _ => format!("{}({first} AS {})", self.name(), self.to),
         })
@@ -302,7 +314,7 @@ impl ScalarUDFImpl for CheckedOperation {
                 }
                 left
             }
-            OperationKind::Quotient => {
+            OperationKind::Quotient | OperationKind::NumericQuotient => {
                 let rows = if call.args.iter().all(is_scalar) { 1 } else { call.number_rows };
                 self.quotient(&call.args[0].to_array(rows)?, &call.args[1].to_array(rows)?)?
             }

@@ -1,4 +1,4 @@
-//! Pure division of decimals. Arrow's kernel cuts a quotient off four places after the scale of its dividend.
+//! Pure division of decimals in the views of releases up to 0.1.4. Arrow's kernel cuts a quotient off four places after the scale of its dividend.
 //!
 //! Contract: a quotient is a double, as in DuckDB, or a decimal of at least [`QUOTIENT_SCALE`] places. Both are rounded from the exact
 //! value.
@@ -15,7 +15,10 @@ use datafusion::{
     error::Result,
 };
 
-use super::digits::{DOUBLE_DIGITS, Digits};
+use super::{
+    digits::{DOUBLE_DIGITS, Digits},
+    numeric::rounded_quotient,
+};
 
 /// The least number of decimal places of a quotient or an average that is a decimal.
 pub(super) const QUOTIENT_SCALE: u32 = 24;
@@ -118,24 +121,6 @@ pub(super) fn double_quotient(dividend: i128, divisor: i128, exponent: i32) -> (
     }
     // Adding zero turns -0.0 into 0.0.
     (left / right + 0.0, dividend.unsigned_abs() > SHORT_MAX)
-}
-
-/// Returns `dividend * 10^places / divisor`, with halves rounded away from zero, and whether it is exact. Returns `None` on overflow.
-fn rounded_quotient(dividend: i256, divisor: i256, places: u32) -> Option<(i256, bool)> {
-    let (ten, is_negative) = (i256::from_i128(10), dividend.is_negative() != divisor.is_negative());
-    let (dividend, divisor) = (dividend.checked_abs()?, divisor.checked_abs()?);
-    // If the scaled dividend does not fit, long division finds the places one at a time.
-    let scaled = ten.checked_pow(places).and_then(|power| dividend.checked_mul(power));
-    let (dividend, places_left) = scaled.map_or((dividend, places), |scaled| (scaled, 0));
-    let (mut quotient, mut rest) = (dividend / divisor, dividend % divisor);
-    for _ in 0..places_left {
-        rest = rest.checked_mul(ten)?;
-        (quotient, rest) = (quotient.checked_mul(ten)?.checked_add(rest / divisor)?, rest % divisor);
-    }
-    if rest >= divisor - rest {
-        quotient = quotient.checked_add(i256::ONE)?;
-    }
-    Some((if is_negative { -quotient } else { quotient }, rest == i256::ZERO))
 }
 
 /// Rounds doubles that stand for quotients of decimals. The double of 2.01 / 2 is slightly below 1.005, and must still round to 1.01.

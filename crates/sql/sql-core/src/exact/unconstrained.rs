@@ -25,7 +25,7 @@ pub(crate) fn unconstrained_operand(expr: &Expr) -> Option<&Expr> {
 pub(super) fn replace(expr: &Expr, schema: &DFSchema, context: &CoercionContext<'_>) -> Option<Expr> {
     let operand = Operand::new(unconstrained_operand(expr)?, schema)?;
     Some(match operand.digits() {
-        _ if operand.data_type.is_decimal() || (context.has_quotient)(&operand.expr) => operand.expr,
+        _ if operand.data_type.is_decimal() => operand.expr,
         Some(digits) => operand.cast(&digits.data_type()),
         None if context.is_wide || !context.keeps_default_types => operand.cast(&WIDE_DIGITS.data_type()),
         None => operand.checked_cast(&DEFAULT_NUMERIC_DIGITS.data_type(), context),

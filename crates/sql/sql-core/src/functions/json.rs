@@ -20,7 +20,7 @@ use datafusion::{
 use jiter::{Jiter, JiterError, Peek};
 
 use super::{CallArguments, scalar_udf};
-use crate::excerpt;
+use crate::{exact::trim_quotient, excerpt};
 
 pub(super) fn json_functions() -> Vec<ScalarUDF> {
     let getter = |usage, is_path, as_text| {
@@ -201,7 +201,11 @@ fn encode(column: &dyn Array) -> Result<StringArray> {
             map_rows(&|row| {
                 let text = formatter.value(row).to_string();
                 let is_number = other.is_numeric() && text.ends_with(|last: char| last.is_ascii_digit());
-                if is_number || *other == DataType::Boolean { text } else { string(&text) }
+                if is_number || *other == DataType::Boolean {
+                    trim_quotient(&text, other).to_owned()
+                } else {
+                    string(&text)
+                }
             })
         }
     }

@@ -7,18 +7,24 @@ use datafusion::{
     common::{DFSchema, plan_err},
     error::Result,
     logical_expr::{
-        BinaryExpr, Cast, DdlStatement, Expr, ExprSchemable as _, LogicalPlan, Operator, Projection,
-        RecursiveQuery, cast,
+        Cast, DdlStatement, Expr, ExprSchemable as _, LogicalPlan, Projection, RecursiveQuery, WindowFrame,
+        WindowFrameBound, cast,
     },
 };
 
-use crate::{exact::unconstrained_operand, rewrite::columns};
+use super::types::class::{self, Class};
+use crate::{
+    exact::unconstrained_operand,
+    number::{Number, decimal_type},
+    rewrite::columns,
+};
 
 pub(super) const WHOLE_DECIMAL: DataType = DataType::Decimal128(20, 0);
 /// The places of a column that is declared as `NUMERIC`.
 const DEFAULT_SCALE: i8 = 10;
 /// Rounding to this many places loses no more than a double does.
 const INEXACT_SCALE_MIN: i8 = 16;
+const ROUNDED_FACTOR_SCALE: i8 = 24;
 
 fn scale(data_type: &DataType) -> Option<i8> {
     match data_type {
@@ -27,36 +33,42 @@ fn scale(data_type: &DataType) -> Option<i8> {
     }
 }
 
-/// Turns `a / b * c` into `a * c / b`, and `a / b + c` into `(a + c * b) / b`. A quotient of decimals is a double, so `29 / 100.0 * 100`
-/// would be just below 29.
-pub(super) fn divide_last(BinaryExpr { left, op, right }: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
-    let is_exact = |expr: &Expr| expr.get_type(schema).is_ok_and(|found| scale(&found).is_some());
-    let as_decimal = |expr: &Expr| match expr.get_type(schema) {
-        Ok(found) if found.is_integer() => cast(expr.clone(), WHOLE_DECIMAL),
-        _ => expr.clone(),
+pub(super) fn is_exact(data_type: &DataType) -> bool {
+    scale(data_type).is_some()
+}
+
+/// Casts two decimal factors to `Decimal256` if their places add up to more than 38, and returns whether it did. If they add up to more
+/// than 76, as those of several quotients do, the factors are rounded.
+pub(super) fn widen_product(left: &mut Expr, right: &mut Expr, schema: &DFSchema) -> bool {
+    let places = |factor: &Expr| scale(&factor.get_type(schema).ok().filter(DataType::is_decimal)?);
+    let Some((first, second)) = places(left).zip(places(right)) else { return false };
+    let places_max = match i16::from(first) + i16::from(second) {
+        ..=38 => return false,
+        39..=76 => 76,
+        _ => ROUNDED_FACTOR_SCALE,
     };
-    let parts = |expr: &Expr| match expr {
-        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Divide, right })
-            if is_exact(left)
-                && is_exact(right)
-                && !right.is_volatile()
-                && expr.get_type(schema).ok()?.is_decimal() =>
-        {
-            Some((as_decimal(left), as_decimal(right)))
+    for (factor, places) in [(left, first), (right, second)] {
+        let to = DataType::Decimal256(76, places.min(places_max));
+        if factor.get_type(schema).is_ok_and(|from| from != to) {
+            *factor = cast(std::mem::take(factor), to);
         }
-        _ => None,
-    };
-    if !matches!(op, Operator::Multiply | Operator::Plus | Operator::Minus) {
-        return None;
     }
-    let ((dividend, divisor), other, is_first) = match (parts(left), parts(right)) {
-        (Some(quotient), None) if is_exact(right) => (quotient, as_decimal(right), true),
-        (None, Some(quotient)) if is_exact(left) => (quotient, as_decimal(left), false),
-        _ => return None,
-    };
-    let other = if *op == Operator::Multiply { other } else { other * divisor.clone() };
-    let (left, right) = if is_first { (dividend, other) } else { (other, dividend) };
-    Some(Expr::BinaryExpr(BinaryExpr::new(left.into(), *op, right.into())) / divisor)
+    true
+}
+
+/// Returns a type for the decimal key of a `RANGE` that also has the digits of the frame's offsets, if its own lacks them.
+pub(super) fn range_key_type(key: &DataType, frame: &WindowFrame) -> Option<DataType> {
+    let DataType::Decimal128(precision, scale) = *key else { return None };
+    let offsets = [&frame.start_bound, &frame.end_bound].into_iter().filter_map(|bound| match bound {
+        WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset) => {
+            Number::parse(offset.try_as_str()??)
+        }
+        WindowFrameBound::CurrentRow => None,
+    });
+    let own = (u32::from(precision).saturating_add_signed(-i32::from(scale)), scale.max(0) as u32);
+    let needed = offsets
+        .fold(own, |(whole, places), offset| (whole.max(offset.whole_digits()), places.max(offset.scale())));
+    decimal_type(needed.0, needed.1).filter(|_| needed != own)
 }
 
 /// Fails if each round would be rounded to the few places of the first term.
@@ -77,9 +89,11 @@ pub(super) fn check_recursion(query: &RecursiveQuery) -> Result<()> {
     Ok(())
 }
 
-/// In `CREATE TABLE … AS`, makes a column of literals, or of casts to `NUMERIC`, as wide as one that is declared as `NUMERIC`.
+/// In `CREATE TABLE … AS`, makes a column of literals, or of casts to `NUMERIC`, as wide as one that is declared as `NUMERIC`. A `BIGINT`
+/// gets PostgreSQL's type, which decides how it and its sum are divided.
 pub(super) fn widen_new_columns(plan: LogicalPlan) -> Result<LogicalPlan> {
     let LogicalPlan::Ddl(DdlStatement::CreateMemoryTable(mut table)) = plan else { return Ok(plan) };
+    let classes = class::of_plan(&table.input);
     let widen = |(at, column): (usize, Expr)| match table.input.schema().qualified_field(at) {
         (qualifier, field)
             if let DataType::Decimal128(precision, _) = field.data_type()
@@ -89,6 +103,13 @@ pub(super) fn widen_new_columns(plan: LogicalPlan) -> Result<LogicalPlan> {
             cast(column, DataType::Decimal128(38, places.max(DEFAULT_SCALE)))
                 .alias_qualified(qualifier.cloned(), field.name())
         }
+        (qualifier, field) if *field.data_type() == DataType::Int64 => match classes[at] {
+            Class::Numeric => {
+                cast(column, DataType::Decimal128(38, 0)).alias_qualified(qualifier.cloned(), field.name())
+            }
+            Class::Narrow => cast(column, DataType::Int32).alias_qualified(qualifier.cloned(), field.name()),
+            _ => column,
+        },
         _ => column,
     };
     let values: Vec<_> = columns(&table.input).into_iter().enumerate().map(widen).collect();

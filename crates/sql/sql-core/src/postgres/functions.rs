@@ -16,7 +16,7 @@ pub use self::strings::TO_TEXT;
 pub(super) use self::{
     lists::LIST_KEY,
     numbers::{FLOAT_DIGITS, ROUND_FLOAT, SINGLE_ROW},
-    overload::{Function, Kind},
+    overload::{Function, Kind, is_overloaded},
     strings::{OUTPUT, TEXT},
     times::{ADD, DIVIDE, INTERVAL_KEY, MULTIPLY, SUBTRACT},
 };

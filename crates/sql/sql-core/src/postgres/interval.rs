@@ -210,7 +210,7 @@ pub(super) fn parse(text: &str, bare_unit: &str) -> Option<Interval> {
 }
 
 /// Formats a time as `hh:mm:ss`, with the fraction that it has.
-pub(super) fn format_clock(nanos: i128) -> String {
+pub fn format_clock(nanos: i128) -> String {
     let (sign, seconds) = (if nanos < 0 { "-" } else { "" }, nanos.abs() / SECOND_NANOS);
     let text = format!(
         "{sign}{:02}:{:02}:{:02}.{:09}",
@@ -227,14 +227,18 @@ pub(super) fn nanos_of_day(time: NaiveTime) -> i128 {
     (time - NaiveTime::MIN).num_nanoseconds().unwrap_or(0).into()
 }
 
-/// Formats an interval in the style `postgres`, in which a positive part after a negative one has a `+`.
 pub(super) fn format(interval: Interval) -> String {
-    let counted = [(interval.months / 12, "year"), (interval.months % 12, "mon"), (interval.days, "day")];
+    format_interval(interval.months, interval.days, interval.nanoseconds.into())
+}
+
+/// Formats an interval in the style `postgres`, in which a positive part after a negative one has a `+`.
+pub fn format_interval(months: i32, days: i32, nanos: i128) -> String {
+    let counted = [(months / 12, "year"), (months % 12, "mon"), (days, "day")];
     let counted = counted.into_iter().filter(|(count, _)| *count != 0);
     let mut parts: Vec<_> =
         counted.map(|(count, unit)| format!("{count} {unit}{}", if count == 1 { "" } else { "s" })).collect();
-    if interval.nanoseconds != 0 || parts.is_empty() {
-        parts.push(format_clock(interval.nanoseconds.into()));
+    if nanos != 0 || parts.is_empty() {
+        parts.push(format_clock(nanos));
     }
     for at in (1..parts.len()).rev() {
         if parts[at - 1].starts_with('-') && !parts[at].starts_with('-') {

@@ -17,7 +17,6 @@ use datafusion::{
         Accumulator, AggregateUDF, AggregateUDFImpl, Expr, ExprSchemable as _, LogicalPlan, Signature,
         Volatility, WindowFunctionDefinition,
         function::{AccumulatorArgs, StateFieldsArgs},
-        type_coercion::functions::fields_with_udf,
         utils::{AggregateOrderSensitivity, format_state_name},
     },
     prelude::SessionContext,
@@ -27,14 +26,14 @@ use super::{
     functions::Kind,
     interval::{self, Interval},
 };
-use crate::rewrite::rewrite_node;
+use crate::{exact::planned, rewrite::rewrite_node};
 
 /// DataFusion would refuse to plan the average of intervals. So all averages are planned as this one, until [`choose_averages`].
 pub(super) fn register(context: &SessionContext) {
     context.register_udaf(OfIntervals::new("avg").into());
 }
 
-/// Gives DataFusion the averages of other values.
+/// Takes out the averages of other values.
 pub(super) fn choose_averages(plan: LogicalPlan) -> Result<LogicalPlan> {
     let choose = |mut expr: Expr, schema: &DFSchema| {
         let (function, arguments) = match &mut expr {
@@ -47,7 +46,7 @@ pub(super) fn choose_averages(plan: LogicalPlan) -> Result<LogicalPlan> {
         };
         let is_other = function.inner().is::<OfIntervals>() && !are_intervals(arguments, schema);
         if is_other {
-            *function = avg_udaf();
+            *function = planned::average();
         }
         Ok(Transformed::new_transformed(expr, is_other))
     };
@@ -108,16 +107,14 @@ impl AggregateUDFImpl for OfIntervals {
         if given == [Kind::Interval.data_type()] {
             return Ok(given.to_vec());
         }
-        let fields: Vec<_> =
-            given.iter().map(|given| Arc::new(Field::new("", given.clone(), true))).collect();
-        Ok(fields_with_udf(&fields, &*avg_udaf())?.iter().map(|field| field.data_type().clone()).collect())
+        planned::average().coerce_types(given)
     }
 
     fn return_type(&self, given: &[DataType]) -> Result<DataType> {
         if given == [Kind::Interval.data_type()] {
             Ok(given[0].clone())
         } else {
-            avg_udaf().return_type(given)
+            planned::average().return_type(given)
         }
     }
 

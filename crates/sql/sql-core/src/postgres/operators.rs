@@ -1,4 +1,4 @@
-//! Plans the operators whose meaning depends on the types of their operands: the arithmetic of times, `||` and subscripts.
+//! Plans the operators whose meaning depends on the types of their operands: the arithmetic of times, `/`, `||` and subscripts.
 
 use datafusion::{
     arrow::datatypes::{DataType, TimeUnit},
@@ -13,10 +13,14 @@ use datafusion::{
 };
 
 use super::{
+    fractions::{is_exact, widen_product},
     functions::{ADD, DIVIDE, Kind, MULTIPLY, SUBTRACT, TEXT},
     text,
 };
-use crate::number::{Number, decimal_type};
+use crate::{
+    exact::planned,
+    number::{Number, decimal_type},
+};
 
 #[derive(Debug)]
 pub(super) struct OperatorPlanner;
@@ -86,6 +90,17 @@ impl ExprPlanner for OperatorPlanner {
         };
         if !left.is_temporal() && !right.is_temporal() {
             (raw.left, raw.right) = (as_number(raw.left, &right), as_number(raw.right, &left));
+            if raw.op == BinaryOperator::Multiply {
+                widen_product(&mut raw.left, &mut raw.right, schema);
+            }
+            let types =
+                [&raw.left, &raw.right].map(|operand| operand.get_type(schema).unwrap_or(DataType::Null));
+            if raw.op == BinaryOperator::Divide
+                && types.iter().all(is_exact)
+                && types.iter().any(DataType::is_decimal)
+            {
+                return Ok(PlannerResult::Planned(planned::quotient(raw.left, raw.right)));
+            }
             return Ok(PlannerResult::Original(raw));
         }
         if matches!(raw.op, BinaryOperator::Plus | BinaryOperator::Minus) {
@@ -94,11 +109,11 @@ impl ExprPlanner for OperatorPlanner {
             // Arrow's kernels are right for these, and scans and joins derive bounds from them.
             let is_interval =
                 |expr: &Expr| expr.get_type(schema).is_ok_and(|found| found == Kind::Interval.data_type());
-            let is_exact = |time: &DataType| {
+            let is_precise = |time: &DataType| {
                 matches!(time, DataType::Timestamp(TimeUnit::Microsecond | TimeUnit::Nanosecond, _))
             };
-            if is_exact(&left) && is_interval(&raw.right)
-                || raw.op == BinaryOperator::Plus && is_exact(&right) && is_interval(&raw.left)
+            if is_precise(&left) && is_interval(&raw.right)
+                || raw.op == BinaryOperator::Plus && is_precise(&right) && is_interval(&raw.left)
             {
                 return Ok(PlannerResult::Original(raw));
             }

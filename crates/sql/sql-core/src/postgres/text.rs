@@ -14,7 +14,10 @@ use datafusion::{
 };
 
 use super::interval::{self, SECOND_NANOS};
-use crate::time::{DAY_NANOS, ParsedTime, unit_nanos};
+use crate::{
+    exact::trim_quotient,
+    time::{DAY_NANOS, ParsedTime, unit_nanos},
+};
 
 /// Returns a date or a timestamp as nanoseconds since 1970, and a time of day as those since midnight.
 pub(super) fn nanos_at(column: &dyn Array, row: usize) -> i128 {
@@ -80,7 +83,7 @@ pub(super) fn format(column: &dyn Array, row: usize) -> Result<String> {
             };
             format!("{{{}}}", (0..items.len()).map(item).collect::<Result<Vec<_>>>()?.join(","))
         }
-        _ => array_value_to_string(column, row)?,
+        other => trim_quotient(&array_value_to_string(column, row)?, other).to_owned(),
     })
 }
 

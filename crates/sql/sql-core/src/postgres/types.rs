@@ -3,7 +3,7 @@
 //! A text literal takes the type of the values that it meets. A float makes the numbers that it meets floats. What `class` calls numeric
 //! is divided with a fraction, and its halves are rounded away from zero.
 
-mod class;
+pub(super) mod class;
 
 use std::{cell::LazyCell, sync::Arc};
 
@@ -14,18 +14,20 @@ use datafusion::{
     functions::math::expr_fn::round,
     logical_expr::{
         BinaryExpr, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Projection, Union, WindowFrame,
-        WindowFrameBound, WindowFrameUnits, cast, expr::Placeholder, lit,
+        WindowFrameBound, WindowFrameUnits, cast,
+        expr::{InSubquery, Placeholder, SetComparison},
+        lit,
     },
 };
 
 use self::class::{Class, Classes};
 use super::{
     casts::{abbreviated_offset, is_readable_as},
-    fractions::{WHOLE_DECIMAL, check_recursion, divide_last},
+    fractions::{WHOLE_DECIMAL, check_recursion, is_exact, range_key_type, widen_product},
     functions::{FLOAT_DIGITS, Kind, OUTPUT, ROUND_FLOAT},
 };
 use crate::{
-    exact::{COMMON_TYPE_FUNCTIONS, unconstrained_operand},
+    exact::{COMMON_TYPE_FUNCTIONS, planned, unconstrained_operand},
     legacy::transform_current,
     marker::marker,
     number::{Number, decimal_type},
@@ -40,7 +42,7 @@ const DOUBLE_FUNCTIONS: [&str; 24] = [
 ];
 
 pub(crate) fn apply(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let mut has_changed = false;
+    let (mut has_changed, has_parameters) = (false, !plan.get_parameter_names()?.is_empty());
     let applied = transform_current(plan, |node| {
         let inputs: Vec<_> = node.inputs().into_iter().cloned().collect();
         let classes = LazyCell::new(|| Classes::of_inputs(&Vec::from_iter(&inputs)));
@@ -51,7 +53,8 @@ pub(crate) fn apply(plan: LogicalPlan) -> Result<LogicalPlan> {
                 Transformed::no(LogicalPlan::RecursiveQuery(query))
             }
             node => rewrite_node(node, |mut expr, schema| {
-                let has_changed = Rewriter { schema, class: &|expr| classes.of(expr) }.rewrite(&mut expr);
+                let has_changed =
+                    Rewriter { schema, class: &|expr| classes.of(expr), has_parameters }.rewrite(&mut expr);
                 Ok(Transformed::new_transformed(expr, has_changed))
             })?,
         };
@@ -166,6 +169,8 @@ fn literal_as_double(literal: &ScalarValue) -> Option<f64> {
 struct Rewriter<'a> {
     schema: &'a DFSchema,
     class: &'a dyn Fn(&Expr) -> Class,
+    /// Whether types may still change, when parameters get their values.
+    has_parameters: bool,
 }
 
 impl Rewriter<'_> {
@@ -199,23 +204,19 @@ impl Rewriter<'_> {
 
     fn rewrite(&self, expr: &mut Expr) -> bool {
         match expr {
-            Expr::BinaryExpr(operation) if let Some(quotient) = divide_last(operation, self.schema) => {
-                *expr = quotient;
-                true
-            }
             Expr::BinaryExpr(BinaryExpr { left, op, right })
                 if op.is_numerical_operators() || is_comparison(*op) =>
             {
                 let has_changed = self.widen_parameter(left, right)
                     | self.widen_parameter(right, left)
                     | self.unify([&mut **left, &mut **right], Meeting::Operator);
-                let are_integers = *op == Operator::Divide
-                    && self.type_of(left).is_integer()
-                    && self.type_of(right).is_integer();
-                if are_integers && (self.class)(left).max((self.class)(right)) == Class::Numeric {
-                    return self.cast_each(std::slice::from_mut(left), |_| Some(WHOLE_DECIMAL));
+                if *op == Operator::Divide
+                    && let Some(quotient) = self.quotient(left, right)
+                {
+                    *expr = quotient;
+                    return true;
                 }
-                has_changed
+                has_changed | (*op == Operator::Multiply && widen_product(left, right, self.schema))
             }
             Expr::Between(test) => {
                 self.unify([&mut *test.expr, &mut *test.low, &mut *test.high], Meeting::Operator)
@@ -246,6 +247,25 @@ impl Rewriter<'_> {
                 }
                 is_refused
             }
+            // An offset takes the type of the key, and would be rounded to its places.
+            Expr::WindowFunction(call)
+                if call.params.window_frame.units == WindowFrameUnits::Range
+                    && let [key] = &call.params.order_by[..]
+                    && let Some(to) = range_key_type(&self.type_of(&key.expr), &call.params.window_frame) =>
+            {
+                let key = &mut call.params.order_by[0].expr;
+                *key = cast(std::mem::take(key), to);
+                true
+            }
+            Expr::InSubquery(InSubquery { expr: value, subquery, .. })
+            | Expr::SetComparison(SetComparison { expr: value, subquery, .. }) => {
+                let listed = subquery.subquery.schema().fields().first().map(|field| field.data_type());
+                self.cast_each(std::slice::from_mut(value), |from| {
+                    let pair = [from, listed?];
+                    (pair.contains(&&DataType::Float32) && pair.into_iter().any(is_exact))
+                        .then_some(DataType::Float64)
+                })
+            }
             // DataFusion takes the value for NOT NULL if the subquery's column is, although it may have no row.
             Expr::ScalarSubquery(query)
                 if !query.subquery.schema().fields().iter().all(|field| field.is_nullable()) =>
@@ -261,6 +281,29 @@ impl Rewriter<'_> {
             Expr::Cast(_) => self.rewrite_cast(expr),
             _ => false,
         }
+    }
+
+    /// Returns the division of exact numbers that replaces this one.
+    fn quotient(&self, dividend: &Expr, divisor: &Expr) -> Option<Expr> {
+        if !is_exact(&self.type_of(dividend)) || !is_exact(&self.type_of(divisor)) {
+            return None;
+        }
+        let class = (self.class)(dividend).max((self.class)(divisor));
+        if class == Class::Numeric
+            || self.type_of(dividend).is_decimal()
+            || self.type_of(divisor).is_decimal()
+        {
+            return Some(planned::quotient(dividend.clone(), divisor.clone()));
+        }
+        // A sum that a retry makes a decimal must still be divided as an integer.
+        let as_integer = |operand: &Expr| match operand {
+            Expr::Literal(..) | Expr::Cast(_) => operand.clone(),
+            _ if matches!(self.type_of(operand), DataType::Int64 | DataType::UInt64) => {
+                cast(operand.clone(), DataType::Int64)
+            }
+            _ => operand.clone(),
+        };
+        (!self.has_parameters && class <= Class::Big).then(|| as_integer(dividend) / as_integer(divisor))
     }
 
     fn rewrite_call(&self, expr: &mut Expr) -> bool {
@@ -283,9 +326,7 @@ impl Rewriter<'_> {
                         (*from == DataType::Date32).then(|| instant.clone())
                     })
             }
-            ("to_hex", [value])
-                if self.type_of(value).is_integer() && (self.class)(value) == Class::Narrow =>
-            {
+            ("to_hex", [value]) if self.type_of(value).is_integer() && (self.class)(value) < Class::Big => {
                 *value = std::mem::take(value) & lit(i64::from(u32::MAX));
                 true
             }
@@ -319,7 +360,7 @@ impl Rewriter<'_> {
         }
     }
 
-    /// Makes `round(x, n)` a decimal with `n` places, also if `x` is or becomes a double, as a quotient does.
+    /// Makes `round(x, n)` a decimal with `n` places, also if `x` is a double.
     fn make_decimal(&self, rounded: &mut Expr) -> bool {
         let Expr::ScalarFunction(call) = &*rounded else { return false };
         let Some(ScalarValue::Int64(Some(places @ 0..=12))) = call.args[1].as_literal() else { return false };

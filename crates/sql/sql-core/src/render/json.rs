@@ -123,7 +123,9 @@ impl LosslessEncoders {
     /// Creates an encoder that writes the display text of timestamps or decimals, which needs no JSON escaping.
     fn display_text_encoder<'a>(&self, array: &'a dyn Array) -> Result<Box<dyn Encoder + 'a>, ArrowError> {
         let (formatter, failure, mut text) = (formatter(array)?, Arc::clone(&self.failure), String::new());
-        let (is_time, quotes_long_decimals) = (array.data_type().is_temporal(), self.quotes_long_decimals);
+        let is_time = array.data_type().is_temporal();
+        let quotes_long_decimals =
+            self.quotes_long_decimals && !crate::exact::is_quotient_type(array.data_type());
         Ok(encoder(move |row, out| {
             text.clear();
             if let Err(error) = formatter.value(row).write(&mut text) {

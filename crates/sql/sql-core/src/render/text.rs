@@ -19,6 +19,8 @@ use datafusion::{
     error::{DataFusionError, Result},
 };
 
+use crate::exact::trim_quotient;
+
 /// Converts to text the columns whose type the client does not support, as reported by `is_unsupported`.
 ///
 /// # Errors
@@ -108,7 +110,8 @@ struct DecimalDisplay<'a, T: DecimalType>(&'a PrimitiveArray<T>);
 impl<T: DecimalType> DisplayIndex for DecimalDisplay<'_, T> {
     fn write(&self, row: usize, out: &mut dyn Write) -> FormatResult {
         if self.0.is_valid(row) {
-            out.write_str(&T::format_decimal(self.0.value(row), u8::MAX, self.0.scale()))?;
+            let text = T::format_decimal(self.0.value(row), u8::MAX, self.0.scale());
+            out.write_str(trim_quotient(&text, self.0.data_type()))?;
         }
         Ok(())
     }

@@ -1,12 +1,12 @@
 //! The effects of widening a column's type, on stored values and on the operations of a plan. No I/O.
 //!
-//! Contract: the only conversion is from integers to doubles. An operation has the same description for all operand types that give it the
+//! Contract: the only conversion is from integers and decimals to doubles. An operation has the same description for all operand types that give it the
 //! same result.
 
 use datafusion::{
     arrow::{
         array::{ArrayRef, AsArray as _},
-        datatypes::{DataType, Int64Type, TimeUnit},
+        datatypes::{DataType, Decimal128Type, Int64Type, TimeUnit},
     },
     common::{
         DFSchema,
@@ -37,11 +37,22 @@ const CHECKED_OPERATORS: [(&str, &str); 5] = [
 
 /// Returns true if a stored value of type `old` can be converted to type `new`.
 pub(super) fn can_convert(old: &DataType, new: &DataType) -> bool {
-    old == new || (old, new) == (&DataType::Int64, &DataType::Float64)
+    old == new || matches!((old, new), (DataType::Int64 | DataType::Decimal128(..), DataType::Float64))
 }
 
-/// Returns true if every 64-bit integer in the column can be represented exactly as a double.
+/// Like [`can_convert`], for a part of an aggregate's state. The average of doubles has an unsigned count.
+pub(super) fn can_convert_state(old: &DataType, new: &DataType) -> bool {
+    can_convert(old, new) || (old, new) == (&DataType::Int64, &DataType::UInt64)
+}
+
+/// Returns true if a double has all whole digits of each number in the column.
 pub(super) fn fits_in_doubles(column: &ArrayRef) -> bool {
+    if let (Some(decimals), DataType::Decimal128(_, scale)) =
+        (column.as_primitive_opt::<Decimal128Type>(), column.data_type())
+    {
+        let unit = 10_i128.pow(*scale.max(&0) as u32);
+        return decimals.iter().flatten().all(|number| (number / unit).abs() <= EXACT_INTEGER_MAX.into());
+    }
     let numbers = column.as_primitive_opt::<Int64Type>().into_iter().flatten().flatten();
     numbers.into_iter().all(|number| (-EXACT_INTEGER_MAX..=EXACT_INTEGER_MAX).contains(&number))
 }
@@ -96,6 +107,11 @@ fn describe_operation(expr: &Expr, schema: &DFSchema) -> Result<Option<String>> 
                 matches!(binary.op, Eq | NotEq | Lt | LtEq | Gt | GtEq | IsDistinctFrom | IsNotDistinctFrom);
             (binary.op.to_string(), compares || matches!(binary.op, Plus | Minus | Multiply | Modulo))
         }
+        Expr::ScalarFunction(call) if call.name() == "numeric_quotient" => {
+            (Operator::Divide.to_string(), true)
+        }
+        // Rounding a decimal is a cast.
+        Expr::ScalarFunction(call) if call.name() == "round" && call.args.len() == 2 => return Ok(None),
         Expr::ScalarFunction(call) => function(call.name()),
         Expr::AggregateFunction(call) => function(call.func.name()),
         Expr::Between(_) | Expr::InList(_) | Expr::InSubquery(_) | Expr::Case(_) | Expr::Negative(_) => {

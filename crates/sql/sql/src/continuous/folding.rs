@@ -108,7 +108,7 @@ impl Aggregator {
         let (from, to) = (&old.states.types, &self.states.types);
         self.keys.types == old.keys.types
             && from.len() == to.len()
-            && from.iter().zip(to).all(|(from, to)| drift::can_convert(from, to))
+            && from.iter().zip(to).all(|(from, to)| drift::can_convert_state(from, to))
     }
 
     /// Converts the groups of `old` to this aggregator's state types. Returns an empty list if the types are equal, and `None` if an

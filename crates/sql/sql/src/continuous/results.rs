@@ -85,31 +85,32 @@ pub(super) async fn read(scope: &Scope, view: &MaterializedView) -> Result<Arc<d
     Ok(rows.drop_columns(&[KEY_COLUMN, IS_OPEN_COLUMN])?.into_view())
 }
 
-/// Returns true if every integer in this column of the table can be represented exactly as a double.
+/// Returns true if a double has all whole digits of each number in this column of the table.
 pub(super) async fn fits_in_doubles(scope: &Scope, table: &DeltaTableHandle, column: &str) -> Result<bool> {
     let table = table.load().await?;
     let is_large = ident(column).gt(lit(EXACT_INTEGER_MAX)).or(ident(column).lt(lit(-EXACT_INTEGER_MAX)));
-    Ok(!is_integer_column(&table, column)?
+    Ok(!is_exact_column(&table, column)?
         || all_rows(scope, &table).await?.filter(is_large)?.count().await? == 0)
 }
 
-fn is_integer_column(table: &DeltaTable, column: &str) -> Result<bool> {
-    Ok(table
-        .snapshot()?
-        .schema()
-        .field(column)
-        .is_some_and(|field| *field.data_type() == kernel::DataType::LONG))
+fn is_exact_column(table: &DeltaTable, column: &str) -> Result<bool> {
+    Ok(table.snapshot()?.schema().field(column).is_some_and(|field| {
+        matches!(
+            field.data_type(),
+            kernel::DataType::Primitive(kernel::PrimitiveType::Long | kernel::PrimitiveType::Decimal(_))
+        )
+    }))
 }
 
 async fn all_rows(scope: &Scope, table: &DeltaTable) -> Result<DataFrame> {
     scope.context.read_table(table_provider(table, &Arc::new(scope.context.state())).await?)
 }
 
-/// Rewrites the table's integer columns as doubles where `results` has doubles, and returns the updated table.
+/// Rewrites the table's exact columns as doubles where `results` has doubles, and returns the updated table.
 async fn widen_table(scope: &Scope, table: DeltaTable, results: &Schema) -> Result<DeltaTable> {
     let mut narrow = Vec::new();
     for field in results.fields().iter().filter(|field| *field.data_type() == DataType::Float64) {
-        narrow.extend(is_integer_column(&table, field.name())?.then_some(field.name()));
+        narrow.extend(is_exact_column(&table, field.name())?.then_some(field.name()));
     }
     if narrow.is_empty() {
         return Ok(table);

@@ -1,7 +1,7 @@
 //! Decides whether a view can continue when an inferred column gets a wider type. No I/O.
 //!
 //! Contract: the view can continue if the records so far would have produced the same values with the wider type. In results and in
-//! aggregate states, integers may become doubles if doubles represent them exactly. No other type there may change.
+//! aggregate states, integers and decimals may become doubles that have all their whole digits. No other type there may change.
 
 use super::{drift::can_convert, pipeline::Pipeline};
 use crate::{entry::TopicLayout, topic::hidden};

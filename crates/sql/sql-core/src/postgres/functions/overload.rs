@@ -245,6 +245,11 @@ impl Function {
     }
 }
 
+/// Returns whether a function is one of the tables of overloads.
+pub(in crate::postgres) fn is_overloaded(function: &ScalarUDF) -> bool {
+    function.inner().is::<Overloaded>()
+}
+
 pub(super) fn builtin_of(function: &ScalarUDF) -> Option<ScalarUDF> {
     function.inner().downcast_ref::<Overloaded>()?.builtin.as_deref().cloned()
 }

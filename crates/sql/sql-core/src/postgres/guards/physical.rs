@@ -6,14 +6,15 @@ use datafusion::{
     common::{
         NullEquality,
         config::ConfigOptions,
+        not_impl_datafusion_err,
         tree_node::{Transformed, TreeNode as _, TreeNodeRecursion},
     },
     error::Result,
     logical_expr::{WindowFrameBound, WindowFrameUnits},
-    physical_expr::expressions::Column,
+    physical_expr::{LexOrdering, expressions::Column},
     physical_optimizer::{PhysicalOptimizerRule, optimizer::PhysicalOptimizer},
     physical_plan::{
-        ExecutionPlan, InputOrderMode,
+        ExecutionPlan, ExecutionPlanProperties as _, InputOrderMode,
         filter::FilterExec,
         joins::{HashJoinExec, PartitionMode},
         projection::ProjectionExec,
@@ -28,13 +29,14 @@ use super::fence;
 type Plan = Arc<dyn ExecutionPlan>;
 type Guard = fn(&dyn PhysicalOptimizerRule, Plan, &ConfigOptions) -> Result<Plan>;
 
-const GUARDS: [(&str, Guard); 4] = [
+const GUARDS: [(&str, Guard); 5] = [
     ("aggregate_statistics", answer_from_statistics),
     ("EnsureRequirements", |rule, plan, options| {
         buffer_range_frames(rule.optimize(fence::insert(plan, false)?, options)?)
     }),
     ("FilterPushdown", push_filters),
     ("FilterPushdown(Post)", push_dynamic_filters),
+    ("SanityCheckPlan", add_missing_sorts),
 ];
 
 pub(super) fn add_to(optimizer: &mut PhysicalOptimizer) {
@@ -93,6 +95,29 @@ fn buffer_range_frames(plan: Plan) -> Result<Plan> {
         )?) as Plan))
     });
     Ok(buffered?.data)
+}
+
+/// A sort drops a key that equals an earlier one, and a later rule may lose that knowledge. The last check would then refuse the plan.
+fn add_missing_sorts(check: &dyn PhysicalOptimizerRule, plan: Plan, options: &ConfigOptions) -> Result<Plan> {
+    if let Ok(plan) = check.optimize(Arc::clone(&plan), options) {
+        return Ok(plan);
+    }
+    let sorted = plan.transform_up(|node| {
+        let mut orders = node.required_input_ordering().into_iter();
+        node.map_children(|input| match orders.next().flatten().map(|order| order.into_single()) {
+            Some(order) if !input.equivalence_properties().ordering_satisfy_requirement(order.clone())? => {
+                let sort = SortExec::new(LexOrdering::from(order), input).with_preserve_partitioning(true);
+                Ok(Transformed::yes(Arc::new(sort) as Plan))
+            }
+            _ => Ok(Transformed::no(input)),
+        })
+    });
+    check.optimize(sorted?.data, options).map_err(|error| match error.message().starts_with("Plan: [") {
+        true => not_impl_datafusion_err!(
+            "these sorts and windows can't be planned together; compute their keys in a subquery"
+        ),
+        false => error,
+    })
 }
 
 fn repeats_name(node: &Plan) -> bool {

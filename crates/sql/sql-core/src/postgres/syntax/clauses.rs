@@ -314,6 +314,11 @@ pub(super) fn table(table: &mut TableFactor) -> Result<()> {
             if let Some(alias) = alias.as_mut().filter(|alias| alias.columns.is_empty()) {
                 alias.columns.push(TableAliasColumnDef { name: alias.name.clone(), data_type: None });
             }
+            let is_int = |bound: &Expr| bound.to_string().parse::<i32>().is_ok();
+            if arguments.iter().all(is_int) {
+                let alias = alias.take();
+                *table = series_of_ints(&arguments, alias);
+            }
         }
         SERIES => *table = rows_of_list(&name, call(SERIES, arguments), has_ordinality, alias.take()),
         "unnest" if arguments.len() == 1 => {
@@ -330,6 +335,13 @@ pub(super) fn table(table: &mut TableFactor) -> Result<()> {
         _ => {}
     }
     Ok(())
+}
+
+/// Gives the values the type of an integer literal: a `BIGINT` that counts as an `INT`.
+fn series_of_ints(arguments: &[Expr], alias: Option<TableAlias>) -> TableFactor {
+    let text = format!("SELECT CAST(value AS INT) + 0 AS value FROM {}", call(SERIES, arguments.to_vec()));
+    let subquery = template::query(&text, &[]);
+    TableFactor::Derived { lateral: false, subquery, alias, sample: None }
 }
 
 fn rows_of_list(function: &str, list: Expr, has_ordinality: bool, alias: Option<TableAlias>) -> TableFactor {

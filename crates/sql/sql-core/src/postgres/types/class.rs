@@ -1,19 +1,23 @@
 //! Works out the type that a number has in PostgreSQL, where that is not its type here.
 //!
-//! A literal such as 1 is a `BIGINT` here, and an `INT` there. The sum of a `BIGINT` is one here, and an average a double, but both are
+//! A literal such as 1 is a `BIGINT` here, and an `INT` there. The sum of a `BIGINT` is one here, and a root a double, but both are
 //! `NUMERIC` there.
 
 use datafusion::{
     arrow::datatypes::DataType,
     common::{DFSchema, ScalarValue},
-    logical_expr::{Distinct, Expr, ExprSchemable as _, LogicalPlan, utils::merge_schema},
+    logical_expr::{Distinct, Expr, ExprSchemable as _, LogicalPlan, Operator, utils::merge_schema},
 };
+
+use crate::{exact::planned, postgres::functions::is_overloaded};
 
 /// A type of PostgreSQL. The result of an operator has the greater one of its operands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Class {
+pub(in crate::postgres) enum Class {
     /// An integer of up to 32 bits, or no number.
     Narrow,
+    /// A product of those. Here it may grow beyond 32 bits, where PostgreSQL fails.
+    Product,
     Big,
     Numeric,
     Float,
@@ -25,6 +29,7 @@ impl Class {
             DataType::Int64 | DataType::UInt64 => Self::Big,
             decimal if decimal.is_decimal() => Self::Numeric,
             float if float.is_floating() => Self::Float,
+            DataType::List(item) => Self::of_type(item.data_type()),
             _ => Self::Narrow,
         }
     }
@@ -50,6 +55,9 @@ impl Classes {
         };
         let declared = || expr.get_type(&self.schema).map_or(Class::Narrow, |found| Class::of_type(&found));
         let (name, arguments) = match expr {
+            _ if let Some(operands) = planned::quotient_operands(expr) => {
+                return greatest(&mut operands.iter()).max(Class::Numeric);
+            }
             Expr::Alias(alias) => return self.of(&alias.expr),
             Expr::Negative(value) => return self.of(value),
             Expr::Column(column) => {
@@ -63,7 +71,12 @@ impl Classes {
                 return Class::Narrow;
             }
             Expr::BinaryExpr(pair) if !pair.op.supports_propagation() => {
-                return self.of(&pair.left).max(self.of(&pair.right));
+                let grows = matches!(pair.op, Operator::Multiply | Operator::BitwiseShiftLeft);
+                return self.of(&pair.left).max(self.of(&pair.right)).max(if grows {
+                    Class::Product
+                } else {
+                    Class::Narrow
+                });
             }
             Expr::Case(case) => {
                 return greatest(
@@ -80,13 +93,12 @@ impl Classes {
         };
         let first = || greatest(&mut arguments.iter().take(1));
         match name {
-            "abs" | "coalesce" | "gcd" | "greatest" | "lcm" | "least" | "nullif" => {
-                greatest(&mut arguments.iter())
-            }
+            "abs" | "coalesce" | "gcd" | "generate_series" | "greatest" | "lcm" | "least" | "make_array"
+            | "nullif" => greatest(&mut arguments.iter()),
             "__named_cast" | "array_agg" | "array_element" | "nullable" | "first_value" | "lag"
             | "last_value" | "lead" | "max" | "min" | "nth_value" => first(),
             "sum" => match first() {
-                Class::Narrow => Class::Big,
+                Class::Narrow | Class::Product => Class::Big,
                 other => other.max(Class::Numeric),
             },
             "avg" | "stddev" | "stddev_pop" | "var" | "var_pop" => first().max(Class::Numeric),
@@ -98,8 +110,7 @@ impl Classes {
                     _ => Class::Float,
                 }
             }
-            _ if matches!(expr, Expr::ScalarFunction(_))
-                && name != "get_field"
+            _ if matches!(expr, Expr::ScalarFunction(call) if is_overloaded(&call.func))
                 && declared() == Class::Big =>
             {
                 Class::Narrow
@@ -109,7 +120,7 @@ impl Classes {
     }
 }
 
-fn of_plan(plan: &LogicalPlan) -> Vec<Class> {
+pub(in crate::postgres) fn of_plan(plan: &LogicalPlan) -> Vec<Class> {
     let inputs = || Classes::of_inputs(&plan.inputs());
     let of_exprs =
         |exprs: &[Expr], inputs: &Classes| exprs.iter().map(|expr| inputs.of(expr)).collect::<Vec<_>>();
@@ -140,6 +151,10 @@ fn of_plan(plan: &LogicalPlan) -> Vec<Class> {
             values.values.iter().map(|row| of_exprs(row, &inputs)).reduce(greatest).unwrap_or_default()
         }
         LogicalPlan::Subquery(query) => of_plan(&query.subquery),
+        LogicalPlan::Unnest(unnest) if unnest.struct_type_columns.is_empty() => {
+            let inputs = inputs().columns;
+            unnest.dependency_indices.iter().map(|at| inputs[*at]).collect()
+        }
         LogicalPlan::Unnest(_) => Vec::new(),
         _ => inputs().columns,
     };
