@@ -52,6 +52,9 @@ def test_parameters_match_postgres(postgres_url):
     cases = [
         ("SELECT 'at ' || $1, $2::text", moment, 1e20),
         ("SELECT TIMESTAMP '2024-03-01' - $1 > $2, DATE '2024-03-01' - $3", moment, span, 3),
+        ("SELECT TIMESTAMP '2024-03-01' - $1 > INTERVAL '1 day', $2 - $1 < INTERVAL '1 day'", moment, moment + span),
+        ("SELECT round($1 / -3, 1), trunc($1 + 1, 2)", Decimal("2.675")),
+        ("SELECT $1::int, $2::int", 2.5, Decimal("2.5")),
         ("SELECT round($1), round($2), 7 / $3", 2.5, Decimal("2.5"), 2),
     ]
     with empty_servers(postgres_url) as servers:

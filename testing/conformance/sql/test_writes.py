@@ -206,6 +206,12 @@ def test_a_new_column_does_not_change_a_views_rows(broker, clause):
     for statement in ["TABLE a AS SELECT 1 AS id, 'x' AS name", "TABLE b AS SELECT 1 AS id", "VIEW all_b AS SELECT * FROM b"]:
         broker.sql(f"CREATE {statement}")
     broker.sql(f"CREATE VIEW v AS SELECT id FROM a {clause}")
+    broker.sql("ALTER TABLE b ADD COLUMN name TEXT")
+    assert broker.sql("SELECT * FROM v") == [(1,)]
+
+
+def test_a_new_column_is_refused_if_a_view_would_break(broker):
+    broker.sql("CREATE TABLE b (id INT PRIMARY KEY, k INT)")
+    broker.sql("CREATE VIEW v AS SELECT b.*, count(*) FROM b GROUP BY id")
     with pytest.raises(Refused, match="the view v"):
         broker.sql("ALTER TABLE b ADD COLUMN name TEXT")
-    assert broker.sql("SELECT * FROM v") == [(1,)]

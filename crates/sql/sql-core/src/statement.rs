@@ -4,9 +4,10 @@
 
 mod dialect;
 
-use std::{fmt, ops::ControlFlow};
+use std::{borrow::Cow, fmt, ops::ControlFlow};
 
 use datafusion::{
+    arrow::datatypes::{DataType, TimeUnit},
     common::{plan_datafusion_err, plan_err},
     error::Result,
     sql::{
@@ -95,6 +96,36 @@ impl Statement {
             }
         }
         Self::one(&text)
+    }
+
+    /// Returns a copy of the statement in which each parameter beside a `+` or a `-` is cast to its type, if that is a date or a time. The
+    /// type of the result depends on it, and plans are made before parameters have values.
+    ///
+    /// # Errors
+    /// As [`Self::one`].
+    pub fn with_time_parameters(&self, types: &[Option<DataType>]) -> Result<Cow<'_, Self>> {
+        let name = |given: &Option<DataType>| match given.as_ref()? {
+            DataType::Date32 => Some("DATE"),
+            DataType::Time64(_) => Some("TIME"),
+            DataType::Timestamp(TimeUnit::Microsecond, None) => Some("TIMESTAMP(6)"),
+            DataType::Timestamp(TimeUnit::Microsecond, Some(_)) => Some("TIMESTAMPTZ(6)"),
+            _ => None,
+        };
+        if types.iter().all(|given| name(given).is_none()) {
+            return Ok(Cow::Borrowed(self));
+        }
+        let (mut text, tokens) = (self.text.clone(), tokens(&self.text)?);
+        for (index, (at, token)) in tokens.iter().enumerate().rev() {
+            let mut near = tokens.iter().take(index + 2).skip(index.saturating_sub(1));
+            if let Token::Placeholder(parameter) = token
+                && near.any(|(_, token)| matches!(token, Token::Plus | Token::Minus))
+                && let Ok(number @ 1..) = parameter[1..].parse::<usize>()
+                && let Some(name) = types.get(number - 1).and_then(name)
+            {
+                text.replace_range(*at..at + parameter.len(), &format!("CAST({parameter} AS {name})"));
+            }
+        }
+        Self::one(&text).map(Cow::Owned)
     }
 
     /// Parses the statement. `WINDOW TUMBLING (…)` becomes a named window, which [`windows::expand_windows`](crate::windows::expand_windows) later expands.

@@ -3,7 +3,7 @@
 //! Contract: a table receives all new columns, their defaults and their values in one commit. Its rows are rewritten only if a new column
 //! has a default or is `NOT NULL`. A topic's declared columns are part of its catalog entry.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use datafusion::{
     arrow::datatypes::{Field, Schema},
@@ -19,7 +19,7 @@ use datafusion::{
 
 use crate::{
     Access, ErrorKind, delta,
-    dependents::may_bind,
+    dependents::keeping_columns,
     entry::{CatalogEntry, TopicLayout, ValueFormat},
     new_table::ColumnClauses,
     scope::Scope,
@@ -113,22 +113,31 @@ impl Scope {
         Ok(())
     }
 
-    /// Fails if a view might take a new column for another one. Its names are bound whenever it runs.
-    async fn check_views_stay_bound(&self, table: &str, added: &[Arc<Field>]) -> Result<()> {
-        let (mut widened, mut seen) = (vec![table.to_owned()], BTreeSet::new());
-        while let Some(source) = widened.pop() {
-            for (name, view) in self.dependents(&source).await? {
-                if let Some(column) = added.iter().find(|column| may_bind(&view, column.name())) {
-                    return Err(ErrorKind::HasDependents.with_message(format!(
-                        "a new column {} could change the rows of {}; drop it first",
-                        column.name(),
-                        self.describe_dependent(&name)
-                    )));
+    /// Keeps new columns out of the views that read a table, as in PostgreSQL.
+    async fn keep_views_bound(&self, table: &str, existing: &Schema, added: &[Arc<Field>]) -> Result<()> {
+        let (existing, added) = (names(existing.fields()), names(added));
+        for (name, view) in if self.is_temporary(table) { Vec::new() } else { self.dependents(table).await? }
+        {
+            let CatalogEntry::View { query: before } = &view else { continue };
+            let kept = match keeping_columns(before, table, &existing, &added) {
+                Ok(None) => continue,
+                kept => kept.ok().flatten(),
+            };
+            // A view that groups by the primary key needs the table itself.
+            let is_valid = async |query: &str| Box::pin(self.plan_stored_view(query)).await.is_ok();
+            match kept {
+                Some(query) if is_valid(&query).await || !is_valid(before).await => {
+                    self.transaction.lock().changes.set_entry(
+                        &name,
+                        Some(view),
+                        Some(CatalogEntry::View { query }),
+                    );
                 }
-                if matches!(&view, CatalogEntry::View { query } if query.contains('*'))
-                    && seen.insert(name.clone())
-                {
-                    widened.push(name);
+                _ => {
+                    let view = self.describe_dependent(&name);
+                    return Err(ErrorKind::HasDependents.with_message(format!(
+                        "a new column could change the rows of {view}; drop it first"
+                    )));
                 }
             }
         }
@@ -142,7 +151,7 @@ impl Scope {
         if added.is_empty() {
             return Ok(());
         }
-        self.check_views_stay_bound(&new.table, &added).await?;
+        self.keep_views_bound(&new.table, &old, &added).await?;
         let rows = table.rows(self)?;
         let mut fields = old.fields().to_vec();
         let mut values: Vec<_> = fields.iter().map(|field| ident(field.name())).collect();
@@ -220,6 +229,10 @@ impl Scope {
         self.transaction.lock().changes.set_entry(name, Some(entry), Some(changed));
         Ok(())
     }
+}
+
+fn names(fields: &[Arc<Field>]) -> Vec<&str> {
+    fields.iter().map(|field| field.name().as_str()).collect()
 }
 
 async fn has_rows(rows: DataFrame) -> Result<bool> {

@@ -1,16 +1,20 @@
-//! Finds the names that a view reads, and makes its text follow a rename. A view stores its query as text. No I/O.
+//! Finds the names that a view reads, and makes its text follow a rename or a new column. A view stores its query as text. No I/O.
 
 use std::{collections::BTreeSet, ops::ControlFlow};
 
 use datafusion::{
+    common::plan_err,
     error::Result,
     sql::{
         resolve::resolve_table_references,
-        sqlparser::ast::{Expr, Ident, ObjectName, TableAlias, TableFactor, VisitorMut},
+        sqlparser::{
+            ast::{Expr, Ident, ObjectName, Query, TableAlias, TableFactor, VisitorMut},
+            parser::Parser,
+        },
     },
 };
 use klamm_sql_core::{
-    normalized_name, visit,
+    Grammar, normalized_name, quoted, visit,
     windows::{self, WindowAssigner},
 };
 
@@ -18,8 +22,11 @@ use crate::{
     ErrorKind, Statement,
     entry::{CatalogEntry, stored_query},
     scope::unqualified_name,
-    syntax::unqualified_table_name,
+    syntax::{has_wildcard, unqualified_table_name},
 };
+
+/// The alias of a table whose later columns a view does not see.
+const KEPT_COLUMNS: &str = "columns of the view";
 
 /// Returns the names that a view resolves whenever it runs. A materialized view is not affected by the definitions of its input topics.
 pub(crate) fn names_read_by(entry: &CatalogEntry) -> BTreeSet<String> {
@@ -52,12 +59,60 @@ pub(crate) fn names_in(query: &str) -> (BTreeSet<String>, BTreeSet<String>) {
     (names(tables), names(expressions))
 }
 
-/// Returns true if a new column of this name could change which columns the view's query means.
-pub(crate) fn may_bind(view: &CatalogEntry, column: &str) -> bool {
-    let CatalogEntry::View { query } = view else { return false };
-    let Ok(statement) = Statement::one(&stored_query::read(query)) else { return false };
-    let names_column = |mut parsed| visit(&mut parsed, &mut NameFinder(column)).is_break();
-    statement.words().contains(&"natural") || statement.parse().is_ok_and(names_column)
+/// Returns a view's stored query as it must be before `table` gets the columns `added`, or `None` if they can't change its rows. A view
+/// binds its names whenever it runs, so it then reads only the `existing` columns.
+pub(crate) fn keeping_columns(
+    stored: &str,
+    table: &str,
+    existing: &[&str],
+    added: &[&str],
+) -> Result<Option<String>> {
+    let Ok(statement) = Statement::one(&stored_query::read(stored)) else { return Ok(None) };
+    let Ok(mut parsed) = statement.parse() else { return Ok(None) };
+    // The `*` of an earlier release's view takes new columns.
+    let takes_all = !stored_query::is_former(stored) && has_wildcard(&mut parsed);
+    let mut names_column = |column: &&str| visit(&mut parsed, &mut NameFinder(column)).is_break();
+    if !takes_all && !statement.words().contains(&"natural") && !added.iter().any(&mut names_column) {
+        return Ok(None);
+    }
+    if names_in(&parsed.to_string()).1.contains(table) {
+        return plan_err!("a WITH query is named {table} too");
+    }
+    let columns = Vec::from_iter(existing.iter().map(|column| quoted(column))).join(", ");
+    let kept = format!("SELECT {columns} FROM {} AS {}", quoted(table), quoted(KEPT_COLUMNS));
+    let kept = Parser::new(&Grammar::Postgres).try_with_sql(&kept)?.parse_query()?;
+    let _ = visit(&mut parsed, &mut TableNarrower { table, kept });
+    let _ = visit(&mut parsed, &mut SchemaRemover(table));
+    let query = if stored_query::is_former(stored) {
+        parsed.to_string()
+    } else {
+        stored_query::new(&parsed.to_string())
+    };
+    Ok((query != stored).then_some(query))
+}
+
+/// Replaces a table in `FROM` with a query of some of its columns.
+struct TableNarrower<'a> {
+    table: &'a str,
+    kept: Box<Query>,
+}
+
+impl VisitorMut for TableNarrower<'_> {
+    type Break = ();
+
+    fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<()> {
+        if let TableFactor::Table { name, alias, args: None, .. } = table
+            && unqualified_table_name(name).is_ok_and(|name| name == self.table)
+            && alias.as_ref().is_none_or(|alias| alias.name.value != KEPT_COLUMNS)
+        {
+            let name = Ident::with_quote('"', self.table);
+            let alias =
+                alias.take().or(Some(TableAlias { explicit: true, name, columns: Vec::new(), at: None }));
+            *table =
+                TableFactor::Derived { lateral: false, subquery: self.kept.clone(), alias, sample: None };
+        }
+        ControlFlow::Continue(())
+    }
 }
 
 /// Breaks at a column of this name that has no qualifier.

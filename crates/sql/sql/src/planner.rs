@@ -14,11 +14,11 @@ use datafusion::{
     logical_expr::{DescribeTable, LogicalPlan, LogicalPlanBuilder, col},
     prelude::SessionContext,
     sql::{
-        parser::{CopyToSource, CopyToStatement, Statement as Parsed},
+        parser::Statement as Parsed,
         sqlparser::{
             ast::{
-                DescribeAlias, Expr, Insert, Query, Select, SelectItem, SetExpr, Statement as Ansi,
-                TableObject, VisitMut as _, VisitorMut,
+                DescribeAlias, Insert, Query, SetExpr, Statement as Ansi, TableObject, VisitMut as _,
+                VisitorMut,
             },
             dialect::GenericDialect,
             parser::Parser,
@@ -28,9 +28,8 @@ use datafusion::{
 use klamm_sql_core::{
     exact,
     legacy::{self, Rules},
-    normalized_name, operators, planning,
+    normalized_name, planning,
     postgres::{self, TableColumns},
-    visit,
     windows::{self, WindowAssigner, WindowCall},
     zones,
 };
@@ -42,7 +41,7 @@ use crate::{
     files::FileTable,
     scope::{Scope, unqualified_name},
     size::{check_cte_expansion, check_plan_size},
-    syntax::unqualified_table_name,
+    syntax::{has_wildcard, unqualified_table_name},
     table::StoredTable,
     topic::{TopicTable, hidden},
     usage,
@@ -283,26 +282,4 @@ impl VisitorMut for ValuesFinder {
             ControlFlow::Continue(())
         }
     }
-}
-
-/// A visitor that breaks at the first `*` or JSON operator, either of which may read any field.
-struct WildcardFinder;
-
-impl VisitorMut for WildcardFinder {
-    type Break = ();
-
-    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-        if operators::is_json_call(expr) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    }
-
-    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
-        let is_star =
-            |item: &SelectItem| matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..));
-        if select.projection.iter().any(is_star) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    }
-}
-
-fn has_wildcard(statement: &mut Parsed) -> bool {
-    matches!(statement, Parsed::CopyTo(CopyToStatement { source: CopyToSource::Relation(_), .. }))
-        || visit(statement, &mut WildcardFinder).is_break()
 }

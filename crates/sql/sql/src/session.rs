@@ -240,6 +240,7 @@ impl Session {
         let mut task = self.spawn(async move |scope, _permit| {
             let _turn = inner.turn.lock().await;
             scope.transaction.lock().check_not_failed()?;
+            let statement = statement.with_time_parameters(&given)?;
             scope
                 .run_with_retries(|| {
                     async { scope.plan(&statement).await?.describe(&scope.context.state(), given.clone()) }

@@ -17,8 +17,10 @@ use crate::{
     scope::Scope,
 };
 
-/// A query over inferred columns buffers up to this many rows before it returns any. Until then, it can be retried with wider columns.
-const BUFFERED_ROWS_MAX: usize = 100_000;
+/// A query buffers up to this many rows before it returns any. Until then, it can be retried with wider types.
+const BUFFERED_ROWS_MAX: usize = 8192;
+/// The same for a query over inferred columns, which may be too narrow for any record.
+const BUFFERED_INFERRED_ROWS_MAX: usize = 100_000;
 const BUFFERED_BYTES_MAX: usize = 8 << 20;
 /// How often a statement is planned or run again because of the commits of other sessions.
 const CONFLICT_RETRIES_MAX: u32 = 30;
@@ -91,7 +93,10 @@ impl Scope {
     async fn plan_request(&self, request: &SessionRequest) -> Result<PlannedStatement> {
         for _ in 0..CONFLICT_RETRIES_MAX {
             let action = match request {
-                SessionRequest::Statement(statement, values) => self.plan(statement).await?.bind(values)?,
+                SessionRequest::Statement(statement, values) => {
+                    let types = Vec::from_iter(values.iter().map(|value| Some(value.data_type())));
+                    self.plan(&*statement.with_time_parameters(&types)?).await?.bind(values)?
+                }
                 SessionRequest::Repeated(statement, executions) => {
                     parameters::bind_repeatedly(self.plan(statement).await?, executions)?
                 }
@@ -125,9 +130,9 @@ impl Scope {
         }
         let mut batches = self.execute(action).await?;
         let (schema, mut buffered, mut rows, mut bytes) = (batches.schema(), Vec::new(), 0, 0);
-        while rows == 0
-            || guesses.has_inferred_columns() && rows < BUFFERED_ROWS_MAX && bytes < BUFFERED_BYTES_MAX
-        {
+        let rows_max =
+            if guesses.has_inferred_columns() { BUFFERED_INFERRED_ROWS_MAX } else { BUFFERED_ROWS_MAX };
+        while rows == 0 || rows < rows_max && bytes < BUFFERED_BYTES_MAX {
             let Some(batch) = batches.try_next().await? else {
                 return Ok((true, Box::pin(RecordBatchStreamAdapter::new(schema, stream::iter(buffered)))));
             };

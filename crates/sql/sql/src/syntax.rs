@@ -1,15 +1,18 @@
 //! Extracts and checks the names in a parsed statement, without any catalog lookup.
 
+use std::ops::ControlFlow;
+
 use datafusion::{
     arrow::datatypes::Schema,
     common::plan_err,
     error::Result,
     sql::{
+        parser::{CopyToSource, CopyToStatement, Statement as Parsed},
         planner::object_name_to_table_reference,
-        sqlparser::ast::{Ident, ObjectName},
+        sqlparser::ast::{Expr, Ident, ObjectName, Select, SelectItem, VisitorMut},
     },
 };
-use klamm_sql_core::{normalized_name, quoted};
+use klamm_sql_core::{normalized_name, operators, quoted, visit};
 
 use crate::{scope::unqualified_name, store::is_valid_name};
 
@@ -43,4 +46,26 @@ pub(crate) fn find_column(table: &str, schema: &Schema, name: &Ident) -> Result<
             plan_err!("{table} has no column {name}; it has {}", all.join(", "))
         }
     }
+}
+
+/// A visitor that breaks at the first `*` or JSON operator, either of which may read any field.
+struct WildcardFinder;
+
+impl VisitorMut for WildcardFinder {
+    type Break = ();
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        if operators::is_json_call(expr) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    }
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        let is_star =
+            |item: &SelectItem| matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..));
+        if select.projection.iter().any(is_star) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    }
+}
+
+pub(crate) fn has_wildcard(statement: &mut Parsed) -> bool {
+    matches!(statement, Parsed::CopyTo(CopyToStatement { source: CopyToSource::Relation(_), .. }))
+        || visit(statement, &mut WildcardFinder).is_break()
 }

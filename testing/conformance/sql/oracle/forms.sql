@@ -106,3 +106,13 @@ SELECT * FROM open
 ? SELECT ('{"a": 10}'::jsonb -> 'a') > ('{"a": 9}'::jsonb -> 'a')
 ? SELECT '00000000-0000-0000-0000-00000000000A'::uuid::text
 ? SELECT 'infinity'::timestamp > now()
+SELECT '日' ~* '[[:upper:]]', 'é' ~* '[[:upper:]]', '1' ~* '[[:lower:]]'
+SELECT CASE WHEN id = 1 THEN 9 ELSE id END FROM p ORDER BY id
+CREATE TABLE grown (id INT PRIMARY KEY, k INT)
+INSERT INTO grown VALUES (1, 7), (2, 7)
+CREATE VIEW all_grown AS SELECT * FROM grown
+CREATE VIEW outer_names AS SELECT id, (SELECT n + k FROM public.grown WHERE public.grown.id = 1) AS m FROM p
+ALTER TABLE grown ADD COLUMN n INT DEFAULT 100
+ALTER TABLE grown ADD COLUMN more TEXT
+SELECT * FROM all_grown
+SELECT * FROM outer_names

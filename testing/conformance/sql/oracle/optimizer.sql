@@ -428,3 +428,9 @@ SELECT b.*, a.* FROM item a FULL JOIN part b ON a.id = b.id WHERE a.v IS NULL
 CREATE TABLE lefts AS SELECT g AS id, g % 5 AS k, g % 7 AS f FROM generate_series(1, 50) g
 CREATE TABLE rights AS SELECT g AS id, g % 3 AS n FROM generate_series(3, 9) g
 SELECT l.id, l.k FROM lefts l FULL JOIN rights r ON l.k = r.id ORDER BY 1 NULLS FIRST, r.n NULLS FIRST, l.f, l.id, r.id DESC
+SELECT s.k = ANY (SELECT 3 FROM rights), s.k FROM (SELECT DISTINCT l.id % 17 AS k, 1 AS one FROM lefts l GROUP BY 1 ORDER BY one, k DESC OFFSET 9) s
+CREATE TABLE moving AS SELECT g AS id, CASE WHEN g = 2 THEN 1e20 WHEN g % 5 = 0 THEN NULL ELSE g % 3 END::float8 AS f, g / 4 AS k FROM generate_series(1, 40) g
+SELECT id, sum(f) OVER w, avg(f) OVER w AS approx1, stddev(f) OVER w AS approx2, regr_slope(id, k) OVER w AS approx3, string_agg(k::text, ',') OVER w FROM moving WINDOW w AS (ORDER BY id ROWS 2 PRECEDING)
+SELECT id, sum(f) FILTER (WHERE k <> 3) OVER w, covar_pop(id, k) OVER w AS approx1, regr_count(f, k) OVER w FROM moving WINDOW w AS (ORDER BY k RANGE BETWEEN 1 FOLLOWING AND 2 FOLLOWING)
+SELECT s.id FROM (SELECT id FROM lefts ORDER BY f DESC, id DESC OFFSET 45) s FULL JOIN rights ON true
+WITH RECURSIVE few AS (SELECT id FROM lefts UNION ALL SELECT n FROM rights ORDER BY 1 DESC LIMIT 3 OFFSET 1) SELECT * FROM few

@@ -2,13 +2,14 @@
 //! `testing/conformance/sql/oracle/optimizer.sql` has a query for it. A guard can go once that query is right without it.
 //!
 //! `expressions` hides expressions from the simplifier, `logical` and `physical` skip rules for some plans, `fence` hides wrong orderings,
-//! and `extremes` replaces two aggregates.
+//! and `extremes` and `sliding` replace aggregates.
 
 mod expressions;
 mod extremes;
 mod fence;
 mod logical;
 mod physical;
+mod sliding;
 
 use datafusion::{
     execution::SessionStateBuilder, optimizer::Optimizer, physical_optimizer::optimizer::PhysicalOptimizer,

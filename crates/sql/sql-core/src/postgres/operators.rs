@@ -73,14 +73,22 @@ impl ExprPlanner for OperatorPlanner {
                 return Ok(PlannerResult::Original(raw));
             }
             _ => {
-                let is_boolean =
-                    |expr: &Expr| expr.get_type(schema).is_ok_and(|found| found == DataType::Boolean);
+                // DataFusion does not read a text beside these.
+                let type_of = |expr: &Expr| {
+                    expr.get_type(schema)
+                        .ok()
+                        .filter(|found| matches!(Kind::of(found), Kind::Boolean | Kind::Interval))
+                };
                 let is_text =
                     |expr: &Expr| expr.as_literal().is_some_and(|literal| literal.try_as_str().is_some());
-                if is_text(&raw.right) && is_boolean(&raw.left) {
-                    raw.right = cast(raw.right, DataType::Boolean);
-                } else if is_text(&raw.left) && is_boolean(&raw.right) {
-                    raw.left = cast(raw.left, DataType::Boolean);
+                if is_text(&raw.right)
+                    && let Some(to) = type_of(&raw.left)
+                {
+                    raw.right = cast(raw.right, to);
+                } else if is_text(&raw.left)
+                    && let Some(to) = type_of(&raw.right)
+                {
+                    raw.left = cast(raw.left, to);
                 }
                 return Ok(PlannerResult::Original(raw));
             }

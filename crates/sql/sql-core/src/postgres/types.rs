@@ -346,7 +346,7 @@ impl Rewriter<'_> {
                 true
             }
             ("round" | "trunc", [value, ..]) if self.type_of(value).is_integer() => {
-                self.cast_each(std::slice::from_mut(value), |_| Some(WHOLE_DECIMAL))
+                !self.has_parameters && self.cast_each(std::slice::from_mut(value), |_| Some(WHOLE_DECIMAL))
             }
             ("round", [value, _])
                 if (self.class)(value) == Class::Numeric || self.type_of(value).is_decimal() =>
@@ -385,6 +385,14 @@ impl Rewriter<'_> {
         }
         let Expr::Cast(Cast { expr: value, field }) = expr else { return false };
         let from = self.type_of(value);
+        // This is a parameter. The cast would round its half like that of a decimal.
+        if field.data_type().is_integer()
+            && from.is_floating()
+            && matches!(value.clone().unalias(), Expr::Literal(..))
+        {
+            **value = ROUND_FLOAT.call(vec![std::mem::take(value)]);
+            return true;
+        }
         if field.data_type().is_integer()
             && Kind::of(&from) == Kind::Number
             && value.as_literal().is_none()

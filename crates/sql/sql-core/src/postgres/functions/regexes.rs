@@ -71,7 +71,7 @@ impl Pattern {
                 _ => return exec_err!("the flag {flag} of regular expressions is not supported"),
             };
         }
-        let (pattern, is_lazy) = translate(given);
+        let (pattern, is_lazy) = translate(given, syntax.get_case_insensitive());
         let build = |kind| {
             let built =
                 Regex::builder().syntax(syntax).configure(Regex::config().match_kind(kind)).build(&pattern);
@@ -125,7 +125,7 @@ impl Pattern {
 }
 
 /// Rewrites what Rust's syntax reads in another way. Also returns whether the pattern has a lazy quantifier.
-fn translate(given: &str) -> (String, bool) {
+fn translate(given: &str, ignores_case: bool) -> (String, bool) {
     let (mut pattern, mut is_lazy, mut rest) = (String::new(), false, given);
     // The position in `pattern` at which the items of the open class begin.
     let mut class_start = None;
@@ -160,6 +160,7 @@ fn translate(given: &str) -> (String, bool) {
                 length = end + 2;
                 match &rest[2..end.max(2)] {
                     "alpha" => r"\p{Alphabetic}",
+                    "upper" | "lower" if ignores_case => r"\p{Alphabetic}",
                     "alnum" => r"\p{Alphabetic}0-9",
                     "upper" => r"\p{Uppercase}",
                     "lower" => r"\p{Lowercase}",

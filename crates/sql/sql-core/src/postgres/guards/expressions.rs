@@ -14,14 +14,14 @@ use datafusion::{
     error::Result,
     logical_expr::{
         Aggregate, BinaryExpr, Cast, Expr, ExprSchemable as _, Filter, LogicalPlan, LogicalPlanBuilder,
-        Operator, Projection, TryCast,
+        Operator, Projection, TryCast, WindowFunctionDefinition,
         expr::InList,
         lit,
         utils::{conjunction, split_conjunction_owned},
     },
 };
 
-use super::extremes;
+use super::{extremes, sliding};
 use crate::{
     marker::{marker, same_type},
     rewrite::{columns, is_comparison, rewrite_node},
@@ -77,6 +77,13 @@ fn expression(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
         Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field }) => {
             matches!(field.data_type(), DataType::Boolean | DataType::Time32(_) | DataType::Time64(_))
                 && hide(value)
+        }
+        Expr::WindowFunction(call) if !call.params.window_frame.start_bound.is_unbounded() => {
+            let has_floats = call.params.args.iter().any(|value| type_of(value).is_floating());
+            match &mut call.fun {
+                WindowFunctionDefinition::AggregateUDF(function) => sliding::replace(function, has_floats),
+                WindowFunctionDefinition::WindowUDF(_) => false,
+            }
         }
         Expr::InList(test) => {
             return Ok(in_list(test, schema)?.map_or(Transformed::no(expr), Transformed::yes));

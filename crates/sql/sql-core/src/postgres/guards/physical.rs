@@ -17,6 +17,7 @@ use datafusion::{
         ExecutionPlan, ExecutionPlanProperties as _, InputOrderMode,
         filter::FilterExec,
         joins::{HashJoinExec, PartitionMode},
+        limit::GlobalLimitExec,
         projection::ProjectionExec,
         recursive_query::RecursiveQueryExec,
         sorts::sort::SortExec,
@@ -32,7 +33,7 @@ type Guard = fn(&dyn PhysicalOptimizerRule, Plan, &ConfigOptions) -> Result<Plan
 const GUARDS: [(&str, Guard); 5] = [
     ("aggregate_statistics", answer_from_statistics),
     ("EnsureRequirements", |rule, plan, options| {
-        buffer_range_frames(rule.optimize(fence::insert(plan, false)?, options)?)
+        buffer_range_frames(rule.optimize(fence::insert(limit_sorts_directly(plan)?, false)?, options)?)
     }),
     ("FilterPushdown", push_filters),
     ("FilterPushdown(Post)", push_dynamic_filters),
@@ -71,6 +72,24 @@ fn answer_from_statistics(
         true => Ok(plan),
         false => rule.optimize(plan, options),
     }
+}
+
+/// A projection between a sort and its `OFFSET` may be spread over partitions, and the sort is then dropped as useless.
+fn limit_sorts_directly(plan: Plan) -> Result<Plan> {
+    fn is_sorted(node: &Plan) -> bool {
+        node.is::<SortExec>() || node.is::<ProjectionExec>() && is_sorted(node.children()[0])
+    }
+    let moved = plan.transform_down(|node| {
+        let Some(limit) = node.downcast_ref::<GlobalLimitExec>() else { return Ok(Transformed::no(node)) };
+        let projection = limit.input();
+        if !projection.is::<ProjectionExec>() || !is_sorted(projection) {
+            return Ok(Transformed::no(node));
+        }
+        let below: Plan =
+            Arc::new(GlobalLimitExec::new(Arc::clone(projection.children()[0]), limit.skip(), limit.fetch()));
+        Arc::clone(projection).map_children(|_| Ok(Transformed::yes(Arc::clone(&below))))
+    });
+    Ok(moved?.data)
 }
 
 /// A streaming window emits rows with a NULL key before it has seen all their peers, if its `RANGE` ends before the current row.

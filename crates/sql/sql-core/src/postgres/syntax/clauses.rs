@@ -48,6 +48,12 @@ pub(super) fn query(query: &mut Query) -> Result<()> {
         }
     }
     for table in query.with.iter_mut().filter(|with| with.recursive).flat_map(|with| &mut with.cte_tables) {
+        // DataFusion would drop these clauses. With them, the query is not recursive.
+        if table.query.order_by.is_some() || table.query.limit_clause.is_some() || table.query.fetch.is_some()
+        {
+            let inner = std::mem::replace(&mut table.query, template::query("SELECT 1", &[]));
+            *table.query.body = SetExpr::Query(inner);
+        }
         if let SetExpr::SetOperation { left, right, .. } = &mut *table.query.body {
             results(left).into_iter().for_each(widen_first_value);
             // This tells the user's casts from those that DataFusion adds.
@@ -124,10 +130,12 @@ pub(super) fn select(select: &mut Select) -> Result<()> {
     Ok(())
 }
 
-/// Returns the name of a subquery or of a cast of a column, by which `ORDER BY` and outer queries refer to it.
+/// Returns the name of a subquery, or of a cast or a `CASE` that ends in a column, by which `ORDER BY` and outer queries refer to it.
 fn implied_name(expr: &Expr) -> Option<Ident> {
     let mut operand = expr;
-    while let Expr::Cast { expr, .. } | Expr::Nested(expr) = operand {
+    while let Expr::Cast { expr, .. } | Expr::Nested(expr) | Expr::Case { else_result: Some(expr), .. } =
+        operand
+    {
         operand = expr;
     }
     match operand {
@@ -139,7 +147,7 @@ fn implied_name(expr: &Expr) -> Option<Ident> {
             _ => None,
         },
         _ if call_of(expr).is_some_and(|(name, _)| name == SERIES) => Some(Ident::new(SERIES)),
-        _ if !matches!(expr, Expr::Cast { .. }) => None,
+        _ if !matches!(expr, Expr::Cast { .. } | Expr::Case { .. }) => None,
         Expr::Identifier(name) => Some(name.clone()),
         Expr::CompoundIdentifier(parts) => parts.last().cloned(),
         _ => None,
