@@ -55,6 +55,7 @@ def test_parameters_match_postgres(postgres_url):
         ("SELECT TIMESTAMP '2024-03-01' - $1 > INTERVAL '1 day', $2 - $1 < INTERVAL '1 day'", moment, moment + span),
         ("SELECT round($1 / -3, 1), trunc($1 + 1, 2)", Decimal("2.675")),
         ("SELECT $1::int, $2::int", 2.5, Decimal("2.5")),
+        ("SELECT (CASE WHEN false THEN abs($1) ELSE -0.5 END)::int", Decimal("1.5")),
         ("SELECT round($1), round($2), 7 / $3", 2.5, Decimal("2.5"), 2),
     ]
     with empty_servers(postgres_url) as servers:

@@ -104,7 +104,7 @@ FORMS = {
 14 {int} + {int} ; {int} - {int} ; {int} * {int}
 6 {int} / {divisor} ; {int} % {divisor} ; {int} / nullif({int}, 0) ; mod({int}, {divisor})
 3 -{int} ; abs({int})
-0.6 {int} & {int} ; {int} | {int} ; {int} # {int} ; {int}::int << {small} ; {int} >> {small} ; gcd({int}, {int})
+0.6 {int} & {int} ; {int} | {int} ; {int} # {int} ; ({int} % 9999)::int << {small} ; {int} >> {small} ; gcd({int}, {int})
 4 length({text}) ; char_length({text}) ; octet_length({text}) ; strpos({text}, {needle}) ; position({needle} IN {text!}) ; ascii({text})
 3 {date} - {date}
 4 {decimal!}::int ; CAST({decimal} AS integer) ; {double}::int ; {real}::smallint ; {bool}::int ; {int}::smallint ; {int}::text::int

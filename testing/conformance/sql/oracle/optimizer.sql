@@ -434,3 +434,7 @@ SELECT id, sum(f) OVER w, avg(f) OVER w AS approx1, stddev(f) OVER w AS approx2,
 SELECT id, sum(f) FILTER (WHERE k <> 3) OVER w, covar_pop(id, k) OVER w AS approx1, regr_count(f, k) OVER w FROM moving WINDOW w AS (ORDER BY k RANGE BETWEEN 1 FOLLOWING AND 2 FOLLOWING)
 SELECT s.id FROM (SELECT id FROM lefts ORDER BY f DESC, id DESC OFFSET 45) s FULL JOIN rights ON true
 WITH RECURSIVE few AS (SELECT id FROM lefts UNION ALL SELECT n FROM rights ORDER BY 1 DESC LIMIT 3 OFFSET 1) SELECT * FROM few
+SELECT id FROM lefts ORDER BY char_length(k::text) <= 0 DESC NULLS FIRST, id LIMIT 3
+SELECT k, array_agg(id ORDER BY -coalesce(f, '0'), id DESC), min(place) FROM (SELECT id, k, f, dense_rank() OVER (PARTITION BY k ORDER BY abs(CASE WHEN id < 9 THEN k ELSE f END) DESC) AS place FROM moving) s GROUP BY k
+SELECT k <> ALL (SELECT n FROM rights), id, id, bit_or(f) OVER (ORDER BY lefts.id ROWS 1 PRECEDING) FROM lefts
+SELECT l.id, u.k FROM lefts l FULL JOIN unnest(ARRAY[10, -50]) u(k) ON l.id = u.k

@@ -39,3 +39,5 @@ SELECT id, count(*) OVER (ORDER BY price RANGE BETWEEN 0.366 PRECEDING AND 0.736
 CREATE TABLE powers (id INT, n INT DEFAULT 2^3, m INT DEFAULT 1 + 2 << 3)
 INSERT INTO powers (id) VALUES (1)
 SELECT * FROM powers
+SELECT round(avg(cents), -3), trunc(avg(cents), -2), 7000 BETWEEN 1.0 AND round(avg(cents), -3), round(9995.5, -1) FROM q
+SELECT id, r IN (id * 0.1, 2), r NOT IN (id * 0.1, 0.3, 0.7), r IN (0.1, 0.2) FROM q

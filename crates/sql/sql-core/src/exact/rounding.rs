@@ -15,21 +15,22 @@ const WITH_ROOM: &str = "with_room";
 /// Returns the expression that replaces a call of one of these functions.
 pub(super) fn replace(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
     let Expr::ScalarFunction(call) = expr else { return None };
-    let places = match (call.name(), &call.args[..]) {
+    let places: i64 = match (call.name(), &call.args[..]) {
         (_, [Expr::ScalarFunction(inner), ..]) if inner.name() == WITH_ROOM => return None,
         ("ceil" | "floor" | "round" | "trunc", [_]) => 0,
         ("round" | "trunc", [_, places])
-            if let ScalarValue::Int64(Some(places @ 0..=38)) = literal_value(places)? =>
+            if let ScalarValue::Int64(Some(places @ -38..=38)) = literal_value(places)? =>
         {
-            *places as u32
+            *places
         }
         _ => return None,
     };
     let value = Operand::new(&call.args[0], schema).filter(|value| value.data_type.is_decimal())?;
     let digits = Digits::of_type(&value.data_type)?;
+    let drops_digits = places < digits.scale.into();
     let rounded =
-        Digits { whole: digits.whole + u32::from(places < digits.scale), scale: places }.data_type();
-    if call.name() == "round" || places >= digits.scale {
+        Digits { whole: digits.whole + u32::from(drops_digits), scale: places.max(0) as u32 }.data_type();
+    if call.name() == "round" && places >= 0 || !drops_digits {
         return Some(value.cast(&rounded));
     }
     let mut call = call.clone();

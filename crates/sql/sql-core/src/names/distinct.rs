@@ -21,9 +21,9 @@ use datafusion::{
     sql::{
         parser::Statement,
         sqlparser::ast::{
-            CastKind, ExcludeSelectItem, Expr, Ident, ObjectName, Query, Select, SelectItem,
-            SelectItemQualifiedWildcardKind, Value, VisitMut, VisitorMut, WildcardAdditionalOptions,
-            visit_expressions_mut,
+            CastKind, ExcludeSelectItem, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
+            ObjectName, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, Value, VisitMut,
+            VisitorMut, WildcardAdditionalOptions, visit_expressions_mut,
         },
     },
 };
@@ -84,6 +84,17 @@ impl VisitorMut for Renamer {
 /// Wraps what DataFusion leaves out of a name: casts, parentheses and the text of subqueries.
 fn name_casts(clause: &mut impl VisitMut) {
     let _ = visit_expressions_mut(clause, |expr| {
+        // The operand of `ALL` must stay a subquery.
+        if let Expr::AllOp { right, .. } | Expr::AnyOp { right, .. } = expr
+            && let Expr::Function(named) = &mut **right
+            && named.name.to_string() == NAMED_CAST
+            && let FunctionArguments::List(list) = &mut named.args
+            && let [FunctionArg::Unnamed(FunctionArgExpr::Expr(query @ Expr::Subquery(_))), ..] =
+                &mut list.args[..]
+        {
+            let query = replace(query, Expr::value(Value::Null));
+            **right = query;
+        }
         let labels = match &*expr {
             Expr::Cast { kind: CastKind::TryCast | CastKind::SafeCast, data_type, .. } => {
                 ["TRY_CAST".to_owned(), data_type.to_string()]

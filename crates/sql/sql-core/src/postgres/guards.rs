@@ -18,7 +18,10 @@ use datafusion::{
 pub(super) use self::expressions::protect;
 
 pub(super) fn add_to(builder: &mut SessionStateBuilder) {
-    let options = &mut builder.config().get_or_insert_default().options_mut().optimizer;
+    let options = builder.config().get_or_insert_default().options_mut();
+    // It refuses a key such as `x IS TRUE`, which only the logical plan knows is never NULL.
+    options.execution.skip_physical_aggregate_schema_check = true;
+    let options = &mut options.optimizer;
     // Beside `min` or `max` of a column, this filter skips files that the aggregate of an expression needs.
     options.enable_aggregate_dynamic_filter_pushdown = false;
     // These two follow columns by their names, and so mistake `-id AS id` for `id`.

@@ -9,7 +9,10 @@ use std::{cell::LazyCell, sync::Arc};
 
 use datafusion::{
     arrow::datatypes::{DataType, Field, TimeUnit},
-    common::{DFSchema, ScalarValue, tree_node::Transformed},
+    common::{
+        DFSchema, ScalarValue,
+        tree_node::{Transformed, TreeNode as _},
+    },
     error::Result,
     functions::math::expr_fn::round,
     logical_expr::{
@@ -203,13 +206,20 @@ impl Rewriter<'_> {
     }
 
     fn rewrite(&self, expr: &mut Expr) -> bool {
+        let waits = self.has_parameters
+            && expr.exists(|part| Ok(matches!(part, Expr::Placeholder(_)))).unwrap_or(false);
         match expr {
+            Expr::BinaryExpr(BinaryExpr { left, op, right })
+                if waits && (op.is_numerical_operators() || is_comparison(*op)) =>
+            {
+                self.widen_parameter(left, right) | self.widen_parameter(right, left)
+            }
+            // The types are only guesses until the parameters have values.
+            _ if waits => false,
             Expr::BinaryExpr(BinaryExpr { left, op, right })
                 if op.is_numerical_operators() || is_comparison(*op) =>
             {
-                let has_changed = self.widen_parameter(left, right)
-                    | self.widen_parameter(right, left)
-                    | self.unify([&mut **left, &mut **right], Meeting::Operator);
+                let has_changed = self.unify([&mut **left, &mut **right], Meeting::Operator);
                 if *op == Operator::Divide
                     && let Some(quotient) = self.quotient(left, right)
                 {
@@ -220,6 +230,26 @@ impl Rewriter<'_> {
             }
             Expr::Between(test) => {
                 self.unify([&mut *test.expr, &mut *test.low, &mut *test.high], Meeting::Operator)
+            }
+            // Only constants take one type together. Each item with a column is compared by itself.
+            Expr::InList(test)
+                if test.list.iter().any(Expr::any_column_refs)
+                    && test
+                        .list
+                        .iter()
+                        .chain([&*test.expr])
+                        .any(|value| self.type_of(value) == DataType::Float32) =>
+            {
+                let (computed, constants): (Vec<_>, Vec<_>) =
+                    test.list.drain(..).partition(Expr::any_column_refs);
+                let listed =
+                    (!constants.is_empty()).then(|| Expr::clone(&test.expr).in_list(constants, false));
+                let mut tests: Vec<_> =
+                    computed.into_iter().map(|item| Expr::clone(&test.expr).eq(item)).chain(listed).collect();
+                tests.iter_mut().for_each(|test| _ = self.rewrite(test));
+                let found = tests.into_iter().reduce(Expr::or).unwrap_or_default();
+                *expr = if test.negated { !found } else { found };
+                true
             }
             Expr::InList(test) => {
                 let meeting = if test.list.len() > 1 { Meeting::Column } else { Meeting::Operator };

@@ -84,6 +84,12 @@ impl Dialect for Grammar {
         // A sign binds more tightly than `^`, so `-2 ^ 2` is 4.
         let (op, precedence) = match parser.peek_token_ref().token {
             _ if *self == Self::Former => return None,
+            // `sqlparser` would bind this `NOT` more tightly than an `IS NULL` after the subquery.
+            _ if parser.peek_keyword(Keyword::NOT)
+                && matches!(&parser.peek_nth_token_ref(1).token, Token::Word(word) if word.keyword == Keyword::EXISTS) =>
+            {
+                (UnaryOperator::Not, Precedence::UnaryNot)
+            }
             Token::Minus => (UnaryOperator::Minus, Precedence::AtTz),
             Token::Plus => (UnaryOperator::Plus, Precedence::AtTz),
             Token::Tilde => (UnaryOperator::BitwiseNot, Precedence::PgOther),
@@ -91,7 +97,12 @@ impl Dialect for Grammar {
         };
         parser.advance_token();
         let operand = parser.parse_subexpr(self.prec_value(precedence));
-        Some(operand.map(|operand| Expr::UnaryOp { op, expr: Box::new(operand) }))
+        Some(operand.map(|operand| match operand {
+            Expr::Exists { subquery, negated: false } if op == UnaryOperator::Not => {
+                Expr::Exists { subquery, negated: true }
+            }
+            other => Expr::UnaryOp { op, expr: Box::new(other) },
+        }))
     }
 
     fn parse_infix(

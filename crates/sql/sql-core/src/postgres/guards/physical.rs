@@ -6,15 +6,15 @@ use datafusion::{
     common::{
         NullEquality,
         config::ConfigOptions,
-        not_impl_datafusion_err,
+        not_impl_err,
         tree_node::{Transformed, TreeNode as _, TreeNodeRecursion},
     },
     error::Result,
     logical_expr::{WindowFrameBound, WindowFrameUnits},
-    physical_expr::{LexOrdering, expressions::Column},
+    physical_expr::{LexOrdering, OrderingRequirements, expressions::Column},
     physical_optimizer::{PhysicalOptimizerRule, optimizer::PhysicalOptimizer},
     physical_plan::{
-        ExecutionPlan, ExecutionPlanProperties as _, InputOrderMode,
+        ChildSatisfactionOptions, ExecutionPlan, ExecutionPlanProperties as _, InputOrderMode,
         filter::FilterExec,
         joins::{HashJoinExec, PartitionMode},
         limit::GlobalLimitExec,
@@ -116,27 +116,41 @@ fn buffer_range_frames(plan: Plan) -> Result<Plan> {
     Ok(buffered?.data)
 }
 
-/// A sort drops a key that equals an earlier one, and a later rule may lose that knowledge. The last check would then refuse the plan.
+/// The last check refuses a plan if it can't prove an order: that of some computed keys, or of a key that a sort has dropped because it
+/// equals an earlier one. Such an input is sorted, and then only its partitions are checked.
 fn add_missing_sorts(check: &dyn PhysicalOptimizerRule, plan: Plan, options: &ConfigOptions) -> Result<Plan> {
-    if let Ok(plan) = check.optimize(Arc::clone(&plan), options) {
-        return Ok(plan);
+    match check.optimize(Arc::clone(&plan), options) {
+        Err(error) if error.message().contains("does not satisfy order requirements") => {}
+        checked => return checked,
     }
-    let sorted = plan.transform_up(|node| {
-        let mut orders = node.required_input_ordering().into_iter();
-        node.map_children(|input| match orders.next().flatten().map(|order| order.into_single()) {
-            Some(order) if !input.equivalence_properties().ordering_satisfy_requirement(order.clone())? => {
-                let sort = SortExec::new(LexOrdering::from(order), input).with_preserve_partitioning(true);
-                Ok(Transformed::yes(Arc::new(sort) as Plan))
-            }
-            _ => Ok(Transformed::no(input)),
-        })
-    });
-    check.optimize(sorted?.data, options).map_err(|error| match error.message().starts_with("Plan: [") {
-        true => not_impl_datafusion_err!(
-            "these sorts and windows can't be planned together; compute their keys in a subquery"
-        ),
-        false => error,
-    })
+    let sorted =
+        plan.transform_up(|node| {
+            let (distributions, orders) =
+                (node.input_distribution_requirements(), node.required_input_ordering());
+            let mut orders = orders.into_iter().enumerate();
+            node.map_children(|input| {
+                let Some((at, order)) = orders.next() else { return Ok(Transformed::no(input)) };
+                let subsets = ChildSatisfactionOptions::new().with_allow_subset(true);
+                if !distributions.child_satisfaction(at, &*input, subsets)?.is_satisfied() {
+                    return not_impl_err!(
+                        "these sorts and windows can't be planned together; compute their keys in a subquery"
+                    );
+                }
+                let Some(order) = order.map(OrderingRequirements::into_single) else {
+                    return Ok(Transformed::no(input));
+                };
+                let keys = LexOrdering::from(order.clone());
+                if input.equivalence_properties().ordering_satisfy_requirement(order)?
+                    || input.downcast_ref::<SortExec>().is_some_and(|sort| *sort.expr() == keys)
+                {
+                    return Ok(Transformed::no(input));
+                }
+                Ok(Transformed::yes(
+                    Arc::new(SortExec::new(keys, input).with_preserve_partitioning(true)) as Plan
+                ))
+            })
+        });
+    Ok(sorted?.data)
 }
 
 fn repeats_name(node: &Plan) -> bool {

@@ -27,7 +27,7 @@ pub(super) fn replace(function: &mut Arc<AggregateUDF>, has_floats: bool) -> boo
     let name = function.name();
     let is_replaced = !function.inner().is::<Sliding>()
         && (STATISTICS.iter().any(|start| name.starts_with(start))
-            || name == "string_agg"
+            || ["bit_and", "bit_or", "string_agg"].contains(&name)
             || has_floats && ["avg", "sum"].contains(&name));
     if is_replaced {
         *function = Arc::new(Sliding(Arc::clone(function)).into());

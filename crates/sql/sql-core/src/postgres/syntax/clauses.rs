@@ -378,5 +378,15 @@ fn lateral(
     let missing: Vec<_> =
         names.skip(alias.columns.len()).map(|name| TableAliasColumnDef { name, data_type: None }).collect();
     alias.columns.extend(missing);
-    TableFactor::Derived { lateral: true, subquery, alias: Some(alias), sample: None }
+    // A `FULL JOIN` takes no lateral table.
+    let is_column = |expr: &Expr| match expr {
+        Expr::Identifier(_) | Expr::CompoundIdentifier(_) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
+    TableFactor::Derived {
+        lateral: visit_expressions(&subquery, is_column).is_break(),
+        subquery,
+        alias: Some(alias),
+        sample: None,
+    }
 }
