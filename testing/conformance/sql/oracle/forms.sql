@@ -118,3 +118,9 @@ SELECT * FROM all_grown
 SELECT * FROM outer_names
 SELECT NOT EXISTS (SELECT 1 FROM p) IS NOT UNKNOWN, NOT EXISTS (SELECT 1 FROM p) OR true
 SELECT DISTINCT name NOT LIKE '%b%' IS NOT FALSE FROM p
+CREATE TABLE carts AS SELECT * FROM (VALUES (1, '{"items": [{"n": 2}, {"n": 5}], "tags": ["a", null, 1.50]}'), (2, '{"items": [], "tags": []}'), (3, '{}')) v(id, doc)
+SELECT id, json_typeof(doc::json), jsonb_typeof(doc::jsonb -> 'tags' -> 1), json_array_length(doc::json -> 'items'), json_extract_path_text(doc::json, 'items', '1', 'n') FROM carts
+SELECT id, sum((item.value ->> 'n')::int) FROM carts, jsonb_array_elements(doc::jsonb -> 'items') item GROUP BY id
+SELECT id, json_array_elements_text(doc::json -> 'tags') FROM carts
+SELECT id, t.tag, t.i FROM carts LEFT JOIN LATERAL json_array_elements_text(doc::json -> 'tags') WITH ORDINALITY t(tag, i) ON true
+? SELECT id, item ->> 'n' FROM carts, jsonb_array_elements(doc::jsonb -> 'items') item

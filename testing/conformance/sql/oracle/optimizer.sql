@@ -438,3 +438,9 @@ SELECT id FROM lefts ORDER BY char_length(k::text) <= 0 DESC NULLS FIRST, id LIM
 SELECT k, array_agg(id ORDER BY -coalesce(f, '0'), id DESC), min(place) FROM (SELECT id, k, f, dense_rank() OVER (PARTITION BY k ORDER BY abs(CASE WHEN id < 9 THEN k ELSE f END) DESC) AS place FROM moving) s GROUP BY k
 SELECT k <> ALL (SELECT n FROM rights), id, id, bit_or(f) OVER (ORDER BY lefts.id ROWS 1 PRECEDING) FROM lefts
 SELECT l.id, u.k FROM lefts l FULL JOIN unnest(ARRAY[10, -50]) u(k) ON l.id = u.k
+SELECT d.k FROM (SELECT d.k, count(DISTINCT r.id) FROM (SELECT DISTINCT k FROM lefts) d, rights r GROUP BY r.n, d.k) d
+SELECT l.id FROM lefts l, LATERAL (SELECT count(DISTINCT r.id) FROM rights r WHERE r.id = l.k OR true GROUP BY r.n) s
+? SELECT k FROM lefts GROUP BY CUBE (DATE '2020-01-01', k) ORDER BY DATE '2020-01-01' NULLS FIRST, k
+SELECT o.id FROM lefts o WHERE EXISTS (SELECT 1 FROM lefts l JOIN rights r ON l.k = r.n WHERE r.id = o.id AND l.id = o.f)
+SELECT o.id FROM lefts o WHERE EXISTS (SELECT l.id FROM lefts l JOIN rights r ON l.k = r.n WHERE r.id = o.id)
+SELECT o.id FROM lefts o WHERE o.k <= (SELECT sum(l.f) FROM lefts l JOIN rights r ON l.k = r.n WHERE r.id = o.id AND l.id = o.f)

@@ -1,4 +1,4 @@
-//! Implements PostgreSQL's operators `->`, `->>`, `#>` and `#>>`, and its casts to `json`, as functions. [`crate::operators`] rewrites the
+//! Implements PostgreSQL's operators `->`, `->>`, `#>` and `#>>`, its casts to `json`, and the items of arrays, as functions. [`crate::operators`] rewrites the
 //! operators to calls.
 //!
 //! Contract: JSON values are text, and an extracted part keeps its original spelling. Structs, maps and lists are converted to JSON first.
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use datafusion::{
     arrow::{
-        array::{Array, ArrayRef, AsArray as _, StringArray},
+        array::{Array, ArrayRef, AsArray as _, ListBuilder, StringArray, StringBuilder},
         compute::{CastOptions, cast_with_options},
         datatypes::DataType,
         util::display::{ArrayFormatter, FormatOptions},
@@ -45,7 +45,55 @@ pub(super) fn json_functions() -> Vec<ScalarUDF> {
         getter("json_get_path(json, path)", true, false),
         getter("json_get_path_text(json, path)", true, true),
         checked,
+        scalar_udf("json_typeof(json)", &[DataType::Null], DataType::Utf8, |call| {
+            Ok(Arc::new(
+                map_documents(call, |json| Ok(type_name(Jiter::new(json.as_bytes()).peek()?)))?
+                    .into_iter()
+                    .collect::<StringArray>(),
+            ))
+        }),
+        scalar_udf("__json_items(json)", &[DataType::Null], list_type(), |call| list_items(call, false)),
+        scalar_udf("__json_item_texts(json)", &[DataType::Null], list_type(), |call| list_items(call, true)),
     ]
+}
+
+fn list_type() -> DataType {
+    DataType::new_list(DataType::Utf8, true)
+}
+
+fn map_documents<T>(
+    call: &CallArguments,
+    each: impl Fn(&str) -> Result<T, JiterError>,
+) -> Result<Vec<Option<T>>> {
+    let read = |json| each(json).or_else(|error| invalid_json_error(json, &error));
+    to_json_documents(&call.column(0)?)?.iter().map(|json| json.map(read).transpose()).collect()
+}
+
+fn type_name(start: Peek) -> &'static str {
+    match start {
+        Peek::Null => "null",
+        Peek::True | Peek::False => "boolean",
+        Peek::String => "string",
+        Peek::Array => "array",
+        Peek::Object => "object",
+        _ => "number",
+    }
+}
+
+/// Splits each JSON array into a list of its items.
+fn list_items(call: &CallArguments, as_text: bool) -> Result<ArrayRef> {
+    let mut lists = ListBuilder::new(StringBuilder::new());
+    lists.extend(map_documents(call, |json| {
+        let mut parser = Jiter::new(json.as_bytes());
+        let first = parser.next_array()?;
+        let items = array_items(json, &mut parser, first)?;
+        parser.finish()?;
+        items
+            .into_iter()
+            .map(|item| find_at_path(item, std::iter::empty(), as_text))
+            .collect::<Result<Vec<_>, _>>()
+    })?);
+    Ok(Arc::new(lists.finish()))
 }
 
 /// One step of a path into a JSON document. A path element such as `0` can be both an object key and an array index.
@@ -112,26 +160,38 @@ fn find_at_path<'a>(
     })
 }
 
+fn next_value<'a>(json: &'a str, parser: &mut Jiter<'_>) -> Result<&'a str, JiterError> {
+    let (peek, start) = (parser.peek()?, parser.current_index());
+    parser.known_skip(peek).map(|()| &json[start..parser.current_index()])
+}
+
+/// Returns the items of the array that `parser` has opened. `next` is the start of the first.
+fn array_items<'a>(
+    json: &'a str,
+    parser: &mut Jiter<'_>,
+    mut next: Option<Peek>,
+) -> Result<Vec<&'a str>, JiterError> {
+    let mut items = Vec::new();
+    while next.is_some() {
+        items.push(next_value(json, parser)?);
+        next = parser.array_step()?;
+    }
+    Ok(items)
+}
+
 fn child<'a>(json: &'a str, step: &PathStep<'_>) -> Result<Option<&'a str>, JiterError> {
-    let value = |parser: &mut Jiter<'_>| {
-        let (peek, start) = (parser.peek()?, parser.current_index());
-        parser.known_skip(peek).map(|()| &json[start..parser.current_index()])
-    };
     let (mut parser, mut found) = (Jiter::new(json.as_bytes()), None);
     match parser.peek()? {
         Peek::Object => {
             let mut next = parser.known_object()?.map(|key| Some(key) == step.key);
             while let Some(is_match) = next {
-                found = is_match.then_some(value(&mut parser)?).or(found);
+                found = is_match.then_some(next_value(json, &mut parser)?).or(found);
                 next = parser.next_key()?.map(|key| Some(key) == step.key);
             }
         }
         Peek::Array => {
-            let (mut items, mut next) = (Vec::new(), parser.known_array()?);
-            while next.is_some() {
-                items.push(value(&mut parser)?);
-                next = parser.array_step()?;
-            }
+            let first = parser.known_array()?;
+            let items = array_items(json, &mut parser, first)?;
             let index = step.index.map(|index| if index < 0 { index + items.len() as i64 } else { index });
             found = index.and_then(|index| items.get(usize::try_from(index).ok()?).copied());
         }

@@ -10,7 +10,10 @@ use datafusion::{
         compute,
         datatypes::DataType,
     },
-    common::{DFSchema, ScalarValue, not_impl_err, tree_node::Transformed},
+    common::{
+        DFSchema, ScalarValue, not_impl_err,
+        tree_node::{Transformed, TreeNode as _},
+    },
     error::Result,
     logical_expr::{
         Aggregate, BinaryExpr, Cast, Expr, ExprSchemable as _, Filter, LogicalPlan, LogicalPlanBuilder,
@@ -162,6 +165,13 @@ fn node(mut node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
             )?;
             true
         }
+        LogicalPlan::Sort(sort)
+            if sort.expr.iter().any(|key| is_constant_of_sets(&key.expr, &sort.input)) =>
+        {
+            return not_impl_err!(
+                "ORDER BY takes no constant that is a key of grouping sets; select it, and order by its name"
+            );
+        }
         // A cast has the name of its column, and so is taken for unique if that is.
         LogicalPlan::Sort(sort) if !sort.input.schema().functional_dependencies().is_empty() => {
             let computed = sort.expr.iter_mut().filter(|key| !matches!(key.expr, Expr::Column(_)));
@@ -177,6 +187,18 @@ fn node(mut node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         _ => false,
     };
     Ok(Transformed::new_transformed(node, has_changed))
+}
+
+/// Such a key is NULL in some rows, but would be dropped as a constant.
+fn is_constant_of_sets(key: &Expr, mut input: &LogicalPlan) -> bool {
+    while let [below] = input.inputs()[..]
+        && !matches!(input, LogicalPlan::Aggregate(_) | LogicalPlan::SubqueryAlias(_))
+    {
+        input = below;
+    }
+    !key.any_column_refs()
+        && !key.is_volatile()
+        && matches!(input, LogicalPlan::Aggregate(sets) if matches!(sets.group_expr[..], [Expr::GroupingSet(_)]))
 }
 
 fn aggregate(Aggregate { mut input, group_expr, mut aggr_expr, .. }: Aggregate) -> Result<LogicalPlan> {
@@ -197,6 +219,10 @@ fn aggregate(Aggregate { mut input, group_expr, mut aggr_expr, .. }: Aggregate) 
     // The unique keys of the input are wrongly taken for keys of the groups, or of casts.
     let keys: Vec<_> =
         input.schema().functional_dependencies().iter().flat_map(|key| key.source_indices.clone()).collect();
+    // A `DISTINCT` gets its key only in the optimizer.
+    let has_distinct = |node: &LogicalPlan| node.exists(|node| Ok(matches!(node, LogicalPlan::Distinct(_))));
+    let has_later_keys =
+        input.exists(|node| Ok(matches!(node, LogicalPlan::Join(_)) && has_distinct(node)?))?;
     let is_grouped = |column: &Expr| {
         group_expr
             .iter()
@@ -204,8 +230,10 @@ fn aggregate(Aggregate { mut input, group_expr, mut aggr_expr, .. }: Aggregate) 
     };
     let mut results = columns(&input);
     let mut has_hidden = false;
-    for (_, column) in
-        results.iter_mut().enumerate().filter(|(at, column)| keys.contains(at) && is_grouped(column))
+    for (_, column) in results
+        .iter_mut()
+        .enumerate()
+        .filter(|(at, column)| (has_later_keys || keys.contains(at)) && is_grouped(column))
     {
         let (table, name) = column.qualified_name();
         has_hidden |= hide(column);

@@ -1,5 +1,7 @@
 //! The conditions whose subqueries DataFusion rightly turns into one join, without reading the outer rows twice.
 
+use std::collections::BTreeSet;
+
 use datafusion::{
     common::tree_node::TreeNode as _,
     logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, utils::split_conjunction},
@@ -51,7 +53,14 @@ fn correlations(plan: &LogicalPlan) -> Option<Vec<&Expr>> {
 fn filters_rows(plan: &LogicalPlan) -> bool {
     let LogicalPlan::Projection(projection) = plan else { return false };
     projection.expr.iter().all(|expr| is_plain(expr) && !expr.contains_outer())
-        && correlations(&projection.input).is_some()
+        && correlations(&projection.input)
+            .is_some_and(|conditions| have_distinct_names(conditions.into_iter().chain(&projection.expr)))
+}
+
+/// DataFusion's join finds the columns of a subquery by their names alone.
+fn have_distinct_names<'a>(exprs: impl Iterator<Item = &'a Expr>) -> bool {
+    let columns: BTreeSet<_> = exprs.flat_map(Expr::column_refs).collect();
+    columns.iter().map(|column| &column.name).collect::<BTreeSet<_>>().len() == columns.len()
 }
 
 /// Returns whether a query is arithmetic on aggregates that are NULL without rows, over the rows with the keys of the outer row.
@@ -89,5 +98,7 @@ fn aggregates_by_keys(plan: &LogicalPlan) -> bool {
         .all(|expr| expr.any_column_refs() && !expr.exists(|expr| Ok(is_other(expr))).unwrap_or(true))
         && aggregate.group_expr.is_empty()
         && aggregate.aggr_expr.iter().all(is_null_without_rows)
-        && correlations(&aggregate.input).is_some_and(|conditions| conditions.into_iter().all(is_key))
+        && correlations(&aggregate.input).is_some_and(|conditions| {
+            conditions.iter().copied().all(is_key) && have_distinct_names(conditions.into_iter())
+        })
 }

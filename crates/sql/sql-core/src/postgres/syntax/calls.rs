@@ -17,12 +17,13 @@ use crate::{
     operators::{call, is_json_call},
 };
 
-const OTHER_NAMES: [(&str, &str); 9] = [
+const OTHER_NAMES: [(&str, &str); 10] = [
     ("array_remove", "array_remove_all"),
     ("array_replace", "array_replace_all"),
     ("ceiling", "ceil"),
     ("every", "bool_and"),
     ("gen_random_uuid", "uuid"),
+    ("jsonb_typeof", "json_typeof"),
     ("log10", "log"),
     ("pow", "power"),
     ("transaction_timestamp", "now"),
@@ -182,6 +183,11 @@ fn replace(name: &str, expr: &Expr) -> Result<Option<Expr>> {
         ("array_upper", [_, _]) => "CAST(nullif(array_length(_0, _1), 0) AS INT)",
         ("date", [_]) => "CAST(_0 AS DATE)",
         ("div", [_, _]) => "CAST((_0 - _0 % _1) / _1 AS NUMERIC(38, 0))",
+        ("json_array_length" | "jsonb_array_length", [_]) => "CAST(cardinality(__json_items(_0)) AS INT)",
+        ("json_extract_path_text" | "jsonb_extract_path_text", [json, path @ ..]) if !path.is_empty() => {
+            let path = call("make_array", path.iter().copied().cloned().collect());
+            return Ok(Some(call("json_get_path_text", vec![(*json).clone(), path])));
+        }
         ("localtime", []) => "CAST(now() AS TIME)",
         ("localtimestamp", []) => "CAST(now() AS TIMESTAMP)",
         ("mod", [_, _]) => "(_0 % _1)",

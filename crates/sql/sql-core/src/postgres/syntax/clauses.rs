@@ -157,6 +157,8 @@ fn implied_name(expr: &Expr) -> Option<Ident> {
 /// Returns the function that gives as a list what this one gives as rows.
 fn list_function(name: &str) -> Option<&'static str> {
     match name {
+        "json_array_elements" | "jsonb_array_elements" => Some("__json_items"),
+        "json_array_elements_text" | "jsonb_array_elements_text" => Some("__json_item_texts"),
         "regexp_split_to_table" => Some("regexp_split_to_array"),
         "string_to_table" => Some("string_to_array"),
         _ => None,
@@ -333,7 +335,19 @@ pub(super) fn table(table: &mut TableFactor) -> Result<()> {
             *table = rows_of_list(&name, arguments.remove(0), has_ordinality, alias.take())
         }
         _ if let Some(list) = list_function(&name) => {
-            *table = rows_of_list(&name, call(list, arguments), has_ordinality, alias.take())
+            let mut alias = alias.take();
+            if name.starts_with("json") {
+                let named = alias.get_or_insert(TableAlias {
+                    explicit: true,
+                    name: Ident::new(&name),
+                    columns: Vec::new(),
+                    at: None,
+                });
+                if named.columns.is_empty() {
+                    named.columns.push(TableAliasColumnDef::from_name("value"));
+                }
+            }
+            *table = rows_of_list(&name, call(list, arguments), has_ordinality, alias)
         }
         _ if has_ordinality => return not_impl_err!("{name} takes no WITH ORDINALITY; use row_number()"),
         _ if SINGLE_ROW_FUNCTIONS.contains(&&*name) => {
