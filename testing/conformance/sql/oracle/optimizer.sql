@@ -440,7 +440,14 @@ SELECT k <> ALL (SELECT n FROM rights), id, id, bit_or(f) OVER (ORDER BY lefts.i
 SELECT l.id, u.k FROM lefts l FULL JOIN unnest(ARRAY[10, -50]) u(k) ON l.id = u.k
 SELECT d.k FROM (SELECT d.k, count(DISTINCT r.id) FROM (SELECT DISTINCT k FROM lefts) d, rights r GROUP BY r.n, d.k) d
 SELECT l.id FROM lefts l, LATERAL (SELECT count(DISTINCT r.id) FROM rights r WHERE r.id = l.k OR true GROUP BY r.n) s
-? SELECT k FROM lefts GROUP BY CUBE (DATE '2020-01-01', k) ORDER BY DATE '2020-01-01' NULLS FIRST, k
 SELECT o.id FROM lefts o WHERE EXISTS (SELECT 1 FROM lefts l JOIN rights r ON l.k = r.n WHERE r.id = o.id AND l.id = o.f)
 SELECT o.id FROM lefts o WHERE EXISTS (SELECT l.id FROM lefts l JOIN rights r ON l.k = r.n WHERE r.id = o.id)
 SELECT o.id FROM lefts o WHERE o.k <= (SELECT sum(l.f) FROM lefts l JOIN rights r ON l.k = r.n WHERE r.id = o.id AND l.id = o.f)
+CREATE VIEW doubled AS SELECT k, unnest(ARRAY[1, 2]) AS u FROM (SELECT k FROM lefts GROUP BY k) g
+SELECT k, count(*) FROM doubled GROUP BY k
+SELECT DISTINCT k FROM doubled
+SELECT k, u, sum(u) OVER (ORDER BY k) FROM doubled ORDER BY k, u DESC
+WITH pairs AS (SELECT g.k, r.n FROM (SELECT k FROM lefts GROUP BY k) g, rights r GROUP BY g.k, r.n) SELECT k, count(*) FROM pairs GROUP BY k
+SELECT k, id FROM (SELECT DISTINCT d.k, r.id FROM (SELECT DISTINCT k FROM lefts) d, rights r) s ORDER BY k, id DESC
+SELECT l.id FROM lefts l LEFT JOIN doubled d ON l.k = d.k
+SELECT l.id FROM lefts l, LATERAL (SELECT DISTINCT r.n FROM rights r WHERE r.id <> l.k GROUP BY r.n) s

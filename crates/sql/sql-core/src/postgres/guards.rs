@@ -1,15 +1,18 @@
 //! Keeps DataFusion 55 from the optimizations that would change a result. Each guard names the fault that it avoids, and
 //! `testing/conformance/sql/oracle/optimizer.sql` has a query for it. A guard can go once that query is right without it.
 //!
-//! `expressions` hides expressions from the simplifier, `logical` and `physical` skip rules for some plans, `fence` hides wrong orderings,
-//! and `extremes` and `sliding` replace aggregates.
+//! `expressions` hides expressions from the simplifier, `logical` and `physical` skip rules for some plans, `fence` and `keys` hide wrong orderings
+//! and unique columns, and `extremes` and `sliding` replace aggregates.
 
 mod expressions;
 mod extremes;
 mod fence;
+mod keys;
 mod logical;
 mod physical;
 mod sliding;
+
+use std::sync::Arc;
 
 use datafusion::{
     execution::SessionStateBuilder, optimizer::Optimizer, physical_optimizer::optimizer::PhysicalOptimizer,
@@ -31,5 +34,7 @@ pub(super) fn add_to(builder: &mut SessionStateBuilder) {
     options.enable_window_limits = false;
     options.enable_distinct_aggregation_soft_limit = false;
     logical::add_to(builder.optimizer().get_or_insert_with(Optimizer::new));
+    keys::add_to(builder.optimizer().get_or_insert_with(Optimizer::new));
+    builder.relation_planners().get_or_insert_default().push(Arc::new(keys::ForgetKeys));
     physical::add_to(builder.physical_optimizers().get_or_insert_with(PhysicalOptimizer::new));
 }

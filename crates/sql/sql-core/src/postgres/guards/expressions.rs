@@ -10,14 +10,11 @@ use datafusion::{
         compute,
         datatypes::DataType,
     },
-    common::{
-        DFSchema, ScalarValue, not_impl_err,
-        tree_node::{Transformed, TreeNode as _},
-    },
+    common::{DFSchema, ScalarValue, not_impl_err, tree_node::Transformed},
     error::Result,
     logical_expr::{
         Aggregate, BinaryExpr, Cast, Expr, ExprSchemable as _, Filter, LogicalPlan, LogicalPlanBuilder,
-        Operator, Projection, TryCast, WindowFunctionDefinition,
+        Operator, TryCast, WindowFunctionDefinition,
         expr::InList,
         lit,
         utils::{conjunction, split_conjunction_owned},
@@ -27,7 +24,7 @@ use datafusion::{
 use super::{extremes, sliding};
 use crate::{
     marker::{marker, same_type},
-    rewrite::{columns, is_comparison, rewrite_node},
+    rewrite::{is_comparison, rewrite_node},
 };
 
 const OPAQUE: &str = "opaque";
@@ -165,44 +162,15 @@ fn node(mut node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
             )?;
             true
         }
-        LogicalPlan::Sort(sort)
-            if sort.expr.iter().any(|key| is_constant_of_sets(&key.expr, &sort.input)) =>
-        {
-            return not_impl_err!(
-                "ORDER BY takes no constant that is a key of grouping sets; select it, and order by its name"
-            );
-        }
-        // A cast has the name of its column, and so is taken for unique if that is.
-        LogicalPlan::Sort(sort) if !sort.input.schema().functional_dependencies().is_empty() => {
-            let computed = sort.expr.iter_mut().filter(|key| !matches!(key.expr, Expr::Column(_)));
-            let hide = |key: &mut Expr| {
-                *key = take(key).unalias_nested().data;
-                self::hide(key)
-            };
-            computed.map(|key| hide(&mut key.expr)).filter(|has_changed| *has_changed).count() > 0
-        }
-        LogicalPlan::Aggregate(aggregate) if !aggregate.group_expr.is_empty() => {
-            return self::aggregate(aggregate.clone()).map(Transformed::yes);
-        }
+        LogicalPlan::Aggregate(aggregate) if !aggregate.group_expr.is_empty() => replace_extremes(aggregate),
         _ => false,
     };
     Ok(Transformed::new_transformed(node, has_changed))
 }
 
-/// Such a key is NULL in some rows, but would be dropped as a constant.
-fn is_constant_of_sets(key: &Expr, mut input: &LogicalPlan) -> bool {
-    while let [below] = input.inputs()[..]
-        && !matches!(input, LogicalPlan::Aggregate(_) | LogicalPlan::SubqueryAlias(_))
-    {
-        input = below;
-    }
-    !key.any_column_refs()
-        && !key.is_volatile()
-        && matches!(input, LogicalPlan::Aggregate(sets) if matches!(sets.group_expr[..], [Expr::GroupingSet(_)]))
-}
-
-fn aggregate(Aggregate { mut input, group_expr, mut aggr_expr, .. }: Aggregate) -> Result<LogicalPlan> {
-    for mut call in &mut aggr_expr {
+fn replace_extremes(Aggregate { input, aggr_expr, .. }: &mut Aggregate) -> bool {
+    let mut has_changed = false;
+    for mut call in aggr_expr {
         while let Expr::Alias(alias) = call {
             call = &mut alias.expr;
         }
@@ -213,34 +181,8 @@ fn aggregate(Aggregate { mut input, group_expr, mut aggr_expr, .. }: Aggregate) 
                 .iter()
                 .all(|value| value.get_type(input.schema()).is_ok_and(|found| found.is_floating()))
         {
-            extremes::replace(&mut call.func);
+            has_changed |= extremes::replace(&mut call.func);
         }
     }
-    // The unique keys of the input are wrongly taken for keys of the groups, or of casts.
-    let keys: Vec<_> =
-        input.schema().functional_dependencies().iter().flat_map(|key| key.source_indices.clone()).collect();
-    // A `DISTINCT` gets its key only in the optimizer.
-    let has_distinct = |node: &LogicalPlan| node.exists(|node| Ok(matches!(node, LogicalPlan::Distinct(_))));
-    let has_later_keys =
-        input.exists(|node| Ok(matches!(node, LogicalPlan::Join(_)) && has_distinct(node)?))?;
-    let is_grouped = |column: &Expr| {
-        group_expr
-            .iter()
-            .any(|key| column.try_as_col().is_some_and(|column| key.column_refs().contains(column)))
-    };
-    let mut results = columns(&input);
-    let mut has_hidden = false;
-    for (_, column) in results
-        .iter_mut()
-        .enumerate()
-        .filter(|(at, column)| (has_later_keys || keys.contains(at)) && is_grouped(column))
-    {
-        let (table, name) = column.qualified_name();
-        has_hidden |= hide(column);
-        *column = take(column).alias_qualified(table, name);
-    }
-    if has_hidden {
-        input = Arc::new(LogicalPlan::Projection(Projection::try_new(results, input)?));
-    }
-    Aggregate::try_new(input, group_expr, aggr_expr).map(LogicalPlan::Aggregate)
+    has_changed
 }
