@@ -451,3 +451,5 @@ WITH pairs AS (SELECT g.k, r.n FROM (SELECT k FROM lefts GROUP BY k) g, rights r
 SELECT k, id FROM (SELECT DISTINCT d.k, r.id FROM (SELECT DISTINCT k FROM lefts) d, rights r) s ORDER BY k, id DESC
 SELECT l.id FROM lefts l LEFT JOIN doubled d ON l.k = d.k
 SELECT l.id FROM lefts l, LATERAL (SELECT DISTINCT r.n FROM rights r WHERE r.id <> l.k GROUP BY r.n) s
+SELECT id FROM lefts l WHERE EXISTS (SELECT r.n::text FROM rights r WHERE r.n = l.id) AND k < (SELECT sum(id) AS n FROM rights r WHERE r.n = l.id)
+WITH RECURSIVE both_ids AS (WITH lefts AS (SELECT 100 AS id) SELECT id FROM lefts UNION ALL SELECT 2) SELECT * FROM both_ids

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use datafusion::{
     common::tree_node::TreeNode as _,
-    logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, utils::split_conjunction},
+    logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, Projection, utils::split_conjunction},
 };
 
 use super::references::{free, subquery_of};
@@ -54,12 +54,13 @@ fn filters_rows(plan: &LogicalPlan) -> bool {
     let LogicalPlan::Projection(projection) = plan else { return false };
     projection.expr.iter().all(|expr| is_plain(expr) && !expr.contains_outer())
         && correlations(&projection.input)
-            .is_some_and(|conditions| have_distinct_names(conditions.into_iter().chain(&projection.expr)))
+            .is_some_and(|conditions| have_distinct_names(&conditions, projection))
 }
 
-/// DataFusion's join finds the columns of a subquery by their names alone.
-fn have_distinct_names<'a>(exprs: impl Iterator<Item = &'a Expr>) -> bool {
-    let columns: BTreeSet<_> = exprs.flat_map(Expr::column_refs).collect();
+/// DataFusion's join finds the results of a subquery, and the columns of its conditions, by their names alone.
+fn have_distinct_names(conditions: &[&Expr], projection: &Projection) -> bool {
+    let used = conditions.iter().flat_map(|condition| condition.column_refs()).cloned();
+    let columns: BTreeSet<_> = used.chain(projection.schema.columns()).collect();
     columns.iter().map(|column| &column.name).collect::<BTreeSet<_>>().len() == columns.len()
 }
 
@@ -99,6 +100,6 @@ fn aggregates_by_keys(plan: &LogicalPlan) -> bool {
         && aggregate.group_expr.is_empty()
         && aggregate.aggr_expr.iter().all(is_null_without_rows)
         && correlations(&aggregate.input).is_some_and(|conditions| {
-            conditions.iter().copied().all(is_key) && have_distinct_names(conditions.into_iter())
+            conditions.iter().copied().all(is_key) && have_distinct_names(&conditions, projection)
         })
 }

@@ -49,8 +49,8 @@ pub(super) fn query(query: &mut Query) -> Result<()> {
     }
     for table in query.with.iter_mut().filter(|with| with.recursive).flat_map(|with| &mut with.cte_tables) {
         // DataFusion would drop these clauses. With them, the query is not recursive.
-        if table.query.order_by.is_some() || table.query.limit_clause.is_some() || table.query.fetch.is_some()
-        {
+        let Query { with, order_by, limit_clause, fetch, .. } = &*table.query;
+        if with.is_some() || order_by.is_some() || limit_clause.is_some() || fetch.is_some() {
             let inner = std::mem::replace(&mut table.query, template::query("SELECT 1", &[]));
             *table.query.body = SetExpr::Query(inner);
         }
