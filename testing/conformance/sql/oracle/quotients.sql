@@ -41,3 +41,6 @@ INSERT INTO powers (id) VALUES (1)
 SELECT * FROM powers
 SELECT round(avg(cents), -3), trunc(avg(cents), -2), 7000 BETWEEN 1.0 AND round(avg(cents), -3), round(9995.5, -1) FROM q
 SELECT id, r IN (id * 0.1, 2), r NOT IN (id * 0.1, 0.3, 0.7), r IN (0.1, 0.2) FROM q
+SELECT id, id * 0.1 NOT IN ('3.25'::real, 0.3), id * 0.1 IN ('0.5'::real, 0.3) FROM q
+SELECT count(DISTINCT trunc(f - 1)), count(nullif(ceil(f - 1), 0)), count(nullif(f - 1, 1 - f)), count(DISTINCT r) FROM q
+SELECT flag, count(DISTINCT trunc(f - 1)), count(*), cardinality(array_agg(DISTINCT trunc(f - 1))) FROM q GROUP BY flag

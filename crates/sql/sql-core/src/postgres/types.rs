@@ -253,7 +253,13 @@ impl Rewriter<'_> {
             }
             Expr::InList(test) => {
                 let meeting = if test.list.len() > 1 { Meeting::Column } else { Meeting::Operator };
-                self.unify(std::iter::once(&mut *test.expr).chain(&mut test.list), meeting)
+                let needle = Some(Expr::clone(&test.expr)).filter(|needle| is_exact(&self.type_of(needle)));
+                let has_changed = self.unify(std::iter::once(&mut *test.expr).chain(&mut test.list), meeting);
+                // Only the items become `REAL`, and the comparison has doubles.
+                if let Some(needle) = needle.filter(|_| self.type_of(&test.expr) == DataType::Float32) {
+                    *test.expr = cast(needle, DataType::Float64);
+                }
+                has_changed
             }
             Expr::Case(case) => {
                 let (whens, thens): (Vec<_>, Vec<_>) =

@@ -18,6 +18,7 @@ use datafusion::{
         expr::InList,
         lit,
         utils::{conjunction, split_conjunction_owned},
+        when,
     },
 };
 
@@ -85,6 +86,28 @@ fn expression(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
                 WindowFunctionDefinition::WindowUDF(_) => false,
             }
         }
+        // These compare floats by their bits, so that -0.0 is not 0.0.
+        Expr::AggregateFunction(call)
+            if call.params.distinct
+                && call.params.order_by.is_empty()
+                && ["array_agg", "count"].contains(&call.func.name()) =>
+        {
+            let floats = call.params.args.iter_mut().filter(|value| type_of(value).is_floating());
+            floats
+                .map(|value| drop_sign_of_zero(value, &type_of(value)))
+                .collect::<Result<Vec<_>>>()?
+                .contains(&true)
+        }
+        Expr::ScalarFunction(call)
+            if let ("nullif", [value, other]) = (call.name(), &call.args[..])
+                && type_of(value).is_floating()
+                && !value.is_volatile() =>
+        {
+            let null = lit(ScalarValue::try_from(type_of(value))?);
+            return when(value.clone().eq(other.clone()), null)
+                .otherwise(value.clone())
+                .map(Transformed::yes);
+        }
         Expr::InList(test) => {
             return Ok(in_list(test, schema)?.map_or(Transformed::no(expr), Transformed::yes));
         }
@@ -110,6 +133,16 @@ fn expression(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
         _ => false,
     };
     Ok(Transformed::new_transformed(expr, has_changed))
+}
+
+/// Adds zero to a float, and returns whether that was still needed.
+fn drop_sign_of_zero(value: &mut Expr, float: &DataType) -> Result<bool> {
+    let zero = lit(ScalarValue::new_zero(float)?);
+    let is_needed = !matches!(value, Expr::BinaryExpr(sum) if *sum.right == zero);
+    if is_needed {
+        *value = take(value) + zero;
+    }
+    Ok(is_needed)
 }
 
 fn without_hidden_items(lists: &ArrayRef) -> Result<ArrayRef> {
