@@ -453,3 +453,6 @@ SELECT l.id FROM lefts l LEFT JOIN doubled d ON l.k = d.k
 SELECT l.id FROM lefts l, LATERAL (SELECT DISTINCT r.n FROM rights r WHERE r.id <> l.k GROUP BY r.n) s
 SELECT id FROM lefts l WHERE EXISTS (SELECT r.n::text FROM rights r WHERE r.n = l.id) AND k < (SELECT sum(id) AS n FROM rights r WHERE r.n = l.id)
 WITH RECURSIVE both_ids AS (WITH lefts AS (SELECT 100 AS id) SELECT id FROM lefts UNION ALL SELECT 2) SELECT * FROM both_ids
+SELECT id, sum(k) OVER (PARTITION BY 1 > f / 10 ORDER BY id), count(*) OVER (PARTITION BY k, id * 2 > 30), rank() OVER (PARTITION BY true ORDER BY k) FROM moving
+SELECT k, sum(count(*)) OVER (PARTITION BY k + 1 > 2) FROM lefts GROUP BY ROLLUP (k)
+SELECT id, m.k, l.k, max(m.k) OVER (PARTITION BY l.k * 2 > m.k) FROM moving m JOIN lefts l USING (id)

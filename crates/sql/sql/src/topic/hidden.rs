@@ -175,7 +175,10 @@ impl<F: Fn(&str) -> Option<Fields>> HiddenColumnRewriter<F> {
                 let windowed = WindowCall::from_table(table).ok()?.map(|window| window.table.into());
                 (alias, windowed.as_ref().is_some_and(|name| self.visible_columns(name).is_some()), windowed)
             }
-            TableFactor::Derived { alias, .. } => (alias, false, None),
+            TableFactor::Derived { alias, .. } | TableFactor::Function { alias, .. } => (alias, false, None),
+            TableFactor::UNNEST { alias, array_exprs, .. } => {
+                (alias, false, (array_exprs.len() == 1).then(|| Ident::new("unnest").into()))
+            }
             _ => return None,
         };
         let name = alias.as_ref().map(|alias| ObjectName::from(vec![alias.name.clone()])).or(own)?;
@@ -220,6 +223,7 @@ mod tests {
         check("WITH topic AS (SELECT 1) SELECT * FROM topic", "WITH topic AS (SELECT 1) SELECT * FROM topic");
         check("EXPLAIN SELECT * FROM topic", "EXPLAIN SELECT topic.* ~ FROM topic");
         check("COPY topic TO 'a.csv'", "COPY (SELECT topic.* ~ FROM topic) TO a.csv");
+        check("SELECT * FROM topic, UNNEST(a) AS u", "SELECT topic.* ~, u.* FROM topic, UNNEST(a) AS u");
         check("SELECT count(*) FROM topic", "SELECT count(*) FROM topic");
         check("SELECT * EXCLUDE (_topic) FROM public.topic", "SELECT public.topic.* ~ FROM public.topic");
     }

@@ -10,13 +10,16 @@ use datafusion::{
         compute,
         datatypes::DataType,
     },
-    common::{DFSchema, ScalarValue, not_impl_err, tree_node::Transformed},
+    common::{
+        DFSchema, ScalarValue, not_impl_err,
+        tree_node::{Transformed, TreeNode as _, TreeNodeRecursion},
+    },
     error::Result,
     logical_expr::{
         Aggregate, BinaryExpr, Cast, Expr, ExprSchemable as _, Filter, LogicalPlan, LogicalPlanBuilder,
-        Operator, TryCast, WindowFunctionDefinition,
+        Operator, TryCast, Window, WindowFunctionDefinition,
         expr::InList,
-        lit,
+        ident, lit,
         utils::{conjunction, split_conjunction_owned},
         when,
     },
@@ -25,7 +28,7 @@ use datafusion::{
 use super::{extremes, sliding};
 use crate::{
     marker::{marker, same_type},
-    rewrite::{is_comparison, rewrite_node},
+    rewrite::{columns, is_comparison, rewrite_node},
 };
 
 const OPAQUE: &str = "opaque";
@@ -195,10 +198,51 @@ fn node(mut node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
             )?;
             true
         }
+        LogicalPlan::Window(window) => return select_conditions(window.clone()),
         LogicalPlan::Aggregate(aggregate) if !aggregate.group_expr.is_empty() => replace_extremes(aggregate),
         _ => false,
     };
     Ok(Transformed::new_transformed(node, has_changed))
+}
+
+/// Computes the conditions in `PARTITION BY` below their window, which can't tell that its input is sorted by them.
+fn select_conditions(mut window: Window) -> Result<Transformed<LogicalPlan>> {
+    let is_condition = |key: &&Expr| {
+        key.try_as_col().is_none()
+            && key.get_type(window.input.schema()).is_ok_and(|found| found == DataType::Boolean)
+    };
+    let mut conditions = Vec::new();
+    for call in &window.window_expr {
+        call.apply(|expr| {
+            if let Expr::WindowFunction(call) = expr {
+                conditions.extend(call.params.partition_by.iter().filter(is_condition).cloned());
+            }
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+    }
+    if conditions.is_empty() {
+        return Ok(Transformed::no(LogicalPlan::Window(window)));
+    }
+    let (name, results) = (|at| format!("__partition{at}"), columns(&LogicalPlan::Window(window.clone())));
+    let keys = conditions.iter().enumerate().map(|(at, key)| key.clone().alias(name(at)));
+    window.input = Arc::new(
+        LogicalPlanBuilder::from(Arc::clone(&window.input))
+            .project(columns(&window.input).into_iter().chain(keys))?
+            .build()?,
+    );
+    let selected = rewrite_node(LogicalPlan::Window(window), |mut expr, _| {
+        let Expr::WindowFunction(call) = &mut expr else { return Ok(Transformed::no(expr)) };
+        for key in &mut call.params.partition_by {
+            if let Some(at) = conditions.iter().position(|condition| condition == key) {
+                *key = ident(name(at));
+            }
+        }
+        Ok(Transformed::yes(expr))
+    });
+    LogicalPlanBuilder::from(selected?.data.recompute_schema()?)
+        .project(results)?
+        .build()
+        .map(Transformed::yes)
 }
 
 fn replace_extremes(Aggregate { input, aggr_expr, .. }: &mut Aggregate) -> bool {
