@@ -25,7 +25,7 @@ pub(super) fn payload_bytes(record: &Record) -> usize {
     length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }
 
-/// What a topic requires of each record.
+/// The limits that a topic sets for each record.
 pub(super) struct RecordLimits {
     topic: String,
     partitions: usize,

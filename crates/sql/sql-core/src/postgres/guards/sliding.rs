@@ -82,7 +82,7 @@ impl AggregateUDFImpl for Sliding {
 
 type State = Vec<ArrayRef>;
 
-/// What it takes to create further accumulators.
+/// The function and the arguments from which a frame creates its accumulators.
 #[derive(Debug)]
 struct Call {
     function: Arc<AggregateUDF>,
