@@ -44,3 +44,4 @@ SELECT id, r IN (id * 0.1, 2), r NOT IN (id * 0.1, 0.3, 0.7), r IN (0.1, 0.2) FR
 SELECT id, id * 0.1 NOT IN ('3.25'::real, 0.3), id * 0.1 IN ('0.5'::real, 0.3) FROM q
 SELECT count(DISTINCT trunc(f - 1)), count(nullif(ceil(f - 1), 0)), count(nullif(f - 1, 1 - f)), count(DISTINCT r) FROM q
 SELECT flag, count(DISTINCT trunc(f - 1)), count(*), cardinality(array_agg(DISTINCT trunc(f - 1))) FROM q GROUP BY flag
+SELECT sum(k) / 3, sum(b) / 3 FROM (VALUES (5, 5), (0, 0), (NULL, NULL::bigint)) v(k, b)

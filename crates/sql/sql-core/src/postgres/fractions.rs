@@ -56,8 +56,12 @@ pub(super) fn widen_product(left: &mut Expr, right: &mut Expr, schema: &DFSchema
     true
 }
 
-/// Returns a type for the decimal key of a `RANGE` that also has the digits of the frame's offsets, if its own lacks them.
+/// Returns a type for the exact key of a `RANGE` that also has the digits of the frame's offsets, if its own lacks them. An integer becomes
+/// a decimal, because DataFusion extends a frame over the NULLs if one of its bounds overflows.
 pub(super) fn range_key_type(key: &DataType, frame: &WindowFrame) -> Option<DataType> {
+    if key.is_integer() {
+        return decimal_type(u64::MAX.ilog10() + 1, 0);
+    }
     let DataType::Decimal128(precision, scale) = *key else { return None };
     let offsets = [&frame.start_bound, &frame.end_bound].into_iter().filter_map(|bound| match bound {
         WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset) => {

@@ -148,7 +148,12 @@ pub(in crate::postgres) fn of_plan(plan: &LogicalPlan) -> Vec<Class> {
         }
         LogicalPlan::Values(values) => {
             let inputs = inputs();
-            values.values.iter().map(|row| of_exprs(row, &inputs)).reduce(greatest).unwrap_or_default()
+            // DataFusion gives a bare NULL the type of its column.
+            let of = |value: &Expr| match value {
+                Expr::Literal(ScalarValue::Int64(None), _) => Class::Narrow,
+                value => inputs.of(value),
+            };
+            values.values.iter().map(|row| row.iter().map(of).collect()).reduce(greatest).unwrap_or_default()
         }
         LogicalPlan::Subquery(query) => of_plan(&query.subquery),
         LogicalPlan::Unnest(unnest) if unnest.struct_type_columns.is_empty() => {
