@@ -5,11 +5,10 @@
 )]
 
 mod broker;
-mod compare;
 mod compression;
 mod remote;
 
-use std::{io, os::unix::process::CommandExt as _, process::ExitCode};
+use std::{io, process::ExitCode};
 
 use clap::{Parser, Subcommand};
 use klamm_bench::controller::{self, Size, Step};
@@ -23,8 +22,6 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum What {
-    /// Runs the nearest rows of `bench/run compare-brokers`.
-    Compare(compare::Args),
     /// Measures what the validation of compressed batches costs.
     Compression(compression::Args),
     /// Measures a broker over remote stores, beside the same work without a broker.
@@ -35,23 +32,9 @@ enum What {
 
 fn main() -> io::Result<ExitCode> {
     match Cli::parse().what {
-        What::Compare(args) => forward(&args),
         What::Compression(args) => compression::run(&args),
         What::Remote(args) => remote::run(&args),
         What::Controller(size) => measure_controller(size),
-    }
-}
-
-fn forward(args: &compare::Args) -> io::Result<ExitCode> {
-    match args.command() {
-        Ok(mut command) => {
-            eprintln!("klamm-bench compare: running {command:?}");
-            Err(command.exec())
-        }
-        Err(error) => {
-            eprintln!("klamm-bench compare: {error}");
-            Ok(ExitCode::from(2))
-        }
     }
 }
 
